@@ -6,6 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use crate::calls::Caller;
 use crate::cluster::Cluster;
@@ -32,6 +34,7 @@ use crate::trace::{ScopeTracer, Tracer};
 use crate::transaction::{JobLease, Transaction};
 use crate::users::Users;
 use crate::worker::Job;
+use crate::workflow::{Run, RunError, Step, Workflow};
 
 /// A client for a Quorate cluster. Cheap to clone; connects lazily on first use.
 ///
@@ -125,6 +128,25 @@ impl Client {
     /// [`crate::Codec`].
     pub fn queue_with<T, C>(&self, name: impl Into<String>, codec: C) -> Queue<T, C> {
         Queue::new(self.core.clone(), name.into(), codec)
+    }
+
+    /// Defines a durable workflow; see [`Run`] for its code. It makes no request.
+    pub fn workflow<I, O, F>(
+        &self,
+        name: impl Into<String>,
+        code: impl FnOnce(Run, I) -> F + Clone + Send + Sync + 'static,
+    ) -> Workflow<I, O>
+    where
+        I: DeserializeOwned,
+        O: Serialize,
+        F: Future<Output = Result<O, RunError>> + Send + 'static,
+    {
+        self.workflow_ref(name).with_code(code)
+    }
+
+    /// Returns a handle to a workflow whose code is elsewhere.
+    pub fn workflow_ref<I, O>(&self, name: impl Into<String>) -> Workflow<I, O> {
+        Workflow::new(self.core.clone(), name.into())
     }
 
     /// Returns a client for another namespace that shares this client's connections.
@@ -275,6 +297,13 @@ impl Client {
     /// The per-call timeout, which includes leader discovery.
     pub fn timeout(&self) -> Duration {
         self.core.calls.timeout
+    }
+}
+
+impl Step {
+    /// Returns a client that is bound to the run's partition, whose keys the step can write.
+    pub fn client(&self) -> Client {
+        Client::of(self.core().clone())
     }
 }
 

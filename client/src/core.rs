@@ -1,6 +1,6 @@
 //! State shared by all handles of a client: the caller, the transaction sessions and the tracer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -29,6 +29,8 @@ struct NamespaceState {
     /// The same for each partition, by namespace with partition suffix.
     bound: Mutex<BTreeMap<Arc<str>, Arc<Session>>>,
     counts: Counts,
+    /// The queues that are known to be workflows.
+    workflows: Mutex<BTreeSet<String>>,
 }
 
 impl Core {
@@ -58,6 +60,10 @@ impl Core {
 
     pub(crate) fn counts(&self) -> &Counts {
         &self.shared.counts
+    }
+
+    pub(crate) fn known_workflows(&self) -> &Mutex<BTreeSet<String>> {
+        &self.shared.workflows
     }
 
     /// Commits a transaction at most once, in this partition's session.

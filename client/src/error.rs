@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use quorate_terms::partitions::PARTITIONS_MAX;
+use quorate_terms::workflows::RunState;
 
 pub use crate::reason::Reason;
 
@@ -109,6 +110,16 @@ pub enum Error {
         /// Description of the decoding error.
         problem: String,
     },
+    /// A workflow run has no result.
+    #[error("{}", describe_run(id, *state, error))]
+    Run {
+        /// The run's id.
+        id: String,
+        /// Its state, such as failed or parked.
+        state: RunState,
+        /// Why it failed or is parked.
+        error: String,
+    },
     /// The producer or consumer was closed or dropped.
     #[error("the {0} is closed")]
     Closed(&'static str),
@@ -136,6 +147,7 @@ impl Error {
             | Self::Encode(_)
             | Self::Decode { .. }
             | Self::WrongType { .. }
+            | Self::Run { .. }
             | Self::Closed(_)
             | Self::Protocol(_) => false,
         }
@@ -177,6 +189,8 @@ impl Error {
                 "fix the consumer's message type, or park such messages to stop their redelivery".into()
             }
             Self::WrongType { .. } => "request the type it was written as, or read the raw bytes".into(),
+            Self::Run { state: RunState::Parked, .. } => "fix the cause, then resume or cancel the run".into(),
+            Self::Run { .. } => "see its timeline with `quorate workflow show`".into(),
             Self::Closed(what) => format!("open a new {what}"),
             Self::Protocol(_) => "check that the client and server versions are compatible".into(),
         }
@@ -403,6 +417,15 @@ fn describe_unknown(cause: &Error) -> String {
     match cause.is_committed() {
         true => cause.to_string(),
         false => format!("outcome unknown, the request may or may not have been applied: {cause}"),
+    }
+}
+
+fn describe_run(id: &str, state: RunState, error: &str) -> String {
+    match state {
+        RunState::Failed => format!("the run {id:?} has failed: {error}"),
+        RunState::Parked => format!("the run {id:?} is parked: {error}"),
+        RunState::Cancelled => format!("the run {id:?} was cancelled"),
+        _ => format!("the run {id:?} is still {state}"),
     }
 }
 

@@ -50,6 +50,9 @@
 //! # }
 //! ```
 //!
+//! A process of several steps, waits and compensations is best written as a [`Workflow`]: one
+//! function that survives crashes. [`Run`] has an example.
+//!
 //! Producer and consumer sessions survive disconnects and leader changes. See [`Producer`] for the
 //! behaviour on timeout. A [`Consumer`] resumes its unsettled leases, and messages that the
 //! application still holds are not delivered twice.
@@ -94,6 +97,7 @@ mod redirects;
 mod request;
 mod router;
 mod routes;
+mod runs;
 mod schedules;
 mod select;
 mod session;
@@ -107,6 +111,7 @@ mod trace;
 mod transaction;
 mod users;
 mod worker;
+mod workflow;
 
 pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset,
@@ -141,6 +146,7 @@ pub use queues::{Peek, Queues, Which};
 pub use random::{Random, SystemRandom};
 pub use reader::{Reader, StoredMessage};
 pub use request::{REPLY_PARTITION, REPLY_TO};
+pub use runs::{EntryKind, RunDetails, RunId, RunInfo, RunPage, RunState, TimelineEntry};
 pub use schedules::{Cron, Schedule, Schedules};
 pub use select::{Filter, Selector, Start};
 pub use settings::{
@@ -156,3 +162,9 @@ pub use trace::{ScopeTracer, TRACEPARENT, TRACESTATE, TraceContext, Tracer};
 pub use transaction::{Committed, Placed, Skipped, Tolerance, Transaction};
 pub use users::{Grant, NewUser, Permission, Proof, Resource, Token, User, Users};
 pub use worker::{Batches, Handled, Job, OnConflict, OnUndecodable, Worker, Working};
+#[doc(hidden)]
+pub use workflow::engine;
+pub use workflow::{
+    Fail, Local, LocalStep, Mismatch, QueueStep, Queued, Run, RunError, Signal, Started, Step,
+    StepBuilder, Workflow, WorkflowWorker,
+};

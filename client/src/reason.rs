@@ -146,6 +146,12 @@ reasons! {
     /// The request is committed, but has not reached another partition yet. Do not repeat
     /// it.
     InTransit = "IN_TRANSIT",
+    /// The workflow has no run with that id. It was never started, or is no longer kept.
+    UnknownRun = "UNKNOWN_RUN",
+    /// The workflow run has already ended.
+    RunFinished = "RUN_FINISHED",
+    /// The journal of the workflow run is at its limit.
+    JournalFull = "JOURNAL_FULL",
     // end generated
 }
 

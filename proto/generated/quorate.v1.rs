@@ -783,6 +783,10 @@ pub struct Attach {
     /// exchange takes it. Ignored before format version 6.
     #[prost(bool, tag = "11")]
     pub discards: bool,
+    /// The consumer executes runs. Required for a workflow, and refused for any
+    /// other queue.
+    #[prost(bool, tag = "12")]
+    pub executes_runs: bool,
 }
 /// Sets the session's credit (prefetch limit); 0 stops new deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3146,6 +3150,20 @@ pub struct QueueSettings {
     /// queue keeps its setting, and a new one has the default.
     #[prost(enumeration = "Compression", tag = "9")]
     pub compression: i32,
+    /// Each message starts a run; see the Workflows service. Fixed when the queue
+    /// is created. An update keeps this and the next three settings if they are
+    /// absent. Since format version 7.
+    #[prost(bool, optional, tag = "10")]
+    pub workflow: ::core::option::Option<bool>,
+    /// How long a finished run is kept, in milliseconds. 0 means 7 days.
+    #[prost(uint64, optional, tag = "11")]
+    pub keep_runs_ms: ::core::option::Option<u64>,
+    /// A run parks once its journal has this many entries. 0 means 25,000.
+    #[prost(uint64, optional, tag = "12")]
+    pub journal_entries: ::core::option::Option<u64>,
+    /// A run parks once its journal has this size. 0 means 64 MiB.
+    #[prost(uint64, optional, tag = "13")]
+    pub journal_bytes: ::core::option::Option<u64>,
 }
 /// Retention policy. It applies to whole publish batches. Every field except
 /// until_done is a limit, and a batch is deleted once it exceeds any limit that
@@ -4810,6 +4828,1006 @@ pub mod queues_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShowRunRequest {
+    /// Empty means "default".
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub workflow: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+    /// The number of the first entry to read.
+    #[prost(uint64, tag = "4")]
+    pub from: u64,
+    /// The maximum number of entries, at most 1000. A page may be shorter.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+    /// Waits up to this long, at most 60 s, until the run has ended or is parked.
+    #[prost(uint64, tag = "6")]
+    pub wait_ms: u64,
+    /// Also stops waiting once the entry `from` is there, unless the run's own
+    /// worker has recorded it.
+    #[prost(bool, tag = "7")]
+    pub until_entry: bool,
+    /// If set, the run whose message has this position is read. A worker needs it,
+    /// because the messages of waiters can share an id.
+    #[prost(uint64, tag = "8")]
+    pub position: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ShowRunResponse {
+    #[prost(message, optional, tag = "1")]
+    pub run: ::core::option::Option<Run>,
+    /// In RUN_STATE_COMPLETED.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub result: ::prost::bytes::Bytes,
+    /// The stack trace of the run's error; may be empty.
+    #[prost(string, tag = "3")]
+    pub stack: ::prost::alloc::string::String,
+    /// In RUN_STATE_QUEUED: the id of the earlier run that holds its key, if any.
+    #[prost(string, tag = "4")]
+    pub behind: ::prost::alloc::string::String,
+    /// From before the latest restart, only the signals that were unread then.
+    #[prost(message, repeated, tag = "5")]
+    pub entries: ::prost::alloc::vec::Vec<JournalEntry>,
+    /// The `from` of the next page.
+    #[prost(uint64, tag = "6")]
+    pub next: u64,
+    /// The number after the journal's last entry.
+    #[prost(uint64, tag = "7")]
+    pub end: u64,
+    /// The `sequence` of the run's next record.
+    #[prost(uint64, tag = "8")]
+    pub records: u64,
+    /// The cluster's time. Every later entry has this time or a later one.
+    #[prost(uint64, tag = "9")]
+    pub now_ms: u64,
+    /// The workflow's limits on a journal.
+    #[prost(uint64, tag = "10")]
+    pub journal_entries: u64,
+    #[prost(uint64, tag = "11")]
+    pub journal_bytes: u64,
+    /// The workflow's attempts and backoff, which also apply to its steps.
+    #[prost(message, optional, tag = "12")]
+    pub settings: ::core::option::Option<SubscriptionSettings>,
+    /// How many workers the workflow has in this partition.
+    #[prost(uint32, tag = "13")]
+    pub workers: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRunsRequest {
+    /// Empty means "default".
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub workflow: ::prost::alloc::string::String,
+    /// Unspecified lists all states.
+    #[prost(enumeration = "RunState", tag = "3")]
+    pub state: i32,
+    /// The cursor of a run, or the `next` of a page, from any partition. Empty
+    /// starts at the beginning.
+    #[prost(string, tag = "4")]
+    pub after: ::prost::alloc::string::String,
+    /// The maximum number of runs, at most 1000.
+    #[prost(uint32, tag = "5")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRunsResponse {
+    /// A page may be short, or even empty, although more follow.
+    #[prost(message, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<Run>,
+    /// Where the list continues; empty at its end.
+    #[prost(string, tag = "2")]
+    pub next: ::prost::alloc::string::String,
+    /// The number of all runs in each state, in the order of RunState.
+    #[prost(uint64, repeated, tag = "3")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateRunRequest {
+    /// Empty means "default".
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub workflow: ::prost::alloc::string::String,
+    /// Empty checks only that the queue is a workflow.
+    #[prost(string, tag = "3")]
+    pub id: ::prost::alloc::string::String,
+    /// Fails with RUN_FINISHED if the run has ended.
+    #[prost(bool, tag = "4")]
+    pub unfinished: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LocateRunResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Run {
+    /// The id of its message, or "@PARTITION.POSITION" if that has none.
+    #[prost(string, tag = "1")]
+    pub id: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    /// The position of its message.
+    #[prost(uint64, tag = "3")]
+    pub position: u64,
+    #[prost(enumeration = "RunState", tag = "4")]
+    pub state: i32,
+    /// In Unix milliseconds (cluster clock), like all times here.
+    #[prost(uint64, tag = "5")]
+    pub started_ms: u64,
+    /// 0 while it is unfinished.
+    #[prost(uint64, tag = "6")]
+    pub ended_ms: u64,
+    /// In RUN_STATE_WAITING: a description of what it waits for.
+    #[prost(string, tag = "7")]
+    pub waiting_for: ::prost::alloc::string::String,
+    /// In RUN_STATE_WAITING: when it is ready at the latest; 0 if only a new entry
+    /// wakes it.
+    #[prost(uint64, tag = "8")]
+    pub wakes_ms: u64,
+    /// Why it failed, is parked, or is retried.
+    #[prost(string, tag = "9")]
+    pub error: ::prost::alloc::string::String,
+    /// In RUN_STATE_RUNNING: the name of its worker.
+    #[prost(string, tag = "10")]
+    pub worker: ::prost::alloc::string::String,
+    /// How many of its signals it has not consumed.
+    #[prost(uint64, tag = "11")]
+    pub unread: u64,
+    #[prost(bool, tag = "12")]
+    pub cancel_requested: bool,
+    /// In a list: its place, as four numbers joined by dots. The lists of all
+    /// partitions are merged by comparing those numbers.
+    #[prost(string, tag = "13")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// An entry of a run's journal. The server does not interpret names or values.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct JournalEntry {
+    /// The server sets the number and the time.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    #[prost(enumeration = "JournalKind", tag = "3")]
+    pub kind: i32,
+    /// An operation with its occurrence, such as "reserve#2", or the name of an
+    /// event or a patch.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// An input, a result or a signal's value; at most 1 MiB.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub value: ::prost::bytes::Bytes,
+    /// A reason of at most 256 bytes, optionally followed by a NUL and a stack
+    /// trace.
+    #[prost(string, tag = "6")]
+    pub error: ::prost::alloc::string::String,
+    /// The id of a step, of its message, or of a signal. In a start: the seed of the
+    /// run's step ids, if it has one.
+    #[prost(string, tag = "7")]
+    pub id: ::prost::alloc::string::String,
+    /// The queue of a step's message.
+    #[prost(string, tag = "8")]
+    pub queue: ::prost::alloc::string::String,
+    /// The start of a step's argument, for display; at most 512 bytes.
+    #[prost(string, tag = "9")]
+    pub argument: ::prost::alloc::string::String,
+    /// A hash of the whole argument; 0 if there is none. In a sleep until a time:
+    /// that time.
+    #[prost(fixed64, tag = "10")]
+    pub fingerprint: u64,
+    /// A step's attempt, from 1.
+    #[prost(uint32, tag = "11")]
+    pub attempt: u32,
+    /// The length of a wait or a backoff. A wait without one never times out.
+    #[prost(uint64, optional, tag = "12")]
+    pub duration_ms: ::core::option::Option<u64>,
+    /// A signal and the JOURNAL_KIND_RECEIVED that consumed it have each other's
+    /// number. 0 in an unread signal.
+    #[prost(uint64, tag = "13")]
+    pub link: u64,
+    /// In a resume: replay accepts changed arguments in all earlier entries.
+    #[prost(bool, tag = "14")]
+    pub ignores_arguments: bool,
+    /// In a resume: the run publishes the messages of its open steps again.
+    #[prost(bool, tag = "15")]
+    pub republishes: bool,
+    /// In a step's retry: its function has or may have returned without a record.
+    /// A cancellation therefore does not abandon the step, if it has an undo.
+    #[prost(bool, tag = "16")]
+    pub has_returned: bool,
+}
+/// Appends entries to the journal of a run, and may end its lease. It fails with
+/// STALE_LEASE unless both the token and the sequence are current. It resets the
+/// run's counts of attempts and deaths.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RunRecord {
+    #[prost(string, tag = "1")]
+    pub workflow: ::prost::alloc::string::String,
+    /// The position of the run's message, and the token of its lease.
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    #[prost(uint64, tag = "3")]
+    pub token: u64,
+    /// How many records the run has had.
+    #[prost(uint64, tag = "4")]
+    pub sequence: u64,
+    /// At most 256, of 8 MiB in total.
+    #[prost(message, repeated, tag = "5")]
+    pub entries: ::prost::alloc::vec::Vec<JournalEntry>,
+    #[prost(enumeration = "AfterRecord", tag = "6")]
+    pub then: i32,
+    /// With AFTER_RECORD_SUSPEND: when the run is ready again; 0 means only after
+    /// a new entry.
+    #[prost(uint64, tag = "7")]
+    pub until_ms: u64,
+    /// The number of the first entry that the worker has not seen. If it existed
+    /// before this record, a suspended run is ready at once.
+    #[prost(uint64, tag = "8")]
+    pub seen: u64,
+    /// What the run waits for, an error as in JournalEntry, or the seed after a
+    /// restart.
+    #[prost(string, tag = "9")]
+    pub text: ::prost::alloc::string::String,
+    /// The run's result, or its input after a restart.
+    #[prost(bytes = "bytes", tag = "10")]
+    pub value: ::prost::bytes::Bytes,
+}
+/// Where the entries of a RunRecord went.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Journaled {
+    /// The number of the first one.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// The worker should suspend the run as soon as it can, so that it is
+    /// replayed. Only `quorate chaos` sets it.
+    #[prost(bool, tag = "3")]
+    pub replays: bool,
+}
+/// Connects a published batch of one message with a run. The message's key, id
+/// or partition must lead to the partition of that run.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RunAddress {
+    /// Zero-based index of the batch in TransactRequest.publish.
+    #[prost(uint32, tag = "1")]
+    pub nth: u32,
+    #[prost(enumeration = "RunAddressKind", tag = "2")]
+    pub kind: i32,
+    /// The id of the run that gets the message. Empty for a step.
+    #[prost(string, tag = "3")]
+    pub run: ::prost::alloc::string::String,
+    /// The name of the step or the event.
+    #[prost(string, tag = "4")]
+    pub name: ::prost::alloc::string::String,
+    /// The id of the step. For a signal, an optional id that deduplicates it
+    /// within its run.
+    #[prost(string, tag = "5")]
+    pub id: ::prost::alloc::string::String,
+    /// The subscription that serves the step. Empty means "default".
+    #[prost(string, tag = "6")]
+    pub subscription: ::prost::alloc::string::String,
+    /// See JournalEntry.
+    #[prost(bool, tag = "7")]
+    pub ignores_arguments: bool,
+    #[prost(bool, tag = "8")]
+    pub republishes: bool,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RunState {
+    Unspecified = 0,
+    /// It waits for a worker, or for an earlier run with its key.
+    Queued = 1,
+    Running = 2,
+    /// It waits for a time, an event, a step on a queue or a retry.
+    Waiting = 3,
+    /// It needs to be resumed or cancelled.
+    Parked = 4,
+    Failed = 5,
+    Cancelled = 6,
+    Completed = 7,
+}
+impl RunState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RUN_STATE_UNSPECIFIED",
+            Self::Queued => "RUN_STATE_QUEUED",
+            Self::Running => "RUN_STATE_RUNNING",
+            Self::Waiting => "RUN_STATE_WAITING",
+            Self::Parked => "RUN_STATE_PARKED",
+            Self::Failed => "RUN_STATE_FAILED",
+            Self::Cancelled => "RUN_STATE_CANCELLED",
+            Self::Completed => "RUN_STATE_COMPLETED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RUN_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RUN_STATE_QUEUED" => Some(Self::Queued),
+            "RUN_STATE_RUNNING" => Some(Self::Running),
+            "RUN_STATE_WAITING" => Some(Self::Waiting),
+            "RUN_STATE_PARKED" => Some(Self::Parked),
+            "RUN_STATE_FAILED" => Some(Self::Failed),
+            "RUN_STATE_CANCELLED" => Some(Self::Cancelled),
+            "RUN_STATE_COMPLETED" => Some(Self::Completed),
+            _ => None,
+        }
+    }
+}
+/// The server writes the kinds below 32, and workers the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum JournalKind {
+    Unspecified = 0,
+    /// The run began or restarted with this input. The name is its parent's.
+    Started = 1,
+    Signal = 2,
+    Cancel = 3,
+    Resume = 4,
+    /// A step's message was acknowledged.
+    Returned = 5,
+    /// A step's message finished in another way, or its worker reported a failure.
+    Rejected = 6,
+    /// A step's message was purged or skipped by a seek, or its queue or
+    /// subscription is gone.
+    Missing = 7,
+    /// The run's end.
+    Completed = 8,
+    Failed = 9,
+    Cancelled = 10,
+    /// With an error: the step succeeded, but its result could not be stored.
+    StepDone = 32,
+    /// An attempt failed, and the step is tried again.
+    StepRetry = 33,
+    StepFailed = 34,
+    /// A step was not started or retried, because the run is ending.
+    StepCancelled = 35,
+    /// A step's message was published.
+    Called = 36,
+    /// A sleep or a wait for an event began.
+    Waiting = 37,
+    /// A wait consumed a signal.
+    Received = 38,
+    /// A wait reached its deadline.
+    Elapsed = 39,
+    /// A wait was no longer needed.
+    Withdrawn = 40,
+    /// The run took the new branch of a patch.
+    Patched = 41,
+    /// The run has failed or was cancelled, and undoes its steps.
+    Compensating = 42,
+    /// A child run was asked to cancel.
+    CancelSent = 43,
+    Parked = 44,
+}
+impl JournalKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "JOURNAL_KIND_UNSPECIFIED",
+            Self::Started => "JOURNAL_KIND_STARTED",
+            Self::Signal => "JOURNAL_KIND_SIGNAL",
+            Self::Cancel => "JOURNAL_KIND_CANCEL",
+            Self::Resume => "JOURNAL_KIND_RESUME",
+            Self::Returned => "JOURNAL_KIND_RETURNED",
+            Self::Rejected => "JOURNAL_KIND_REJECTED",
+            Self::Missing => "JOURNAL_KIND_MISSING",
+            Self::Completed => "JOURNAL_KIND_COMPLETED",
+            Self::Failed => "JOURNAL_KIND_FAILED",
+            Self::Cancelled => "JOURNAL_KIND_CANCELLED",
+            Self::StepDone => "JOURNAL_KIND_STEP_DONE",
+            Self::StepRetry => "JOURNAL_KIND_STEP_RETRY",
+            Self::StepFailed => "JOURNAL_KIND_STEP_FAILED",
+            Self::StepCancelled => "JOURNAL_KIND_STEP_CANCELLED",
+            Self::Called => "JOURNAL_KIND_CALLED",
+            Self::Waiting => "JOURNAL_KIND_WAITING",
+            Self::Received => "JOURNAL_KIND_RECEIVED",
+            Self::Elapsed => "JOURNAL_KIND_ELAPSED",
+            Self::Withdrawn => "JOURNAL_KIND_WITHDRAWN",
+            Self::Patched => "JOURNAL_KIND_PATCHED",
+            Self::Compensating => "JOURNAL_KIND_COMPENSATING",
+            Self::CancelSent => "JOURNAL_KIND_CANCEL_SENT",
+            Self::Parked => "JOURNAL_KIND_PARKED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "JOURNAL_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "JOURNAL_KIND_STARTED" => Some(Self::Started),
+            "JOURNAL_KIND_SIGNAL" => Some(Self::Signal),
+            "JOURNAL_KIND_CANCEL" => Some(Self::Cancel),
+            "JOURNAL_KIND_RESUME" => Some(Self::Resume),
+            "JOURNAL_KIND_RETURNED" => Some(Self::Returned),
+            "JOURNAL_KIND_REJECTED" => Some(Self::Rejected),
+            "JOURNAL_KIND_MISSING" => Some(Self::Missing),
+            "JOURNAL_KIND_COMPLETED" => Some(Self::Completed),
+            "JOURNAL_KIND_FAILED" => Some(Self::Failed),
+            "JOURNAL_KIND_CANCELLED" => Some(Self::Cancelled),
+            "JOURNAL_KIND_STEP_DONE" => Some(Self::StepDone),
+            "JOURNAL_KIND_STEP_RETRY" => Some(Self::StepRetry),
+            "JOURNAL_KIND_STEP_FAILED" => Some(Self::StepFailed),
+            "JOURNAL_KIND_STEP_CANCELLED" => Some(Self::StepCancelled),
+            "JOURNAL_KIND_CALLED" => Some(Self::Called),
+            "JOURNAL_KIND_WAITING" => Some(Self::Waiting),
+            "JOURNAL_KIND_RECEIVED" => Some(Self::Received),
+            "JOURNAL_KIND_ELAPSED" => Some(Self::Elapsed),
+            "JOURNAL_KIND_WITHDRAWN" => Some(Self::Withdrawn),
+            "JOURNAL_KIND_PATCHED" => Some(Self::Patched),
+            "JOURNAL_KIND_COMPENSATING" => Some(Self::Compensating),
+            "JOURNAL_KIND_CANCEL_SENT" => Some(Self::CancelSent),
+            "JOURNAL_KIND_PARKED" => Some(Self::Parked),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AfterRecord {
+    /// The worker keeps the lease.
+    Unspecified = 0,
+    /// The run keeps its key, but needs no worker until its time or next entry.
+    Suspend = 1,
+    Park = 2,
+    /// The run begins again. Only its unread signals stay in the journal.
+    Restart = 3,
+    Complete = 4,
+    Fail = 5,
+    Cancel = 6,
+}
+impl AfterRecord {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "AFTER_RECORD_UNSPECIFIED",
+            Self::Suspend => "AFTER_RECORD_SUSPEND",
+            Self::Park => "AFTER_RECORD_PARK",
+            Self::Restart => "AFTER_RECORD_RESTART",
+            Self::Complete => "AFTER_RECORD_COMPLETE",
+            Self::Fail => "AFTER_RECORD_FAIL",
+            Self::Cancel => "AFTER_RECORD_CANCEL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "AFTER_RECORD_UNSPECIFIED" => Some(Self::Unspecified),
+            "AFTER_RECORD_SUSPEND" => Some(Self::Suspend),
+            "AFTER_RECORD_PARK" => Some(Self::Park),
+            "AFTER_RECORD_RESTART" => Some(Self::Restart),
+            "AFTER_RECORD_COMPLETE" => Some(Self::Complete),
+            "AFTER_RECORD_FAIL" => Some(Self::Fail),
+            "AFTER_RECORD_CANCEL" => Some(Self::Cancel),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum RunAddressKind {
+    /// A step: the message is stored as usual, and its outcome is appended to the
+    /// journal of the transaction's record.
+    Unspecified = 0,
+    /// The message's body becomes a signal.
+    Signal = 1,
+    Cancel = 2,
+    /// Ends the run at once, without undoing its steps.
+    ForceCancel = 3,
+    /// Makes a parked or waiting run ready.
+    Resume = 4,
+    /// Cancels the run if it is an unfinished child of the record's run.
+    CancelChild = 5,
+}
+impl RunAddressKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RUN_ADDRESS_KIND_UNSPECIFIED",
+            Self::Signal => "RUN_ADDRESS_KIND_SIGNAL",
+            Self::Cancel => "RUN_ADDRESS_KIND_CANCEL",
+            Self::ForceCancel => "RUN_ADDRESS_KIND_FORCE_CANCEL",
+            Self::Resume => "RUN_ADDRESS_KIND_RESUME",
+            Self::CancelChild => "RUN_ADDRESS_KIND_CANCEL_CHILD",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RUN_ADDRESS_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "RUN_ADDRESS_KIND_SIGNAL" => Some(Self::Signal),
+            "RUN_ADDRESS_KIND_CANCEL" => Some(Self::Cancel),
+            "RUN_ADDRESS_KIND_FORCE_CANCEL" => Some(Self::ForceCancel),
+            "RUN_ADDRESS_KIND_RESUME" => Some(Self::Resume),
+            "RUN_ADDRESS_KIND_CANCEL_CHILD" => Some(Self::CancelChild),
+            _ => None,
+        }
+    }
+}
+/// Generated client implementations.
+pub mod workflows_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// Reads the runs of workflows. All reads are linearizable, and concern one
+    /// partition. Since format version 7.
+    ///
+    /// A workflow is a queue with the setting `workflow`, and any publish to it
+    /// starts a run. Transactions signal, cancel, resume and execute runs; see
+    /// TransactRequest.record and TransactRequest.addresses.
+    #[derive(Debug, Clone)]
+    pub struct WorkflowsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl WorkflowsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> WorkflowsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> WorkflowsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            WorkflowsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Reads a run, and a page of its journal. Fails with UNKNOWN_RUN if there is
+        /// none with this id. Needs `peek` or `consume`.
+        pub async fn show(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ShowRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ShowRunResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Workflows/Show",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Workflows", "Show"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Lists unfinished runs from the oldest, and then failed, cancelled and
+        /// completed ones from the latest. Needs `peek`.
+        pub async fn list(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRunsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRunsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Workflows/List",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Workflows", "List"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Succeeds if the partition has this run. Needs any permission on the
+        /// workflow.
+        pub async fn locate(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LocateRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LocateRunResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Workflows/Locate",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Workflows", "Locate"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod workflows_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with WorkflowsServer.
+    #[async_trait]
+    pub trait Workflows: std::marker::Send + std::marker::Sync + 'static {
+        /// Reads a run, and a page of its journal. Fails with UNKNOWN_RUN if there is
+        /// none with this id. Needs `peek` or `consume`.
+        async fn show(
+            &self,
+            request: tonic::Request<super::ShowRunRequest>,
+        ) -> std::result::Result<tonic::Response<super::ShowRunResponse>, tonic::Status>;
+        /// Lists unfinished runs from the oldest, and then failed, cancelled and
+        /// completed ones from the latest. Needs `peek`.
+        async fn list(
+            &self,
+            request: tonic::Request<super::ListRunsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRunsResponse>,
+            tonic::Status,
+        >;
+        /// Succeeds if the partition has this run. Needs any permission on the
+        /// workflow.
+        async fn locate(
+            &self,
+            request: tonic::Request<super::LocateRunRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LocateRunResponse>,
+            tonic::Status,
+        >;
+    }
+    /// Reads the runs of workflows. All reads are linearizable, and concern one
+    /// partition. Since format version 7.
+    ///
+    /// A workflow is a queue with the setting `workflow`, and any publish to it
+    /// starts a run. Transactions signal, cancel, resume and execute runs; see
+    /// TransactRequest.record and TransactRequest.addresses.
+    #[derive(Debug)]
+    pub struct WorkflowsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> WorkflowsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for WorkflowsServer<T>
+    where
+        T: Workflows,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quorate.v1.Workflows/Show" => {
+                    #[allow(non_camel_case_types)]
+                    struct ShowSvc<T: Workflows>(pub Arc<T>);
+                    impl<T: Workflows> tonic::server::UnaryService<super::ShowRunRequest>
+                    for ShowSvc<T> {
+                        type Response = super::ShowRunResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ShowRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Workflows>::show(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ShowSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Workflows/List" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListSvc<T: Workflows>(pub Arc<T>);
+                    impl<
+                        T: Workflows,
+                    > tonic::server::UnaryService<super::ListRunsRequest>
+                    for ListSvc<T> {
+                        type Response = super::ListRunsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRunsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Workflows>::list(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Workflows/Locate" => {
+                    #[allow(non_camel_case_types)]
+                    struct LocateSvc<T: Workflows>(pub Arc<T>);
+                    impl<
+                        T: Workflows,
+                    > tonic::server::UnaryService<super::LocateRunRequest>
+                    for LocateSvc<T> {
+                        type Response = super::LocateRunResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LocateRunRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Workflows>::locate(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LocateSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for WorkflowsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quorate.v1.Workflows";
+    impl<T> tonic::server::NamedService for WorkflowsServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitRequest {
     /// 1 to 128 independent transactions.
@@ -4882,6 +5900,17 @@ pub struct TransactRequest {
     /// 7. Older servers ignore this field, so also add the requirement `joins`.
     #[prost(message, repeated, tag = "13")]
     pub joins: ::prost::alloc::vec::Vec<Join>,
+    /// Entries for a workflow run, applied before the publishes. This and the next
+    /// two fields are as new as `joins`, and need the same requirement.
+    #[prost(message, optional, boxed, tag = "14")]
+    pub record: ::core::option::Option<::prost::alloc::boxed::Box<RunRecord>>,
+    /// In ascending order of `nth`. At most one cancels or resumes a run.
+    #[prost(message, repeated, tag = "15")]
+    pub addresses: ::prost::alloc::vec::Vec<RunAddress>,
+    /// Ascending indexes of acknowledgements in `settle` whose report is an error,
+    /// as in JournalEntry. If such a message is a workflow's step, the step fails.
+    #[prost(uint32, repeated, tag = "16")]
+    pub failures: ::prost::alloc::vec::Vec<u32>,
     /// Older servers ignore it.
     #[prost(enumeration = "Arrival", tag = "20")]
     pub arrival: i32,
@@ -5083,6 +6112,9 @@ pub struct TransactResponse {
     /// follow the others in `versions` and `published`.
     #[prost(enumeration = "JoinOutcome", repeated, tag = "6")]
     pub outcomes: ::prost::alloc::vec::Vec<i32>,
+    /// Set if the transaction has a record.
+    #[prost(message, optional, tag = "7")]
+    pub journaled: ::core::option::Option<Journaled>,
     /// Some messages may not have reached their partitions yet; see Arrival.
     #[prost(bool, tag = "20")]
     pub in_transit: bool,

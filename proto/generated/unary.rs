@@ -21,6 +21,9 @@ impl Unary for crate::v1::PeekRequest { const PATH: &str = "/quorate.v1.Queues/P
 impl Unary for crate::v1::StatRequest { const PATH: &str = "/quorate.v1.Queues/Stat"; type Answer = crate::v1::StatResponse; }
 impl Unary for crate::v1::TraceRequest { const PATH: &str = "/quorate.v1.Queues/Trace"; type Answer = crate::v1::TraceResponse; }
 impl Unary for crate::v1::MessageStatusRequest { const PATH: &str = "/quorate.v1.Queues/MessageStatus"; type Answer = crate::v1::MessageStatusResponse; }
+impl Unary for crate::v1::ShowRunRequest { const PATH: &str = "/quorate.v1.Workflows/Show"; type Answer = crate::v1::ShowRunResponse; }
+impl Unary for crate::v1::ListRunsRequest { const PATH: &str = "/quorate.v1.Workflows/List"; type Answer = crate::v1::ListRunsResponse; }
+impl Unary for crate::v1::LocateRunRequest { const PATH: &str = "/quorate.v1.Workflows/Locate"; type Answer = crate::v1::LocateRunResponse; }
 impl Unary for crate::v1::OpenProducer { const PATH: &str = "/quorate.v1.Transactions/Open"; type Answer = crate::v1::ProducerOpened; }
 impl Unary for crate::v1::TransactRequest { const PATH: &str = "/quorate.v1.Transactions/Transact"; type Answer = crate::v1::TransactResponse; }
 impl Unary for crate::v1::GetKvRequest { const PATH: &str = "/quorate.v1.Kv/Get"; type Answer = crate::v1::GetKvResponse; }

@@ -13,7 +13,7 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic_prost::{ProstCodec, ProstDecoder};
 
 /// The maximum parts of a request: its fields and their fields. A transaction at all its limits has
-/// fewer than half as many.
+/// fewer than half as many, apart from a workflow's record.
 pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
 /// The limit on a message type's parts: [`REQUEST_PARTS_MAX`] if clients send it.
@@ -247,7 +247,45 @@ mod tests {
             take_parked: vec![parked; 256],
             joins: vec![join; 256],
             arrival: 2,
+            ..v1::TransactRequest::default()
         }
+    }
+
+    #[test]
+    fn largest_record_of_a_workflow_is_decoded() {
+        let name = || "n".to_owned();
+        let request = v1::TransactRequest {
+            addresses: vec![
+                v1::RunAddress {
+                    nth: 1,
+                    kind: 1,
+                    run: name(),
+                    name: name(),
+                    id: name(),
+                    ..v1::RunAddress::default()
+                };
+                256
+            ],
+            failures: vec![1; 512],
+            record: Some(Box::new(v1::RunRecord {
+                entries: vec![
+                    v1::JournalEntry {
+                        kind: 1,
+                        name: name(),
+                        value: name().into(),
+                        error: name(),
+                        argument: name(),
+                        fingerprint: 1,
+                        attempt: 1,
+                        ..v1::JournalEntry::default()
+                    };
+                    256
+                ],
+                ..v1::RunRecord::default()
+            })),
+            ..largest_request()
+        };
+        assert!(decodes::<v1::TransactRequest>(&request.encode_to_vec()));
     }
 
     #[test]

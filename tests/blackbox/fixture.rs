@@ -7,9 +7,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 use quorate_client::{
-    Client, Consumer, Cron, Delivery, DeliveryOrder, Filter, Grant, Message, NewQueue, NewUser,
-    OnExhausted, Permission, QueueSettings, Quotas, Raw, Resource, Start, SubscriptionSettings,
+    Client, Consumer, Cron, Delivery, DeliveryOrder, Fail, Filter, Grant, Message, NewQueue,
+    NewUser, OnExhausted, Permission, QueueSettings, Quotas, Raw, Resource, Run, Start,
+    SubscriptionSettings, Workflow,
 };
+use serde_json::Value;
 
 use crate::harness::s;
 
@@ -250,4 +252,42 @@ async fn attach(client: &Client, subscription: &str) -> Consumer<Bytes, Raw> {
         .subscription(subscription)
         .credit(1);
     consumer.attach().await.expect("a consumer")
+}
+
+/// Reserves its input, and returns the value of the event `payment`.
+pub fn checkout(client: &Client) -> Workflow<Value, Value> {
+    client.workflow("checkout", |run: Run, order: Value| async move {
+        run.step(
+            "reserve",
+            |order: Value| async { Ok::<_, Fail>(order) },
+            order,
+        )
+        .await?;
+        run.event("payment", s(86_400)).await
+    })
+}
+
+/// Adds the workflow `checkout`, with the completed run `o-1` and the waiting run `o-7`.
+pub async fn add_runs(client: &Client) {
+    let checkout = checkout(client);
+    let worker = checkout.worker().start();
+    for id in ["o-1", "o-7"] {
+        let order = Message::new(Value::from(500)).id(id).key("anna");
+        checkout.start(order).await.expect("a run");
+    }
+    checkout
+        .signal("o-1", "payment", &true)
+        .await
+        .expect("a signal");
+    while checkout
+        .show("o-7")
+        .await
+        .expect("the run")
+        .run
+        .waiting_for
+        .is_none()
+    {
+        tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+    }
+    worker.stop().await.expect("the worker stops");
 }

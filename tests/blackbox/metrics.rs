@@ -58,6 +58,9 @@ fn every_node_exports_the_documented_metrics() {
         .fails(1, &["UNKNOWN_QUEUE"]);
     cluster.quorate(&["receive", "orders", "--count", "1"]).ok();
     cluster.quorate(&["kv", "put", "key", "value"]).ok();
+    cluster
+        .quorate(&["queue", "create", "checkout", "--workflow"])
+        .ok();
     let leader = cluster.leader();
     let (status, page) = cluster.nodes()[leader].get("/metrics");
     assert_eq!(status, 200);

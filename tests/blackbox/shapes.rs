@@ -8,6 +8,7 @@ mod partitioned;
 #[path = "../released/check.rs"]
 mod released;
 mod shape;
+mod workflows;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -60,6 +61,7 @@ fn verbs() -> Vec<Pinned> {
         operations_shapes(),
         exchange_shapes(),
         namespace_shapes(),
+        workflows::shapes(),
         user_shapes(),
     ]
     .concat();
@@ -108,6 +110,7 @@ fn queue_shapes() -> Vec<Pinned> {
                 QUEUE,
                 LIMITS,
                 "stat:@stat consumers:number compression:text options?:@options",
+                "workflow:bool keep_runs_ms:number journal_entries:number journal_bytes:number",
             ]),
             &[
                 "queue show newest",
@@ -516,6 +519,8 @@ fn every_json_command_has_a_pinned_schema() {
     pinned.extend(["shard show", "shard move", "shard refound"].map(Into::into));
     // `definitions.rs` has these.
     pinned.extend(["export".into(), "import".into()]);
+    // It prints the run's own JSON.
+    pinned.insert("workflow result".into());
     // `user_chaos.rs` has this.
     pinned.insert("chaos".into());
     // `tests/kafka/protocol` has these.
@@ -528,6 +533,7 @@ fn json_output_matches_the_pinned_keys_and_types() {
     let cluster = Cluster::start(3, &[]);
     runtime().block_on(fixture::reset(&cluster.client(s(30))));
     let _held = add_extra_data(&cluster);
+    runtime().block_on(fixture::add_runs(&cluster.client(s(30))));
     let mut wrong = Vec::new();
     let mut token = None::<PathBuf>;
     let dir = cluster.dir().to_str().expect("a path in UTF-8");

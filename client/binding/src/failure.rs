@@ -1,6 +1,6 @@
 //! Errors as JSON. Each client has one error class per `reason`.
 
-use quorate_client::{Error, Reason, Unmet};
+use quorate_client::{Error, Reason, RunState, Unmet};
 use serde_json::{Map, Value, json};
 
 use crate::wire::{Big, Reply};
@@ -54,6 +54,12 @@ fn reason(error: &Error) -> &str {
         Error::Encode(_) => "ENCODE",
         Error::Decode { .. } | Error::WrongType { .. } => "DECODE",
         Error::Closed(_) => "CLOSED",
+        Error::Run { state, .. } => match state {
+            RunState::Failed => "RUN_FAILED",
+            RunState::Cancelled => "RUN_CANCELLED",
+            RunState::Parked => "RUN_PARKED",
+            _ => "TIMEOUT",
+        },
         _ => "PROTOCOL",
     }
 }

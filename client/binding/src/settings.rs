@@ -42,6 +42,10 @@ pub(crate) struct Queue {
     on_full: Option<OnFull>,
     trace_bytes: Option<u64>,
     compression: Option<Compression>,
+    workflow: Option<bool>,
+    keep_runs_ms: Option<Millis>,
+    journal_entries: Option<u64>,
+    journal_bytes: Option<u64>,
     // end generated
     retain: Retain,
     routes: Vec<String>,
@@ -68,6 +72,10 @@ impl Queue {
         spec.on_full = self.on_full.map(Into::into);
         spec.trace_bytes = self.trace_bytes;
         spec.compression = self.compression.map(Into::into);
+        spec.workflow = self.workflow;
+        spec.keep_runs = duration(self.keep_runs_ms);
+        spec.journal_entries = self.journal_entries;
+        spec.journal_bytes = self.journal_bytes;
         // end generated
         spec.routes = self.routes;
         spec.retain(client::Retain {
@@ -98,6 +106,18 @@ impl Queue {
         all["trace_bytes"] = spec.trace_bytes.into();
         if let Some(value) = spec.compression.filter(is_not_default).map(snake_case) {
             all["compression"] = value.into();
+        }
+        if let Some(value) = spec.workflow.filter(is_not_default) {
+            all["workflow"] = value.into();
+        }
+        if let Some(value) = spec.keep_runs.filter(is_not_default).map(ms) {
+            all["keep_runs_ms"] = value.into();
+        }
+        if let Some(value) = spec.journal_entries.filter(is_not_default) {
+            all["journal_entries"] = value.into();
+        }
+        if let Some(value) = spec.journal_bytes.filter(is_not_default) {
+            all["journal_bytes"] = value.into();
         }
         // end generated
         all

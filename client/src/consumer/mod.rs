@@ -75,6 +75,7 @@ pub struct ConsumerBuilder<T, C> {
     restarts: bool,
     priority: i32,
     discards: bool,
+    executes_runs: bool,
     limit: Option<Arc<dyn BufferLimit>>,
     floor: u32,
     of: PhantomData<fn() -> T>,
@@ -95,6 +96,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             restarts: true,
             priority: 0,
             discards: false,
+            executes_runs: false,
             limit: None,
             floor: 1,
             of: PhantomData,
@@ -183,6 +185,12 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Makes it a consumer of a workflow's runs.
+    pub(crate) fn executes_runs(mut self) -> Self {
+        self.executes_runs = true;
+        self
+    }
+
     /// Sets the minimum credit per partition, so that a batch can fill.
     pub(crate) fn credit_floor(mut self, messages: u32) -> Self {
         self.floor = messages.max(1);
@@ -221,6 +229,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             role: self.role.into(),
             priority: self.priority,
             discards: self.discards,
+            executes_runs: self.executes_runs,
         };
         let settings = Settings {
             calls: self.calls,

@@ -40,6 +40,13 @@ impl Undecodable {
         }
     }
 
+    pub(crate) fn is_step(&self) -> bool {
+        self.raw
+            .meta
+            .header(quorate_terms::workflows::STEP_HEADER)
+            .is_some()
+    }
+
     /// Position of the message.
     pub fn position(&self) -> u64 {
         self.raw.position

@@ -16,6 +16,9 @@ impl Queues {
     /// setting.
     pub async fn create_from(&self, name: &str, spec: &QueueSpec) -> Result<CreatedQueue, Error> {
         let request = create_request(&self.calls, name, spec)?;
+        if spec.workflow == Some(true) {
+            crate::runs::check_support(&self.calls, name).await?;
+        }
         let created = match request.partitions {
             0 => self.calls.change(request).await?,
             count => self.with_partitions(request, count, spec.shards).await?,

@@ -42,6 +42,15 @@ pub struct QueueSpec {
     /// How new batches of 4 KiB or more are stored and replicated. Limits count
     /// uncompressed bytes. Default: lz4.
     pub compression: Option<Compression>,
+    /// Whether each message starts a run of a workflow. Fixed when the queue is created.
+    pub workflow: Option<bool>,
+    /// How long a `workflow` keeps a finished run, whose id cannot start another until
+    /// then. Default: 7 days.
+    pub keep_runs: Option<Duration>,
+    /// A run of a `workflow` parks once its journal has this many entries. Default: 25,000.
+    pub journal_entries: Option<u64>,
+    /// A run of a `workflow` parks once its journal has this size. Default: 64 MiB.
+    pub journal_bytes: Option<u64>,
     // end generated
     /// The retention policy. By default, messages are kept until every subscription is done.
     pub retain: Retain,
@@ -112,6 +121,34 @@ impl QueueSpec {
         self
     }
 
+    /// Sets [`workflow`](field@Self::workflow).
+    #[must_use]
+    pub fn workflow(mut self, value: bool) -> Self {
+        self.workflow = Some(value);
+        self
+    }
+
+    /// Sets [`keep_runs`](field@Self::keep_runs).
+    #[must_use]
+    pub fn keep_runs(mut self, value: Duration) -> Self {
+        self.keep_runs = Some(value);
+        self
+    }
+
+    /// Sets [`journal_entries`](field@Self::journal_entries).
+    #[must_use]
+    pub fn journal_entries(mut self, value: u64) -> Self {
+        self.journal_entries = Some(value);
+        self
+    }
+
+    /// Sets [`journal_bytes`](field@Self::journal_bytes).
+    #[must_use]
+    pub fn journal_bytes(mut self, value: u64) -> Self {
+        self.journal_bytes = Some(value);
+        self
+    }
+
     // end generated
 
     /// Sets [`retain`](field@Self::retain).
@@ -159,6 +196,13 @@ impl QueueSpec {
             on_full: self.on_full.map_or(0, OnFull::to_wire),
             trace_bytes: at_least_one("trace_bytes", self.trace_bytes)?,
             compression: self.compression.map_or(0, Compression::to_wire),
+            workflow: self.workflow,
+            keep_runs_ms: self
+                .keep_runs
+                .map(|it| millis("keep_runs", nonzero(it)))
+                .transpose()?,
+            journal_entries: self.journal_entries,
+            journal_bytes: self.journal_bytes,
             // end generated
             retain: Some(self.retain.encode()?),
             routes: self.routes.clone(),
@@ -175,6 +219,10 @@ impl QueueSpec {
             on_full: nonzero(wire.on_full).map(OnFull::from_wire),
             trace_bytes: nonzero(wire.trace_bytes),
             compression: nonzero(wire.compression).map(Compression::from_wire),
+            workflow: wire.workflow.and_then(nonzero),
+            keep_runs: wire.keep_runs_ms.and_then(nonzero_duration),
+            journal_entries: wire.journal_entries.and_then(nonzero),
+            journal_bytes: wire.journal_bytes.and_then(nonzero),
             // end generated
             retain: wire.retain.map_or_else(Retain::default, Retain::from_wire),
             routes: wire.routes,
@@ -188,6 +236,10 @@ impl QueueSpec {
         Self {
             // generated: spec-changes queue compression..
             compression: if_changed(self.compression, current.compression),
+            workflow: if_changed(self.workflow, current.workflow),
+            keep_runs: if_changed(self.keep_runs, current.keep_runs),
+            journal_entries: if_changed(self.journal_entries, current.journal_entries),
+            journal_bytes: if_changed(self.journal_bytes, current.journal_bytes),
             // end generated
             ..self
         }
@@ -197,6 +249,14 @@ impl QueueSpec {
     pub(crate) fn check_stored(&self, stored: &Self) -> Result<(), Error> {
         // generated: spec-ignored queue compression..
         check_applied("compression", self.compression, stored.compression)?;
+        check_applied("workflow", self.workflow, stored.workflow)?;
+        check_applied("keep_runs", self.keep_runs, stored.keep_runs)?;
+        check_applied(
+            "journal_entries",
+            self.journal_entries,
+            stored.journal_entries,
+        )?;
+        check_applied("journal_bytes", self.journal_bytes, stored.journal_bytes)?;
         // end generated
         Ok(())
     }

@@ -68,6 +68,9 @@ impl Topology {
             let problem = "create a partitioned queue first, and then replace its options";
             return Err(Error::Config(problem.into()));
         }
+        if spec.workflow == Some(true) {
+            crate::runs::check_support(&self.calls, name).await?;
+        }
         let queue = Some(create_request(&self.calls, name, spec)?);
         let request = v1::DeclareQueueRequest {
             queue,

@@ -1,6 +1,7 @@
 //! Sends a transaction, and converts its response.
 
 use quorate_proto::v1;
+use quorate_proto::v1::RunAddressKind as Kind;
 use quorate_proto::v1::require::Condition;
 use quorate_terms::joins::STEP_FIELD;
 use tracing::Instrument as _;
@@ -8,6 +9,7 @@ use tracing::Instrument as _;
 use crate::consumer::PendingAck;
 use crate::error::{Error, Reason, Unmet};
 use crate::producer::Receipt;
+use crate::runs::no_workflows;
 use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
 /// The detail that marks an unmet [`Transaction::require_length_below`].
@@ -23,10 +25,13 @@ impl Transaction {
             return Err(error.clone());
         }
         self.bind_to_leases()?;
+        if !self.unlocated.is_empty() {
+            Box::pin(self.locate_runs()).await?;
+        }
         let done = loop {
-            let result = match self.parts.joins.is_empty() {
-                true => self.send(&self.parts).await,
-                false => Box::pin(self.send_joins()).await,
+            let result = match self.needs_version_7() {
+                false => self.send(&self.parts).await,
+                true => Box::pin(self.send_guarded()).await,
             };
             match result {
                 Err(error) if self.follow_raise(&error) => {}
@@ -37,15 +42,28 @@ impl Transaction {
         Ok(done)
     }
 
-    async fn send_joins(&mut self) -> Result<v1::TransactResponse, Error> {
+    /// Whether it has parts that an older server would silently ignore. A record needs no check,
+    /// because such a server has no runs.
+    fn needs_version_7(&self) -> bool {
+        let parts = &self.parts;
+        !parts.joins.is_empty() || self.concerns_runs() && parts.record.is_none()
+    }
+
+    fn concerns_runs(&self) -> bool {
+        !self.parts.addresses.is_empty() || !self.parts.failures.is_empty()
+    }
+
+    async fn send_guarded(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut parts = self.parts.clone();
-        // An older server would silently ignore the joins, so add a requirement that it rejects.
+        // An older server rejects this requirement.
         parts.require.push(v1::Require {
             condition: Some(Condition::Joins(true)),
         });
         match self.send(&parts).await {
             Err(Error::Refused(refusal)) if refusal.reason == Reason::Invalid => {
                 match refusal.details.get("field") {
+                    Some("require") if self.concerns_runs() => Err(no_workflows()),
+                    Some("version") if self.concerns_runs() => Err(Error::Refused(refusal)),
                     Some("require" | "version") => self.commit_legacy_joins().await,
                     Some(STEP_FIELD) => Err(Error::Config(refusal.message)),
                     _ => Err(Error::Refused(refusal)),
@@ -68,10 +86,18 @@ impl Transaction {
             joins,
             ..
         } = parts;
-        let only_removes = publish.is_empty() && put.is_empty() && joins.is_empty();
+        let is_command = |address: &v1::RunAddress| {
+            matches!(
+                address.kind(),
+                Kind::Cancel | Kind::ForceCancel | Kind::Resume
+            )
+        };
+        let commands = parts.addresses.iter().filter(|it| is_command(it)).count();
+        let only_removes = publish.len() == commands && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
-        // A session needs the `publish` permission. Settles, cancels and removals of parked
-        // messages take effect only once, so they are safe without a session.
+        // A session needs the `publish` permission. Settles, cancels, records and removals of
+        // parked messages take effect only once, and a repeated resume is harmless. They are
+        // therefore safe without a session.
         let without_session = || Box::pin(self.core.calls.change(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {

@@ -4,6 +4,7 @@ mod commit;
 mod job;
 mod legacy_joins;
 mod placement;
+mod workflow;
 
 use std::fmt;
 use std::sync::Arc;
@@ -73,6 +74,8 @@ pub struct Transaction {
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
     /// The leases that an explicit commit requires.
     pub(crate) jobs: Vec<JobLease>,
+    /// The signals whose runs are located before the commit.
+    unlocated: Vec<workflow::Unlocated>,
 }
 
 impl Drop for Transaction {
@@ -179,6 +182,7 @@ impl Transaction {
             build_error: None,
             forgotten: None,
             jobs: Vec::new(),
+            unlocated: Vec::new(),
         }
     }
 
@@ -229,13 +233,13 @@ impl Transaction {
 
     /// Whether it acknowledges this message.
     pub(crate) fn acks<T>(&self, delivery: &Delivery<T>) -> bool {
-        // Tokens repeat between partitions.
-        self.leases.admits(delivery)
-            && self
-                .parts
-                .settle
-                .iter()
-                .any(|lease| settles_delivery(lease, delivery))
+        let is_settled = self
+            .parts
+            .settle
+            .iter()
+            .any(|lease| settles_delivery(lease, delivery));
+        // Tokens repeat between partitions. A run's last record settles its message.
+        self.leases.admits(delivery) && is_settled || self.parts.record.is_some()
     }
 
     /// Acknowledges a message with a JSON result of at most 64 KiB, which its
@@ -344,11 +348,18 @@ impl Transaction {
         match body {
             Ok(body) => {
                 let encoded = Encoder::new(content_type).encode(meta, body);
+                // An addressed message needs a batch of its own.
+                let batches = self.parts.publish.len() as u32;
+                let is_addressed = self
+                    .parts
+                    .addresses
+                    .last()
+                    .is_some_and(|last| last.nth + 1 >= batches);
                 let last = self
                     .parts
                     .publish
                     .last_mut()
-                    .filter(|last| last.queue == queue);
+                    .filter(|last| last.queue == queue && !is_addressed);
                 match last {
                     Some(last) => last.messages.push(encoded),
                     None => {

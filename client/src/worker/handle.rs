@@ -257,7 +257,7 @@ pub(super) fn warn_if_late(done: &v1::TransactResponse) {
 }
 
 /// The failure reason for a handler that panicked.
-pub(super) fn panic_reason(panic: &(dyn Any + Send)) -> String {
+pub(crate) fn panic_reason(panic: &(dyn Any + Send)) -> String {
     let what = panic.downcast_ref::<&str>().copied();
     let what = what.or_else(|| panic.downcast_ref::<String>().map(String::as_str));
     format!("the handler panicked: {}", what.unwrap_or("no message"))

@@ -103,8 +103,8 @@ impl<T: Into<Self>, E: Display + 'static> From<Result<T, E>> for Handled {
             // The alternate format of some errors includes their causes.
             Err(error) => {
                 let description = format!("{error:#}");
-                let transient = as_client_error(&error)
-                    .and_then(|error| Self::from_transient(error, &description));
+                let transient =
+                    downcast(&error).and_then(|error| Self::from_transient(error, &description));
                 transient.unwrap_or(Self::Fail(description))
             }
         }
@@ -128,13 +128,13 @@ impl Error {
     }
 }
 
-/// Downcasts to this client's error type, also through a `Box`.
-fn as_client_error(error: &dyn Any) -> Option<&Error> {
+/// Downcasts an error, also through a `Box`.
+pub(crate) fn downcast<E: std::error::Error + 'static>(error: &dyn Any) -> Option<&E> {
     type Boxed = Box<dyn std::error::Error>;
     type Sent = Box<dyn std::error::Error + Send + Sync>;
-    let boxed = || error.downcast_ref::<Boxed>()?.downcast_ref::<Error>();
-    let sent = || error.downcast_ref::<Sent>()?.downcast_ref::<Error>();
-    error.downcast_ref::<Error>().or_else(boxed).or_else(sent)
+    let boxed = || error.downcast_ref::<Boxed>()?.downcast_ref::<E>();
+    let sent = || error.downcast_ref::<Sent>()?.downcast_ref::<E>();
+    error.downcast_ref::<E>().or_else(boxed).or_else(sent)
 }
 
 /// Whether the error is a conflict or a missing leader: nothing was applied, and a rerun may

@@ -85,6 +85,12 @@ impl<T> Job<T> {
         self.transaction().ack_with_result(&self.delivery, result)
     }
 
+    /// Builds a transaction that fails this message for good, for the handler to return. See
+    /// [`Transaction::fail`].
+    pub fn fail(&self, error: &str) -> Transaction {
+        self.transaction().fail(&self.delivery, error)
+    }
+
     /// Reports the handler's progress; see
     /// [`Client::report_progress`](crate::Client::report_progress).
     ///

@@ -26,7 +26,9 @@ use crate::core::Core;
 use crate::error::Error;
 
 pub use batches::Batches;
+pub(crate) use handle::panic_reason;
 pub use handled::Handled;
+pub(crate) use handled::downcast;
 pub use job::Job;
 use rate_limit::RateLimiter;
 use rules::Rules;
@@ -182,6 +184,13 @@ impl<T, C> Worker<T, C> {
         self
     }
 
+    /// Makes it a worker of a workflow. Its handler must open an execution.
+    #[doc(hidden)]
+    pub fn executes_runs(mut self) -> Self {
+        self.consumer = self.consumer.executes_runs();
+        self
+    }
+
     fn credit(&self) -> Result<u32, Error> {
         if !(1..=CONCURRENCY_MAX).contains(&self.concurrency) {
             return Err(Error::Config(format!(
@@ -217,12 +226,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Worker<T, C> {
         H: Fn(Job<T>) -> F + Send + Sync + 'static,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (stop, stopped) = oneshot::channel();
-        let stopped = async move { drop(stopped.await) };
-        Working {
-            stop,
-            task: tokio::spawn(self.run_until(stopped, handler)),
-        }
+        Working::spawn(|stopped| self.run_until(stopped, handler))
     }
 
     /// Runs until a fatal error occurs. Dropping the future cancels the handlers, and their
@@ -290,6 +294,18 @@ pub struct Working {
 }
 
 impl Working {
+    /// Spawns a worker. `run` gets the future that resolves when it is to stop.
+    pub(crate) fn spawn<F>(run: impl FnOnce(oneshot::Receiver<()>) -> F) -> Self
+    where
+        F: Future<Output = Result<(), Error>> + Send + 'static,
+    {
+        let (stop, stopped) = oneshot::channel();
+        Self {
+            stop,
+            task: tokio::spawn(run(stopped)),
+        }
+    }
+
     /// Stops the worker gracefully: running handlers get [`Worker::grace`] to finish. Waits until
     /// all messages are settled.
     ///

@@ -19,7 +19,7 @@ pub enum OnUndecodable {
     /// Retries the message with the decoding error as the reason, so that another worker can try to
     /// decode it.
     Retry,
-    /// Acknowledges the message, which discards it.
+    /// Acknowledges the message, which discards it. The step of a workflow is parked instead.
     Discard,
 }
 

@@ -315,6 +315,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let outcome = match self.rules.on_undecodable {
             OnUndecodable::Park => Outcome::park(broken.reason()),
             OnUndecodable::Retry => Outcome::retry().because(broken.reason()),
+            // An acknowledgement would tell a workflow that its step has succeeded.
+            OnUndecodable::Discard if broken.is_step() => Outcome::park(broken.reason()),
             OnUndecodable::Discard => Outcome::Ack,
         };
         broken.take().settle_later(outcome);

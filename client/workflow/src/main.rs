@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, Start};
 use quorate_workflow::{
-    DEAD, Failure, Item, ORDERS, Order, QUOTES, Status, correct, describe, pay, replay, set_up,
-    start_workers, wait_for,
+    DEAD, Failure, Item, QUOTES, checkout, correct, describe, place, replay, set_up, start_workers,
 };
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -33,42 +32,25 @@ async fn main() -> Result<(), Failure> {
         .await?;
     println!("a book costs {} cents", price.ok_or("there are no books")?);
 
-    let orders = client.queue::<Order>(ORDERS).producer().open().await?;
-    let good = orders
-        .publish(Order::new("book", Some("4711"), "1 Quay Street"))
-        .await?
-        .position;
-    print_status(&client, good, Status::Shipped).await?;
-    let declined = orders
-        .publish(Order::new("book", Some("declined"), "1 Quay Street"))
-        .await?
-        .position;
-    print_status(&client, declined, Status::Cancelled).await?;
+    for card in ["4711", "declined"] {
+        print_outcome(&client, &place(&client, Some(card), "1 Quay Street").await?).await;
+    }
+    let later = place(&client, None, "1 Quay Street").await?;
+    checkout(&client).signal(&later, "payment", &"4711").await?;
+    print_outcome(&client, &later).await;
 
-    let later = orders
-        .publish(Order::new("book", None, "1 Quay Street"))
-        .await?
-        .position;
-    print_status(&client, later, Status::Unpaid).await?;
-    pay(&client, later, "4711").await?;
-    print_status(&client, later, Status::Shipped).await?;
-
-    let nowhere = orders
-        .publish(Order::new("book", Some("4711"), ""))
-        .await?
-        .position;
+    let nowhere = place(&client, Some("4711"), "").await?;
     let mut dead = client.queue::<u64>(DEAD).consumer().attach().await?;
     while let Some(letter) = dead.next().await.transpose()? {
         println!("given up: {}", describe(&letter));
-        let last = letter.value == nowhere; // others are left over from an interrupted run
+        let last = letter.value.to_string() == nowhere; // others are left over from an interrupted run
         correct(&client, letter, "2 Quay Street").await?;
         if last {
             break;
         }
     }
-    print_status(&client, nowhere, Status::Shipped).await?;
+    print_outcome(&client, &nowhere).await;
     dead.detach().await?;
-    orders.close().await?;
 
     if let Some(night) = nightly.next {
         let today = replay(&client, "tour", Start::Time(night - DAY), night).await?;
@@ -84,10 +66,9 @@ async fn main() -> Result<(), Failure> {
     Ok(())
 }
 
-async fn print_status(client: &Client, number: u64, wanted: Status) -> Result<(), Failure> {
-    match wait_for(client, number, wanted).await? {
-        Some(status) => println!("order {number}: {status:?}"),
-        None => println!("order {number}: nobody has looked at it"),
+async fn print_outcome(client: &Client, id: &str) {
+    match checkout(client).result(id).await {
+        Ok(()) => println!("order {id} is shipped"),
+        Err(error) => println!("{error}"),
     }
-    Ok(())
 }

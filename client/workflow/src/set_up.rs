@@ -7,10 +7,7 @@ use quorate_client::{
     SubscriptionSettings, Working,
 };
 
-use crate::{
-    CHARGES, DEAD, EVENTS, ORDERS, Order, PARCELS, QUOTES, REMINDERS, REPORTS, charge, quote,
-    remind, report, reserve, ship,
-};
+use crate::{DEAD, EVENTS, PARCELS, QUOTES, REPORTS, checkout, quote, report, ship};
 
 const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 
@@ -20,7 +17,7 @@ const MONTH: Duration = Duration::from_secs(30 * 24 * 3600);
 /// A queue exists with different settings, or the cluster is unavailable.
 pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     let queues = client.queues();
-    for name in [DEAD, ORDERS, REMINDERS, REPORTS, QUOTES] {
+    for name in [DEAD, REPORTS, QUOTES] {
         queues.create(name, QueueSettings::default()).await?;
     }
     // Only replays read the log, but every queue has a subscription. This one matches nothing,
@@ -52,9 +49,7 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
         },
         ..SubscriptionSettings::default()
     };
-    for name in [CHARGES, PARCELS] {
-        queues.create(name, three_attempts.clone()).await?;
-    }
+    queues.create(PARCELS, three_attempts).await?;
     let nightly = Cron::new("0 2 * * *").time_zone("Europe/Berlin");
     client
         .schedules()
@@ -71,10 +66,8 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
 /// machines.
 pub fn start_workers(client: &Client) -> Vec<Working> {
     vec![
-        client.queue::<Order>(ORDERS).worker().start(reserve),
-        client.queue::<u64>(CHARGES).worker().start(charge),
+        checkout(client).worker().start(),
         client.queue::<u64>(PARCELS).worker().start(ship),
-        client.queue::<u64>(REMINDERS).worker().start(remind),
         client.queue::<String>(REPORTS).worker().start(report),
         client.queue::<String>(QUOTES).worker().start(quote),
     ]

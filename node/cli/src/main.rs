@@ -41,6 +41,7 @@ mod stop;
 mod stopped;
 mod sub;
 mod units;
+mod workflow;
 
 use std::process::ExitCode;
 
@@ -138,7 +139,7 @@ Examples:
     quorate queue show orders
 "
     )]
-    Queue(queue::Cmd),
+    Queue(Box<queue::Cmd>),
     /// Manage the subscriptions (consumer groups) of a queue.
     #[command(
         subcommand,
@@ -150,6 +151,9 @@ Examples:
 "
     )]
     Sub(sub::Cmd),
+    /// Start, signal, inspect, resume and cancel the runs of workflows.
+    #[command(subcommand, after_help = workflow::EXAMPLES)]
+    Workflow(Box<workflow::Cmd>),
     /// Publish a message, or messages from a file, to a queue.
     Publish(publish::Args),
     /// Publish a message by subject to every queue with a matching route.
@@ -444,8 +448,9 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Chaos(args) => Box::pin(chaos::run(*args)).await,
         #[cfg(feature = "node")]
         Cmd::TestCluster(args) => Box::pin(chaos::fixture::run(args)).await,
-        Cmd::Queue(subcommand) => queue::run(subcommand).await,
+        Cmd::Queue(subcommand) => queue::run(*subcommand).await,
         Cmd::Sub(subcommand) => sub::run(subcommand).await,
+        Cmd::Workflow(subcommand) => Box::pin(workflow::run(*subcommand)).await,
         Cmd::Read(args) => Box::pin(read::run(args)).await,
         Cmd::Explain(args) => explain::run(args).await,
         Cmd::Consumers(args) => consumers::run(args).await,

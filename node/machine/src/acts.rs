@@ -1,8 +1,8 @@
 //! The audit log: the last [`ACTS_MAX`] administrative events, in order.
 
 use crate::command::{
-    Act, Action, Bind, Condition, Pause, PutNamespace, PutUser, Recorded, SCHEDULE_PREFIX,
-    Transact, Unpark,
+    Act, Action, AddressKind, Bind, Condition, Pause, PutNamespace, PutUser, Recorded,
+    SCHEDULE_PREFIX, Transact, Unpark,
 };
 use crate::limits::ACTS_MAX;
 use crate::reply::Outcome;
@@ -105,6 +105,17 @@ pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
         Act::DeleteSchedule,
     ];
     on_queue(select_act(is_new, put.delete, acts), &op.namespace, name)
+}
+
+/// The audit event of a transaction that cancels or resumes a workflow run.
+pub(crate) fn run(op: &Transact) -> Option<AuditEvent<'_>> {
+    let address = op.addresses.iter().find(|it| it.kind().is_audited())?;
+    let workflow = &op.publish.get(address.nth as usize)?.queue;
+    let act = match address.kind() {
+        AddressKind::Resume => Act::ResumeRun,
+        _ => Act::CancelRun,
+    };
+    on_queue(act, &op.namespace, &format!("{workflow}/{}", address.run))
 }
 
 fn select_act(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {

@@ -1,5 +1,5 @@
 //! Applies one Raft log entry to the queue state. It runs the entry's commands in order, then
-//! forwards dead letters, then hands deliverable messages to consumers.
+//! forwards dead letters and the outcomes of steps, then hands deliverable messages to consumers.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -17,7 +17,7 @@ use crate::transit::Placing;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
-use crate::{acts, ops};
+use crate::{acts, ops, workflows};
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,6 +124,7 @@ fn apply_entry<S: Store>(
     tx.placing = Placing::default();
     deferred::write(&mut tx)?;
     ops::forward(&mut tx)?;
+    workflows::finish_entry(&mut tx)?;
     assign::assign_all(&mut tx)?;
     ops::end_credit_once(&mut tx)?;
     ready_limit::mark(&mut tx)?;

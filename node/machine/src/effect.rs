@@ -12,6 +12,12 @@ pub fn id_hash(id: &str) -> u64 {
     crate::tables::hash::id_of(id) as u64
 }
 
+/// Identifies a workflow run's journal in [`Effect::StatusChanged`]. It differs from [`id_hash`],
+/// so that a new entry does not wake those who wait for the run's end.
+pub fn journal_hash(id: &str) -> u64 {
+    !id_hash(id)
+}
+
 /// `count` consecutive messages leased to one consumer with consecutive tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Lease {
@@ -67,9 +73,9 @@ pub enum Effect {
         key: u64,
     },
     /// A message has finished, was parked or has new progress, in a subscription that keeps
-    /// statuses.
+    /// statuses. Or a workflow run has finished, was parked, or was sent an entry.
     StatusChanged {
-        /// [`id_hash`] of the message's id.
+        /// [`id_hash`] or [`journal_hash`] of the message's id.
         id: u64,
     },
     /// The session is over: close its stream.

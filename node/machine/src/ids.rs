@@ -1,5 +1,5 @@
 //! Message ids, used for deduplication. An id is unique in a queue until every subscription has
-//! finished with the message.
+//! finished with the message, and in a workflow for as long as its run is kept.
 //!
 //! An id points to the last message that used it, until that message is deleted. Whether the
 //! message is still in the queue is checked at lookup, so completing a message needs no index
@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use quorate_simpoint::{Bug, planted};
 
 use crate::error::Stop;
 use crate::limits::COMMAND_ROWS_MAX;
@@ -19,6 +20,7 @@ use crate::tables::chunk::{self, Chunk};
 use crate::tables::hash::id_of;
 use crate::tables::{QueueId, SubId, key, row};
 use crate::tx::Tx;
+use crate::workflows::journal;
 
 /// Looks up the ids of a batch (0: no id). For each duplicate, returns the position of the message
 /// that already has the id, either in the queue or earlier in the batch.
@@ -30,13 +32,17 @@ pub(crate) fn resolve<S: Store>(
     let begun = tx.rows.touched();
     let mut gone = 0..0;
     let mut next = tx.next_position(queue)?;
+    let keeps_ids = tx.queue(queue)?.workflow.is_some() && !planted(Bug::FinishedIdRestarts);
     let mut known = Vec::with_capacity(ids.len());
     let mut new = BTreeMap::new();
     for id in ids {
         let at = match (*id, new.get(id)) {
             (0, _) => None,
             (_, Some(position)) => Some(*position),
-            (id, None) => find(tx, queue, id, &mut gone)?,
+            (id, None) => match find(tx, queue, id, &mut gone)? {
+                None if keeps_ids => journal::finished(&tx.rows, queue, id)?,
+                found => found,
+            },
         };
         if tx.rows.touched() - begun > COMMAND_ROWS_MAX {
             let what =

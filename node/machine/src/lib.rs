@@ -16,8 +16,8 @@
 //! per-message work, unless the message has a key, a time or a priority.
 //!
 //! Layout: [`tables`] is the schema; `validate/` validates commands; `ops/` has one file per
-//! operation; `subs/` implements the message lifecycle within a subscription; [`read`] has the
-//! queries; [`check`] verifies every invariant.
+//! operation; `subs/` implements the message lifecycle within a subscription, and `workflows/`
+//! the journals of runs; [`read`] has the queries; [`check`] verifies every invariant.
 
 mod acts;
 mod apply;
@@ -63,6 +63,7 @@ mod validate;
 pub mod versions;
 mod weight;
 pub mod work;
+mod workflows;
 
 pub use acts::AuditEvent;
 pub use apply::{Applied, apply, apply_as, apply_within};
@@ -72,6 +73,7 @@ pub use precheck::is_limited;
 pub use subs::filter::{check as check_filter, takes as filter_takes};
 pub use validate::admit;
 pub use versions::{ApplyError, Unreadable, Versions};
+pub use workflows::settings::Limits as WorkflowLimits;
 
 /// The newest version of commands and rows that this crate reads and writes; [`Versions::OWN`] has
 /// the whole supported range.

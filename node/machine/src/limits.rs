@@ -48,6 +48,10 @@ pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Every this many bytes of a row count as one more row against the work budget.
 pub const LONG_ROW_BYTES: usize = 4096;
 
+/// Once an entry has copied this many bytes of inputs into journals, it postpones further commands
+/// for workflow runs.
+pub const ENTRY_INPUT_BYTES: u64 = 8 << 20;
+
 /// Rows that a tick may always touch to garbage-collect deleted queues, regardless of other work.
 pub const SWEEP_ROWS_MIN: u64 = 256;
 
@@ -202,3 +206,20 @@ pub const TIMERS_WITHDRAWN_MAX: usize = 256;
 /// If a new `latest` subscription takes longer than this to reach a partition, it starts there at
 /// its creation time instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;
+
+/// The highest limit on the entries of a journal.
+pub const JOURNAL_ENTRIES_MAX: u64 = 1_000_000;
+/// The lowest limit on the entries of a journal.
+pub const JOURNAL_ENTRIES_MIN: u64 = 10;
+/// The highest limit on the size of a journal.
+pub const JOURNAL_BYTES_MAX: u64 = 1 << 30;
+/// The lowest limit on the size of a journal.
+pub const JOURNAL_BYTES_MIN: u64 = 64 << 10;
+/// The shortest time for which finished runs can be kept.
+pub const KEEP_RUNS_MS_MIN: u64 = 1000;
+/// The messages and keys that a workflow's steps store may reach twice the byte quota, plus this.
+pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
+/// Rows that an entry may always touch to deliver outcomes and clean up journals.
+pub const WORKFLOW_ROWS_MIN: u64 = 1024;
+/// The maximum runs that one step of a discard ends. Each may copy its input to its journal.
+pub const RUNS_DISCARDED_MAX: u64 = 8;

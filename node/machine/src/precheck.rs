@@ -98,7 +98,9 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
     {
         let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
         // The transaction's settles may free capacity for its publishes.
-        if command.settle.is_empty() && !may_be_relayed(partitions) {
+        // Steps have a larger quota, and signals are not stored in the queue.
+        let is_for_run = command.record.is_some() || !command.addresses.is_empty();
+        if command.settle.is_empty() && !is_for_run && !may_be_relayed(partitions) {
             check_capacity(store, id, *attributes, lengths)?;
         }
     }

@@ -41,6 +41,13 @@ impl From<&str> for Problem {
 }
 
 impl Refusal {
+    pub(crate) fn not_a_workflow(queue: &str) -> Self {
+        Self::Invalid {
+            field: "workflow",
+            problem: format!("the queue {queue:?} is not a workflow").into(),
+        }
+    }
+
     /// Refuses a field whose value exceeds `limit`. The `unit` is a word such as `bytes` or
     /// `headers`, or empty for a plain number.
     ///
@@ -202,6 +209,32 @@ pub enum Refusal {
     /// No message with that id is in the queue.
     #[error("no message with the id {0:?} is in the queue")]
     UnknownId(String),
+    /// The workflow has no run with that id.
+    #[error("the workflow {workflow:?} has no run {id:?}")]
+    UnknownRun {
+        /// The workflow's queue.
+        workflow: String,
+        /// The id in the request.
+        id: String,
+    },
+    /// The run has ended.
+    #[error("the run {id:?} has already ended as {state}")]
+    RunFinished {
+        /// The run's id.
+        id: String,
+        /// How it ended.
+        state: quorate_terms::workflows::RunState,
+    },
+    /// The run's journal is at its limit.
+    #[error("the journal of the run {id:?} is full: its limit is {limit} {what}")]
+    JournalFull {
+        /// The run's id.
+        id: String,
+        /// `entries` or `bytes`.
+        what: &'static str,
+        /// The limit.
+        limit: u64,
+    },
     /// The message is already due in some subscription.
     #[error("the message at position {0} is no longer delayed")]
     NotDelayed(u64),

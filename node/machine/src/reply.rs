@@ -192,6 +192,24 @@ pub struct Transacted {
     /// The result of each of its joins.
     #[prost(enumeration = "crate::command::JoinOutcome", repeated, tag = "8")]
     pub outcomes: Vec<i32>,
+    /// Set if the transaction has a record.
+    #[prost(message, optional, tag = "9")]
+    pub journaled: Option<Journaled>,
+}
+
+/// Where the entries of a [`Record`](crate::command::Record) went.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
+pub struct Journaled {
+    /// The number of the first entry. Any lower number that the worker has not seen belongs to an
+    /// entry from elsewhere.
+    #[prost(uint64, tag = "1")]
+    pub first: u64,
+    /// The time of the entries.
+    #[prost(uint64, tag = "2")]
+    pub time_ms: u64,
+    /// Asks the worker to suspend the run, so that it is replayed. Only `quorate chaos` sets it.
+    #[prost(bool, tag = "3")]
+    pub replays: bool,
 }
 
 /// The numbers that a shard gave to messages for other partitions.

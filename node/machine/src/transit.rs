@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::command::{Cargo, Op, Parcel, TrimRelayed};
+use crate::command::{AddressKind, Cargo, Op, Parcel, TrimRelayed};
 use crate::effect::Effect;
 use crate::error::{Done, Stop};
 use crate::joins::Joining;
@@ -22,6 +22,7 @@ use crate::tables::row::{self, Ids, StoredParcel, Transit, Via};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
+use crate::workflows::outcomes;
 
 /// How the messages of the current command get their partitions.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -194,7 +195,9 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
             continue;
         };
         let place = Key::read(&stored.outbox)?;
-        let Parcel { lengths, .. } = stored.parcel;
+        let Parcel {
+            lengths, address, ..
+        } = stored.parcel;
         let mut outbox: Transit = row::get(&tx.rows, &place)?.unwrap_or_default();
         outbox.messages = outbox.messages.saturating_sub(lengths.len() as u64);
         outbox.bytes = outbox
@@ -213,6 +216,17 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
         let namespace = key::namespace_of_transit(&place)?;
         if let Some(via) = stored.via {
             tx.rows.remove(&key::onward(namespace, via, *number), &[])?;
+        }
+        let queue = QueueId {
+            namespace,
+            queue: outbox.queue_id,
+        };
+        // The parcels of a deleted queue are trimmed without being sent.
+        if let Some(step) = address.filter(|it| it.kind() == AddressKind::Step)
+            && queue.queue != 0
+            && tx.find_queue(queue)?.is_none()
+        {
+            outcomes::on_loss(tx, outcomes::address_of(&step, outbox.source, namespace))?;
         }
         shared::release(tx, namespace, stored.shared)?;
     }

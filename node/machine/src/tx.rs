@@ -50,6 +50,8 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
+    /// The size of the inputs that were copied into new journals, also by refused transactions.
+    pub(crate) copied_input_bytes: u64,
     pub(crate) placing: Placing,
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
@@ -57,6 +59,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// By how many bytes the current write may exceed the byte quota, so that draining or
     /// compaction can proceed.
     pub(crate) quota_allowance: u64,
+    /// Whether outcomes or journals may be waiting for [`crate::workflows::finish_entry`].
+    pub(crate) has_workflow_work: bool,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
     /// See [`Tx::numbers_from`].
@@ -120,11 +124,13 @@ impl<'a, S: Store> Tx<'a, S> {
             receipts: Receipts::default(),
             tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
+            copied_input_bytes: 0,
             placing: Placing::default(),
             joining: Joining::No,
             sent: Sent::default(),
             appending: Default::default(),
             quota_allowance: 0,
+            has_workflow_work: false,
             some_unsent: None,
             numbers_from: None,
             budget,

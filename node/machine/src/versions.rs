@@ -53,7 +53,7 @@ pub const OUTBOXES: u32 = 6;
 /// waiting for their targets, and still recognizes their duplicates after their queue is deleted.
 /// Messages without a key avoid partitions that are down or full. A publish is refused if a stopped
 /// binding or route would keep it from a queue. Logs count compressed bytes, and compaction spares
-/// their newest records. Producers and failures count against the byte quota.
+/// their newest records. Producers and failures count against the byte quota. Adds workflows.
 pub const JOINS: u32 = 7;
 
 /// The versions of entries and rows that a build reads and writes.

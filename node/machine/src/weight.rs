@@ -25,6 +25,8 @@ const ID_ROWS: u64 = 4;
 const PUT_ROWS: u64 = 8;
 /// The rows for a join, which reads and writes its record, and may cancel a timer and publish.
 const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
+/// The rows to change a journal, and to wake, suspend or end its run.
+const RUN_ROWS: u64 = 96;
 /// The rows to check a precondition.
 const REQUIRE_ROWS: u64 = 4;
 /// The rows to find a range of leases, and to split the runs at both of its ends.
@@ -70,6 +72,11 @@ pub(crate) fn transaction(command: &Transact) -> u64 {
         + taken
         + command.joins.len() as u64 * JOIN_ROWS
         + publishes
+        + command.addresses.len() as u64 * RUN_ROWS
+        + command
+            .record
+            .as_ref()
+            .map_or(0, |it| RUN_ROWS + 3 * it.entries.len() as u64)
         + (command.put.len() + command.reports.len()) as u64 * PUT_ROWS
         + command.require.len() as u64 * REQUIRE_ROWS
 }
@@ -86,7 +93,9 @@ pub(crate) fn relay(command: &Relay) -> u64 {
     let messages: u64 = command
         .parcels
         .iter()
-        .map(|one| batch(one.lengths.len(), one.attributes))
+        .map(|one| {
+            batch(one.lengths.len(), one.attributes) + one.address.as_ref().map_or(0, |_| RUN_ROWS)
+        })
         .sum();
     // A definition touches each subscription that it lists, so its encoded size approximates its
     // cost.
@@ -98,7 +107,7 @@ pub(crate) fn relay(command: &Relay) -> u64 {
     // A relay stops when the entry is full, which caps its weight.
     WHOLE_ENTRY.min(match command.cargo() {
         Cargo::Definitions => definitions,
-        Cargo::Joins => command.parcels.len() as u64 * JOIN_ROWS,
+        Cargo::Joins | Cargo::Outcomes => command.parcels.len() as u64 * JOIN_ROWS,
         Cargo::Placed | Cargo::Unplaced => messages,
     })
 }

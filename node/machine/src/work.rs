@@ -73,6 +73,8 @@ pub enum Kind {
     /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own
     /// partition. The following steps belong to its publish.
     Join,
+    /// The finished run at the position `first` is no longer kept.
+    Runs,
     /// The parked messages in this range that match the selector were redriven or discarded, by a
     /// command or by the job of the preceding step.
     Unparked,
@@ -118,6 +120,13 @@ pub enum Kind {
     /// A join that can no longer be refused tries to store a message. `first` is 1 if the byte
     /// quota prevents that. The following steps belong to its publish.
     JoinStores,
+    /// The outcome of a step was sent to the run at the position `first` of the partition `sub`.
+    /// `queue` is the [`number_of_key`] of the step's id, and `end` the kind of the entry. Recorded
+    /// after an entry's commands.
+    Outcome,
+    /// The unread signal `end` of the finished run at the position `first` was forwarded. Recorded
+    /// after an entry's commands.
+    Unread,
 }
 
 /// The number that identifies a message key in a [`Step`].

@@ -30,6 +30,7 @@
 #![warn(missing_docs)]
 
 mod clock;
+mod idle;
 mod network;
 mod nodes;
 mod producers;
@@ -131,6 +132,23 @@ impl TestCluster {
     pub async fn advance(&self, by: Duration) {
         self.run(move |nodes| async move { nodes.advance(by).await })
             .await;
+    }
+
+    /// Runs `work`, such as [`Workflow::result`](quorate_client::Workflow::result). Meanwhile,
+    /// whenever no worker holds a message, the clock jumps to the end of the next sleep, timeout or
+    /// backoff. Send the signals that a run needs before this call, or it times out.
+    ///
+    /// # Panics
+    /// If the cluster has no leader for 20 s.
+    pub async fn skipping_time<T>(&self, work: impl Future<Output = T>) -> T {
+        let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
+        let skipping =
+            self.run(|nodes| async move { nodes.skipping_time(stopped).await.map(drop) });
+        let work = async move {
+            let _stop = stop;
+            work.await
+        };
+        futures::future::join(skipping, work).await.1
     }
 
     /// Returns the name of the leader, and waits for one if necessary.

@@ -413,7 +413,7 @@ impl Nodes {
 }
 
 /// Every lease, with its consumer.
-fn leases(state: &impl quorate_machine::store::Read) -> Vec<(u64, Lease)> {
+pub(crate) fn leases(state: &impl quorate_machine::store::Read) -> Vec<(u64, Lease)> {
     let consumers = read::consumers(state)
         .unwrap_or_default()
         .into_iter()

@@ -363,6 +363,24 @@ bugs! {
     NoDetour = "no-detour", "P8";
     /// A request for a whole queue leaves out its last partition.
     LastPartitionUnasked = "last-partition-unasked", "P7";
+
+    // Workflows.
+    /// A run suspends although an entry has arrived that its worker has not seen.
+    SuspendIgnoresSeen = "suspend-ignores-seen", "P16";
+    /// Replay expires waits by the current time, instead of the times of the entries.
+    ReplayUsesCurrentTime = "replay-uses-current-time", "P16";
+    /// Replay gives a wait the signal that has the time of its deadline.
+    ReplayBreaksTiesLate = "replay-breaks-ties-late", "P16";
+    /// A cancelled run skips a step that a crash may have interrupted.
+    CancelSkipsInterruptedStep = "cancel-skips-interrupted-step", "P16";
+    /// A worker that has lost its lease can still record.
+    StaleLeaseRecords = "stale-lease-records", "P16";
+    /// The next run of a key starts while the earlier one is suspended.
+    SuspendFreesKey = "suspend-frees-key", "P16";
+    /// The id of a finished run starts another one.
+    FinishedIdRestarts = "finished-id-restarts", "P16";
+    /// The outcome of a finished run's step goes to a later run.
+    OutcomeReachesLaterRun = "outcome-reaches-later-run", "P16";
 }
 
 impl Bug {
@@ -391,7 +409,7 @@ mod tests {
                 .strip_prefix('P')
                 .and_then(|number| number.parse::<u32>().ok());
             assert!(
-                promise.is_some_and(|number| (1..=15).contains(&number)),
+                promise.is_some_and(|number| (1..=16).contains(&number)),
                 "{bug:?}"
             );
         }

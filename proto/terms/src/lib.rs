@@ -11,6 +11,7 @@ pub mod partitions;
 pub mod pattern;
 pub mod routing;
 pub mod text;
+pub mod workflows;
 
 /// The old name of [`histogram`].
 #[deprecated(note = "use `histogram`")]

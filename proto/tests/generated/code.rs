@@ -7,12 +7,13 @@ use prost::Message;
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 
-const FILES: [&str; 13] = [
+const FILES: [&str; 14] = [
     "quorate/v1/message.proto",
     "quorate/v1/producer.proto",
     "quorate/v1/consumer.proto",
     "quorate/v1/subscriptions.proto",
     "quorate/v1/queues.proto",
+    "quorate/v1/workflows.proto",
     "quorate/v1/transactions.proto",
     "quorate/v1/users.proto",
     "quorate/v1/namespaces.proto",
@@ -56,6 +57,7 @@ pub fn generate(out: &Path) -> std::io::Result<()> {
     tonic_prost_build::configure()
         .out_dir(out)
         .codec_path("crate::codec::Counting")
+        .boxed(".quorate.v1.TransactRequest.record")
         .bytes(".") // bodies are slices of the receive buffer
         .compile_fds(descriptors)?;
     ["quorate.v1.rs", "quorate.peer.v1.rs"]

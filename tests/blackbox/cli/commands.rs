@@ -53,6 +53,12 @@ const QUEUE_KEYS: [&str; 18] = [
     "trace_bytes",
     "created_at",
 ];
+const WORKFLOW_KEYS: [&str; 4] = [
+    "workflow",
+    "keep_runs_ms",
+    "journal_entries",
+    "journal_bytes",
+];
 const STAT_KEYS: [&str; 11] = [
     "length",
     "ready",
@@ -141,7 +147,12 @@ fn queues_are_created_listed_shown_and_deleted() {
     let shown = cluster.json(&["queue", "show", "orders"]);
     assert_keys(
         &shown,
-        &[&QUEUE_KEYS[..], &["stat", "consumers", "compression"]].concat(),
+        &[
+            &QUEUE_KEYS[..],
+            &["stat", "consumers", "compression"],
+            &WORKFLOW_KEYS,
+        ]
+        .concat(),
     );
     assert_keys(&shown["stat"], &STAT_KEYS);
     assert_contains(

@@ -166,3 +166,11 @@ fn import_refuses_what_a_partitioned_queue_cannot_have_before_any_change() {
     }
     assert_eq!(run(&cluster, "shard list -o json").ok().lines().len(), 1);
 }
+
+#[test]
+fn a_workflow_that_relies_on_its_defaults_imports_twice() {
+    let cluster = Cluster::start(1, &[]);
+    let file = "namespaces: { default: { queues: { w: { workflow: true, subscriptions: { default: { lease: 1m } } } } } }";
+    import(&cluster, file, &[]).ok();
+    assert_eq!(import(&cluster, file, &[]).ok().stdout, "");
+}

@@ -38,6 +38,8 @@ fn only_the_expected_read_only_commands_have_a_watch_flag() {
         "kv list",
         "sub list",
         "sub show",
+        "workflow list",
+        "workflow show",
     ]
     .map(|verb| format!("quorate {verb}"));
     expected.sort();

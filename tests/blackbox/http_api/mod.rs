@@ -14,6 +14,7 @@ mod publish;
 mod receive;
 mod search;
 mod status;
+mod workflows;
 
 use serde_json::Value;
 

@@ -571,6 +571,16 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
     publish(&api, &[0, 1, 2, 3]);
     let mut held = lease(&api, 4);
     held.truncate(2);
+    api.ok("PUT /v1/workflows/w", r#"{"partitions":2}"#);
+    for key in ["anna", "bert", "carl", "dora"] {
+        api.ok(&format!("PUT /v1/workflows/w/runs/{key}?key={key}"), "");
+    }
+    let runs = api.get("/v1/workflows/w/runs")["runs"].take();
+    let reachable = each(&runs, "partition")
+        .iter()
+        .filter(|it| **it == 0)
+        .count();
+    assert!((1..4).contains(&reachable), "{runs}");
     [data_node, other]
         .into_iter()
         .for_each(|index| cluster.kill(index));
@@ -584,6 +594,7 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
         "/v1/queues/q",
         "/v1/queues",
         "/v1/overview",
+        "/v1/workflows/w/runs",
         "/api/queues/%2F/q",
     ] {
         let reply = api.call(&format!("GET {path}"), "");
@@ -592,6 +603,20 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
             "{path}: {reply:?}"
         );
     }
+    let runs = api.get("/v1/workflows/w/runs?partial=true");
+    assert_eq!(
+        (&runs["unavailable_partitions"], &runs["counts"]["queued"]),
+        (&json!([1]), &json!(reachable))
+    );
+    let listed = cluster
+        .quorate(&["workflow", "list", "w", "-o", "json", "--timeout", "3s"])
+        .ok();
+    assert_eq!(listed.lines().len(), reachable);
+    assert!(
+        listed.stderr.contains("partition 1 of w is left out"),
+        "{}",
+        listed.stderr
+    );
     let sub = api.get(&format!("{SUB}?partial=true"));
     assert_eq!(
         (&sub["unavailable_partitions"], &sub["stats"]["in_transit"]),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::{admin_token, api_of, user, with_token};
 use crate::harness::curl::{Curl, Reply};
 use crate::harness::{Cluster, s, until};
-use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, ReadAndWrite, User};
+use Needs::{Admin, AnyGrant, Anyone, Filtered, Grant, PeekOrConsume, ReadAndWrite, User};
 
 #[derive(Clone, Copy)]
 enum Needs {
@@ -17,6 +17,8 @@ enum Needs {
     Filtered,
     AnyGrant,
     Grant(&'static str),
+    /// A worker reads the journals that it replays.
+    PeekOrConsume,
     /// `peek` and `publish`.
     ReadAndWrite,
     Admin,
@@ -92,6 +94,13 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("PUT /v1/queues/{queue}", "", Grant("manage")),
     ("PUT /v1/queues/{queue}/partitions", r#"{"partitions":2,"remap_keys":true}"#, Grant("manage")),
     ("DELETE /v1/queues/{queue}", "", Grant("manage")),
+    ("PUT /v1/workflows/{workflow}", "", Grant("manage")),
+    ("PUT /v1/workflows/{workflow}/runs/{id}", "", Grant("publish")),
+    ("GET /v1/workflows/{workflow}/runs", "", Grant("peek")),
+    ("GET /v1/workflows/{workflow}/runs/{id}", "", PeekOrConsume),
+    ("POST /v1/workflows/{workflow}/runs/{id}/events/{event}", "", Grant("publish")),
+    ("POST /v1/workflows/{workflow}/runs/{id}/resume", "", Grant("redrive")),
+    ("POST /v1/workflows/{workflow}/runs/{id}/cancel", "", Grant("manage")),
     ("GET /v1/audit", "", Admin),
     ("PUT /v1/cluster/balancing", r#"{"paused":false}"#, Admin),
     ("POST /v1/shards/{shard}/move", r#"{"from":"a","to":"b"}"#, Admin),
@@ -229,6 +238,14 @@ fn every_route_needs_its_permission() {
             Grant(one) => (
                 &with_and_without[one].0,
                 vec![&stranger, &with_and_without[one].1],
+            ),
+            PeekOrConsume => (
+                &with_and_without["peek"].0,
+                vec![
+                    &stranger,
+                    &with_and_without["publish"].0,
+                    &with_and_without["manage"].0,
+                ],
             ),
             ReadAndWrite => (&all, vec![&stranger, &with_and_without["peek"].1]),
             Admin => (&admin, vec![&all]),

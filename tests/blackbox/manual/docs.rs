@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
 /// `tests/chaos/`, the simulator's `explore.rs` or this file.
-const FULLY_TESTED_PAGES: [&str; 12] = [
+const FULLY_TESTED_PAGES: [&str; 13] = [
     "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
@@ -25,6 +25,7 @@ const FULLY_TESTED_PAGES: [&str; 12] = [
     "docs/cli.md",
     "docs/members.md",
     "docs/security.md",
+    "docs/workflows.md",
 ];
 /// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run.
 /// `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.

@@ -116,7 +116,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
         !wanted.is_empty() && examples.iter().any(|example| has(&example.source))
     };
     let others = OTHER_PAGES.map(|name| (name, 1));
-    let own = [(PAGE, 8), ("README.md", 1), ("docs/testing.md", 2)];
+    let own = [(PAGE, 8), ("docs/testing.md", 2)];
     for (name, blocks) in own.into_iter().chain(others) {
         let rust: Vec<Fenced> = fenced(&read(name))
             .into_iter()

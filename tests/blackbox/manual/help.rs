@@ -270,6 +270,9 @@ impl Sandbox {
                 &page.examples().concat(),
             ));
         }
+        if page.name().starts_with("quorate workflow") {
+            runtime.block_on(fixture::add_runs(&client));
+        }
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
             self.example(stopped).expect("a data directory");

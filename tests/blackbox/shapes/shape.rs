@@ -95,8 +95,8 @@ impl Shape {
     }
 }
 
-/// Whether a value has the given type: `text`, `time`, `number`, `bool`, `object`, `texts` (an
-/// object of strings), `list-…`, or `@` and the name of a shape.
+/// Whether a value has the given type: `any`, `text`, `time`, `number`, `bool`, `object`, `texts`
+/// (an object of strings), `list-…`, or `@` and the name of a shape.
 fn has_type(value: &Value, kind: &str) -> bool {
     if let Some(kind) = kind.strip_suffix("|null") {
         return value.is_null() || has_type(value, kind);
@@ -108,6 +108,7 @@ fn has_type(value: &Value, kind: &str) -> bool {
     }
     match kind {
         "text" => value.is_string(),
+        "any" => true,
         "time" => value
             .as_str()
             .is_some_and(|text| humantime::parse_rfc3339(text).is_ok()),
@@ -133,6 +134,7 @@ fn has_type(value: &Value, kind: &str) -> bool {
 fn nested(name: &str) -> Option<String> {
     let shape = match name {
         "forward" => FORWARD,
+        "entry" => super::workflows::ENTRY,
         "retain" => RETAIN,
         "binding" => BINDING,
         "options" => OPTIONS,

@@ -2,6 +2,7 @@
 
 mod admin;
 mod consumer;
+mod execution;
 mod inspect;
 mod kv;
 mod log;
@@ -9,6 +10,7 @@ mod producer;
 mod schedules;
 mod transaction;
 mod worker;
+mod workflow;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -16,6 +18,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use quorate_client::engine::Execution;
 use quorate_client::{Client, Error};
 
 use crate::handles::Handles;
@@ -37,6 +40,8 @@ pub(crate) struct Resources {
     consumers: Handles<consumer::Open>,
     workers: Handles<worker::Open>,
     readers: Handles<log::Open>,
+    /// The runs that are being replayed for a check.
+    checks: Handles<Execution>,
 }
 
 impl Deref for State {
@@ -59,6 +64,7 @@ impl State {
             consumers,
             workers,
             readers,
+            checks: Handles::new("check"),
         };
         Self {
             client,
@@ -78,6 +84,7 @@ impl State {
         self.consumers.clear();
         self.workers.clear();
         self.readers.clear();
+        self.checks.clear();
     }
 }
 
@@ -90,7 +97,7 @@ pub(crate) fn start(
     let now = |answer: Answer| std::future::ready(answer).boxed();
     let (op, state) = match op.split_once('@') {
         // A handler's transaction names its own partition, which need not be the worker's.
-        Some((op @ "worker.finish", _)) => (op, state),
+        Some((op @ ("worker.finish" | "run"), _)) => (op, state),
         Some((op, partition)) => (op, Arc::new(state.bound_to(parse(partition)?))),
         None => (op, state),
     };
@@ -112,6 +119,9 @@ pub(crate) fn start(
         "worker.finish" => now(worker::finish(&state, parse(json)?, &data)),
         "worker.ended" => now(Ok(worker::ended(&state, parse(json)?))),
         "worker.stop" => now(Ok(worker::stop(&state, parse(json)?))),
+        "workflow" => workflow::run(state, parse(json)?, data).boxed(),
+        "run" => now(execution::request(&state, parse(json)?, &data)),
+        "run.next" => execution::next(state, parse(json)?).boxed(),
         "commit" => transaction::commit(state, parse(json)?, data).boxed(),
         "request" => transaction::request(state, parse(json)?, data).boxed(),
         "progress" => transaction::progress(state, parse(json)?).boxed(),

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_client::{Delivery, Error, StepOutcome, Transaction, Which};
+use quorate_terms::failure;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
 use super::consumer::Lease;
-use super::{Answer, State};
+use super::{Answer, State, workflow};
 use crate::wire::{Big, Blob, ContentType, Millis, Outgoing, Reply, duration};
 
 /// A message that the application holds.
@@ -55,6 +56,16 @@ pub(super) enum Step {
     Result {
         of: Held,
         json: String,
+    },
+    /// Fails a workflow's step, or parks any other message.
+    Fail {
+        of: Held,
+        error: String,
+        stack: String,
+    },
+    SignalRun {
+        workflow: String,
+        signal: workflow::Signal,
     },
     /// Child `index` of `of` is done. The last one publishes the message.
     FanIn {
@@ -148,7 +159,7 @@ impl From<Named> for Which {
     }
 }
 
-fn raw_json(json: String) -> Result<Box<RawValue>, Error> {
+pub(super) fn raw_json(json: String) -> Result<Box<RawValue>, Error> {
     RawValue::from_string(json).map_err(|error| Error::Encode(error.to_string()))
 }
 
@@ -233,6 +244,10 @@ fn add_step(
             &target(queue, content_type),
             message.message(data)?,
         ),
+        Step::Fail { of, error, stack } => of.add(state, |delivery| {
+            tx.fail(delivery, &failure::join(&error, &stack))
+        })?,
+        Step::SignalRun { workflow, signal } => signal_run(state, tx, workflow, signal, data)?,
         Step::Signal { name, json } => tx.signal(&name, &raw_json(json)?),
         Step::CancelUnfinished { queue, message } => tx.cancel_unfinished(&queue, message),
         Step::TakeParked {
@@ -267,6 +282,18 @@ fn add_step(
             add_jobs(state, tx, worker, number, position)?
         }
     })
+}
+
+fn signal_run(
+    state: &State,
+    tx: Transaction,
+    workflow: String,
+    signal: workflow::Signal,
+    data: &Bytes,
+) -> Result<Transaction, Error> {
+    let workflow = state.client.workflow_ref::<(), ()>(workflow);
+    let (run, event, value) = signal.parts(data)?;
+    Ok(tx.signal_run(&workflow, run, event, &value))
 }
 
 /// Ties the transaction to the leases of a handler's jobs.

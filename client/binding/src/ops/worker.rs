@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use quorate_client::{Handled, Job, OnConflict};
+use quorate_client::engine::{Controls, Execution};
+use quorate_client::{Handled, Job, OnConflict, Outcome};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
@@ -27,6 +29,7 @@ pub(super) struct Open {
     jobs: Mutex<Jobs>,
     changed: Notify,
     stop: CancellationToken,
+    controls: Arc<Controls>,
 }
 
 #[derive(Default)]
@@ -41,6 +44,8 @@ struct Jobs {
     /// The last job had no lease.
     is_auto_ack: bool,
     ending: BTreeMap<u64, Ending>,
+    /// In a workflow: the execution of each running job.
+    executions: BTreeMap<u64, Arc<Execution>>,
 }
 
 /// A cancelled handler that still runs.
@@ -58,6 +63,7 @@ struct Running(Arc<Open>, u64);
 impl Drop for Running {
     fn drop(&mut self) {
         let mut jobs = self.0.jobs.lock();
+        jobs.executions.remove(&self.1);
         if let Some((batch, _)) = jobs.running.remove(&self.1)
             && self.1 <= jobs.taken
         {
@@ -117,7 +123,23 @@ impl Open {
             .is_some_and(|(batch, _)| batch[0].lease_left() == Duration::MAX)
     }
 
-    async fn handle(self: Arc<Self>, batch: Vec<Job<Bytes>>) -> Handled {
+    pub(super) fn execution(&self, number: u64) -> Option<Arc<Execution>> {
+        self.jobs.lock().executions.get(&number).cloned()
+    }
+
+    /// Reads a run's journal, and then passes its job to the host.
+    async fn execute(self: Arc<Self>, job: Job<Bytes>) -> Handled {
+        match Execution::open(job.clone(), self.controls.clone()).await {
+            Ok(execution) => self.handle(vec![job], Some(Arc::new(execution))).await,
+            Err(error) => Execution::verdict_after(&error),
+        }
+    }
+
+    async fn handle(
+        self: Arc<Self>,
+        batch: Vec<Job<Bytes>>,
+        execution: Option<Arc<Execution>>,
+    ) -> Handled {
         let (finish, finished) = oneshot::channel();
         let _running = {
             let mut jobs = self.jobs.lock();
@@ -125,6 +147,8 @@ impl Open {
             jobs.is_auto_ack = batch[0].lease_left() == Duration::MAX;
             let number = jobs.last;
             jobs.running.insert(number, (batch, finish));
+            jobs.executions
+                .extend(execution.map(|execution| (number, execution)));
             Running(self.clone(), number)
         };
         self.changed.notify_one();
@@ -152,6 +176,11 @@ pub(super) struct Options {
     retry_on_conflict: bool,
     /// The maximum batch size and the linger time.
     batch: Option<(usize, Millis)>,
+    /// The queue is a workflow, whose runs the host executes.
+    #[serde(default)]
+    workflow: bool,
+    #[serde(default)]
+    replay_always: bool,
 }
 
 /// Removes the worker's handle on drop, even if the call is aborted.
@@ -176,9 +205,12 @@ pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
         ending_kept,
         ..Open::default()
     });
+    open.controls
+        .replays_always
+        .store(options.replay_always, Ordering::Relaxed);
     state.workers.insert(options.id, open.clone());
     let _registered = Registered(&state, options.id);
-    let worker = state.client.raw_queue(options.queue).worker();
+    let worker = state.client.raw_queue(&options.queue).worker();
     let worker = worker
         .with(options.subscription, |worker, name| {
             worker.subscription(name)
@@ -204,8 +236,21 @@ pub(super) async fn run(state: Arc<State>, options: Options) -> Answer {
         worker
     };
     let stop = open.stop.cancelled();
-    let handle = |batch| open.clone().handle(batch);
+    let handle = |batch| open.clone().handle(batch, None);
     match options.batch {
+        _ if options.workflow => {
+            state
+                .client
+                .workflow_ref::<(), ()>(options.queue)
+                .ensure()
+                .await?;
+            let execute = |job| open.clone().execute(job);
+            worker
+                .executes_runs()
+                .run_until(stop, execute)
+                .await
+                .map(empty_reply)
+        }
         Some((size, linger)) => worker
             .batches(size, linger.0)
             .run_until(stop, handle)
@@ -274,6 +319,8 @@ pub(super) enum Finished {
     Conflict(String),
     /// The handler got an error that has `backpressure` set.
     Backpressure(String),
+    /// The execution of a run has stopped, and knows how to settle it.
+    Executed,
 }
 
 /// Reports a handler's result. Ignores a cancelled job. After an error the job is still running.
@@ -305,6 +352,9 @@ pub(super) fn finish(
         Finished::Again(reason) => Handled::Again(reason),
         Finished::Conflict(reason) => Handled::conflict(reason),
         Finished::Backpressure(reason) => Handled::backpressure(reason),
+        Finished::Executed => open
+            .execution(number)
+            .map_or_else(|| Outcome::release().into(), |it| it.verdict()),
     };
     if let Some((_, finish)) = open.jobs.lock().running.remove(&number) {
         let _ = finish.send(handled); // it may just have been cancelled
@@ -324,6 +374,7 @@ pub(super) fn ended(state: &State, call: (u64, u64)) -> Reply {
 /// Stops taking messages. `run` returns once the handlers have finished, or after the grace period.
 pub(super) fn stop(state: &State, id: u64) -> Reply {
     if let Ok(open) = state.workers.get(id) {
+        open.controls.is_stopping.store(true, Ordering::Relaxed);
         open.stop.cancel();
     }
     empty_reply(())

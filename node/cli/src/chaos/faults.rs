@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_machine::command::Op;
 use quorate_machine::effect::Effect;
-use quorate_machine::reply::Refusal;
+use quorate_machine::reply::{Refusal, Reply};
 use quorate_node::shards::intercept::{Intercepted, Interceptor};
 use quorate_node::shards::proposal::Answer;
 use quorate_raft::NotDone;
@@ -53,6 +53,10 @@ struct Progress {
     /// The leader and the consumer sessions when the fault began, for [`Faults::finish`].
     struck: Option<(Option<usize>, Sessions)>,
     writes: BTreeSet<(bool, u64, u64)>,
+    /// Whether workflow runs are replayed after every record.
+    replays: bool,
+    /// The error of the first run that did not match its journal.
+    mismatch: Option<String>,
 }
 
 struct Active {
@@ -67,7 +71,8 @@ struct Active {
 impl Faults {
     pub(super) fn new(plan: &Plan) -> Self {
         let progress = Progress {
-            waiting: plan.0.iter().map(|fault| (*fault, 0)).collect(),
+            waiting: plan.0.iter().map(|fault| (fault.clone(), 0)).collect(),
+            replays: plan.0.iter().any(|fault| fault.kind == Kind::Replay),
             ..Progress::default()
         };
         Self {
@@ -80,12 +85,7 @@ impl Faults {
     }
 
     pub(super) fn arm(&self, stage: &Arc<Stage>) {
-        let hits_workers = |kind| {
-            matches!(
-                kind,
-                Kind::KillBeforeAck | Kind::KillAfterAck | Kind::PauseWorker
-            )
-        };
+        let hits_workers = |kind: Kind| kind.kills_workers() || kind == Kind::PauseWorker;
         self.progress
             .lock()
             .waiting
@@ -102,8 +102,30 @@ impl Faults {
 
     /// Whether a fault has killed the workers, and will restart them.
     pub(super) fn is_killing(&self) -> bool {
-        let kills = |it: &Active| matches!(it.fault.kind, Kind::KillBeforeAck | Kind::KillAfterAck);
+        let kills = |it: &Active| it.fault.kind.kills_workers();
         self.progress.lock().active.as_ref().is_some_and(kills)
+    }
+
+    pub(super) fn is_active(&self) -> bool {
+        self.progress.lock().active.is_some()
+    }
+
+    pub(super) fn mismatch(&self) -> Option<String> {
+        self.progress.lock().mismatch.clone()
+    }
+
+    /// Asks the worker of a run to suspend it after this record, if the plan says so.
+    fn force_replay(&self, answer: &mut Answer) {
+        let mut progress = self.progress.lock();
+        if let Ok(Ok(Reply::Transacted(done))) = answer
+            && let Some(journaled) = &mut done.journaled
+            && progress.replays
+        {
+            journaled.replays = true;
+            if !progress.injected.contains(&Fault::replay()) {
+                progress.injected.insert(0, Fault::replay());
+            }
+        }
     }
 
     fn loses_responses(&self) -> bool {
@@ -122,6 +144,7 @@ impl Faults {
     fn trigger(
         &self,
         occurred: &[(Kind, usize)],
+        steps: &[String],
         queue: &str,
         messages: Vec<Place>,
     ) -> Option<Kind> {
@@ -130,17 +153,19 @@ impl Faults {
             let mut progress = self.progress.lock();
             let mut due = None;
             for (at, (fault, count)) in progress.waiting.iter_mut().enumerate() {
-                if let Some((_, more @ 1..)) = occurred.iter().find(|(kind, _)| *kind == fault.kind)
-                {
+                let found = occurred.iter().find(|(kind, _)| *kind == fault.kind);
+                let is_aimed =
+                    fault.step.is_none() || steps.iter().any(|step| fault.is_aimed_at(step));
+                if let Some((_, more @ 1..)) = found.filter(|_| is_aimed) {
                     *count += *more as u64;
                     due = due.or_else(|| (*count >= fault.at).then_some(at));
                 }
             }
             let at = due.filter(|_| progress.active.is_none())?;
             let (fault, _) = progress.waiting.remove(at);
-            progress.injected.push(fault);
+            progress.injected.push(fault.clone());
             progress.active = Some(Active {
-                fault,
+                fault: fault.clone(),
                 since: Instant::now(),
                 queue: queue.into(),
                 holds_check: false,
@@ -159,6 +184,12 @@ impl Faults {
     fn before(&self, state: &State, write: &Write) -> Option<Answer> {
         let acknowledged = write.acknowledged();
         let is_ack = !acknowledged.is_empty();
+        if let Some(mismatch) = &write.mismatch {
+            self.progress
+                .lock()
+                .mismatch
+                .get_or_insert_with(|| mismatch.clone());
+        }
         let (is_first_attempt, holds_check) = {
             let Progress { writes, active, .. } = &mut *self.progress.lock();
             let holds_check = active
@@ -183,12 +214,20 @@ impl Faults {
         let fillable = write.fillable(state).filter(|_| is_first_attempt);
         let occurred = [
             (Kind::KillBeforeAck, acknowledged.len()),
-            (Kind::IsolateLeader, write.settles.len() + write.published()),
+            (Kind::KillBeforeStep, write.steps.len()),
+            (
+                Kind::IsolateLeader,
+                write.settles.len() + write.published() + usize::from(write.run.is_some()),
+            ),
             (Kind::FillQueue, fillable.map_or(0, |_| write.published())),
         ];
-        if self.trigger(&occurred, fillable.unwrap_or_default(), acknowledged)
-            == Some(Kind::KillBeforeAck)
-        {
+        let begun = self.trigger(
+            &occurred,
+            &write.steps,
+            fillable.unwrap_or_default(),
+            acknowledged,
+        );
+        if begun.is_some_and(Kind::kills_workers) {
             return Some(Err(NotDone::Unknown));
         }
         let Progress { writes, active, .. } = &mut *self.progress.lock();
@@ -207,7 +246,8 @@ impl Faults {
         None
     }
 
-    fn after(&self, write: &Write, answer: Answer) -> Answer {
+    fn after(&self, write: &Write, mut answer: Answer) -> Answer {
+        self.force_replay(&mut answer);
         let Ok(Ok(reply)) = &answer else {
             return answer;
         };
@@ -216,11 +256,20 @@ impl Faults {
         let is_publish = !write.batches.is_empty();
         let occurred = [
             (Kind::KillAfterAck, acknowledged.len()),
+            (Kind::KillAfterStep, write.steps.len()),
             (Kind::PauseWorker, acknowledged.len()),
             (Kind::LoseResponse, write.published()),
-            (Kind::KillLeader, write.settles.len() + write.published()),
+            (
+                Kind::KillLeader,
+                write.settles.len() + write.published() + usize::from(write.run.is_some()),
+            ),
         ];
-        match self.trigger(&occurred, "", [acknowledged, published].concat()) {
+        match self.trigger(
+            &occurred,
+            &write.steps,
+            "",
+            [acknowledged, published].concat(),
+        ) {
             Some(Kind::PauseWorker) => answer,
             Some(_) => Err(NotDone::Unknown),
             None if is_publish && self.loses_responses() => Err(NotDone::Unknown),
@@ -237,7 +286,7 @@ impl Faults {
                 progress
                     .active
                     .as_ref()
-                    .map(|it| (it.fault, it.since))
+                    .map(|it| (it.fault.clone(), it.since))
                     .zip(progress.struck.take())
             };
             let Some(((fault, since), (leader, sessions))) = begun else {
@@ -259,7 +308,11 @@ impl Faults {
         sessions: &Sessions,
     ) -> io::Result<()> {
         match fault.kind {
-            Kind::KillBeforeAck | Kind::KillAfterAck => {
+            Kind::Replay => {}
+            Kind::KillBeforeAck
+            | Kind::KillAfterAck
+            | Kind::KillBeforeStep
+            | Kind::KillAfterStep => {
                 drop(std::mem::take(&mut *stage.workers.lock()));
                 stage.start_workers(false)?;
                 self.note("workers restarted");
@@ -349,15 +402,16 @@ impl Faults {
 /// the timeline.
 fn inject(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
     Some(match kind {
-        Kind::KillBeforeAck | Kind::KillAfterAck => {
+        Kind::KillBeforeAck | Kind::KillAfterAck | Kind::KillBeforeStep | Kind::KillAfterStep => {
             stage.signal_workers(Signal::KILL);
             stage.workers_gateway.kill();
-            let when = if kind == Kind::KillBeforeAck {
-                "before"
-            } else {
-                "after"
+            let when = match kind {
+                Kind::KillBeforeAck => "before the acknowledgement applied",
+                Kind::KillAfterAck => "after the acknowledgement applied",
+                Kind::KillBeforeStep => "before the step was recorded",
+                _ => "after the step was recorded",
             };
-            format!("workers killed just {when} the acknowledgement applied")
+            format!("workers killed just {when}")
         }
         Kind::LoseResponse => {
             stage.nodes.reset_clients(true);
@@ -365,7 +419,7 @@ fn inject(stage: &Stage, kind: Kind, leader: Option<usize>) -> Option<String> {
             stage.checks_gateway.kill();
             "response lost after the commit; connections reset".into()
         }
-        Kind::PauseWorker => return None,
+        Kind::PauseWorker | Kind::Replay => return None,
         Kind::KillLeader => {
             stage.nodes.kill(leader?);
             format!(
@@ -398,7 +452,8 @@ impl Interceptor for Hook {
 
     fn effects(&self, state: &State, effects: &[Effect]) {
         if observe::record_deliveries(state, effects, &self.0.timeline) {
-            self.0.trigger(&[(Kind::PauseWorker, 1)], "", Vec::new());
+            self.0
+                .trigger(&[(Kind::PauseWorker, 1)], &[], "", Vec::new());
         }
     }
 }

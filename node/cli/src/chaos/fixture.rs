@@ -25,7 +25,7 @@ Examples:
 
 It prints the addresses as one line of JSON. Then it answers each line of standard input with a line of JSON, \
 which has the key \"error\" if the command failed. At the end of the input, it stops and deletes its data. \
-The commands are leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION.
+The commands are leader, kill-leader, partition NODE..., heal, expire-leases, advance DURATION and skip-time on|off.
 ")]
 pub(crate) struct Args {
     /// Number of nodes, 1 to 9. They are named n1, n2 and so on
@@ -73,18 +73,24 @@ async fn serve(nodes: &Nodes) -> Result<(), Failure> {
         &json!({"endpoints": nodes.endpoints(), "http_url": nodes.http_url(), "amqp_url": amqp_url}),
     )?;
     let mut lines = BufReader::new(tokio::io::stdin()).split(b'\n');
-    while let Ok(Some(line)) = lines.next_segment().await {
-        let answer = answer(
-            nodes,
-            String::from_utf8_lossy(&line).trim_start_matches('\u{feff}'),
-        )
-        .await;
+    let mut skips_time = false;
+    loop {
+        let line = match skips_time {
+            true => nodes
+                .skipping_time(lines.next_segment())
+                .await
+                .map_err(|error| Failure::new(format!("failed to skip time: {error}"), ""))?,
+            false => lines.next_segment().await,
+        };
+        let Ok(Some(line)) = line else { break };
+        let line = String::from_utf8_lossy(&line);
+        let answer = answer(nodes, line.trim_start_matches('\u{feff}'), &mut skips_time).await;
         print_json(&answer.unwrap_or_else(|error| json!({"error": error.to_string()})))?;
     }
     Ok(())
 }
 
-async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
+async fn answer(nodes: &Nodes, line: &str, skips_time: &mut bool) -> io::Result<Value> {
     match Vec::from_iter(line.split_whitespace())[..] {
         ["leader"] => return Ok(json!({"node": Nodes::name(nodes.await_leader().await?)})),
         ["kill-leader"] => return Ok(json!({"node": Nodes::name(nodes.kill_leader().await?)})),
@@ -97,6 +103,7 @@ async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
             );
         }
         ["heal"] => nodes.partition([].into()),
+        ["skip-time", switch @ ("on" | "off")] => *skips_time = switch == "on",
         ["expire-leases"] => nodes.expire_leases().await?,
         ["advance", ref by @ ..] => {
             let by = units::duration(&by.join(" ")).map_err(io::Error::other)?;
@@ -108,8 +115,7 @@ async fn answer(nodes: &Nodes, line: &str) -> io::Result<Value> {
             nodes.advance(by).await?;
         }
         _ => {
-            let known =
-                "leader, kill-leader, partition NODE..., heal, expire-leases and advance DURATION";
+            let known = "leader, kill-leader, partition NODE..., heal, expire-leases, advance DURATION and skip-time on|off";
             return Err(io::Error::other(format!(
                 "invalid command {:?}; the commands are {known}",
                 line.trim()

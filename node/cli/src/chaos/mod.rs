@@ -17,7 +17,6 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::ValueEnum as _;
 use serde_json::json;
 
 use crate::Failure;
@@ -25,7 +24,7 @@ use crate::output::terminal::quoted;
 use crate::output::{Format, note, print_json, print_line, warn};
 use crate::stop::Stop;
 use crate::units::{duration, pluralize};
-use plan::{Kind, Plan};
+use plan::{Fault, Kind, Plan};
 use report::Report;
 use trial::Trial;
 
@@ -84,6 +83,11 @@ pub(crate) struct Args {
     /// Time limit of the check in each run. Faults begin only in its first half
     #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = time_limit)]
     timeout: Duration,
+    /// Whenever no worker has held a message for this long, move the cluster's clock to the end of
+    /// the next sleep, timeout or backoff. The check must send its signals sooner [default if
+    /// given: 2s]
+    #[arg(long, value_name = "IDLE", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = duration)]
+    skip_time: Option<Duration>,
     /// Directory for report.json and report.html, which are written after a failure
     #[arg(long, value_name = "DIR", default_value = REPORT_DIR)]
     report_dir: PathBuf,
@@ -126,6 +130,10 @@ impl Args {
         self.worker
             .iter()
             .for_each(|line| flag("--worker", line.clone()));
+        words.extend(
+            self.skip_time
+                .map(|idle| format!("--skip-time={}ms", idle.as_millis())),
+        );
         words.push("--".into());
         words.extend(
             self.check
@@ -157,7 +165,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         std::process::exit(130);
     });
     let kinds = if args.only.is_empty() {
-        Kind::value_variants().into()
+        Kind::DRAWN.into()
     } else {
         args.only.clone()
     };
@@ -176,7 +184,11 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     } = search.args;
     let given = search.args.faults.clone();
     for seed in (first..=u64::MAX).take(seeds as usize) {
-        let plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
+        let mut plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
+        // Every other seed also replays workflows. Without one, that does nothing.
+        if given.is_none() && search.args.only.is_empty() && seed % 2 == 1 {
+            plan.0.push(Fault::replay());
+        }
         let seed = given.is_none().then_some(seed);
         for _ in 0..repeat {
             let trial = search
@@ -225,7 +237,8 @@ impl Search {
                 .iter()
                 .map(|name| format!("; {name} exited and was restarted")),
         );
-        let skipped = match plan.0.len() - trial.injected.0.len() {
+        let timed = |plan: &Plan| plan.0.iter().filter(|it| it.kind != Kind::Replay).count();
+        let skipped = match timed(plan) - timed(&trial.injected) {
             0 => String::new(),
             count => format!(" ({count} more not triggered)"),
         };
@@ -241,7 +254,7 @@ impl Search {
     /// Looks for fewer faults that fail in the same way: none, each alone, and then all but one.
     async fn reduce(&mut self, failed: &mut Trial) -> Result<(), Failure> {
         let all = failed.injected.0.clone();
-        let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![*fault]));
+        let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![fault.clone()]));
         for few in alone.filter(|few| few.len() < all.len()) {
             if self.try_smaller_plan(failed, &Plan(few)).await? {
                 return Ok(());
@@ -253,8 +266,8 @@ impl Search {
                     .injected
                     .0
                     .iter()
-                    .copied()
-                    .filter(|other| other != fault),
+                    .filter(|other| *other != fault)
+                    .cloned(),
             );
             if (2..failed.injected.0.len()).contains(&others.len()) {
                 self.try_smaller_plan(failed, &Plan(others)).await?;
@@ -279,8 +292,8 @@ impl Search {
         let Some((last, earlier)) = faults.split_last() else {
             return Ok(true);
         };
-        'plans: for fault in std::iter::once(*last).chain(last.variants()) {
-            let plan = Plan([earlier, &[fault]].concat());
+        'plans: for fault in std::iter::once(last.clone()).chain(last.variants()) {
+            let plan = Plan([earlier, std::slice::from_ref(&fault)].concat());
             let mut latest = None;
             for _ in 0..CONFIRMATIONS + u32::from(fault != *last) {
                 match self.attempt("confirming", &plan).await? {

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_machine::command::{OnFull, Op, Outcome, PublishTo, SettleRange};
+use quorate_machine::command::{
+    Entry, EntryKind, OnFull, Op, Outcome, PublishTo, Record, SettleRange, Then,
+};
 use quorate_machine::effect::Effect;
 use quorate_machine::message::Message;
 use quorate_machine::read;
 use quorate_machine::reply::{Placed, PositionRun, Reply};
 use quorate_storage::state::State;
+use quorate_terms::failure;
+use quorate_terms::workflows::{self, MISMATCH, STEP_HEADER};
 use tokio::time::Instant;
 
 use super::timeline::{Kind, Place, Timeline};
@@ -25,6 +29,12 @@ pub(super) struct Write {
     /// Identifies the write across retries: whether it is a transaction, its producer and its
     /// sequence number.
     pub identity: Option<(bool, u64, u64)>,
+    /// The workflow run that it records for, with a description of each entry and of the run's end.
+    pub run: Option<(Place, Vec<String>)>,
+    /// The workflow steps whose results it records or acknowledges.
+    pub steps: Vec<String>,
+    /// The error of a run that does not match its journal.
+    pub mismatch: Option<String>,
 }
 
 impl Write {
@@ -37,6 +47,9 @@ impl Write {
             settles: Vec::new(),
             batches: Vec::new(),
             identity: None,
+            run: None,
+            steps: Vec::new(),
+            mismatch: None,
         };
         match op {
             Op::Settle(settle) => {
@@ -49,6 +62,10 @@ impl Write {
                     .ranges
                     .iter()
                     .for_each(|range| write.settle(&queue, range));
+                let mut reasons = settle.reasons.iter().map(|reason| failure::split(reason).0);
+                write.mismatch = reasons
+                    .find(|reason| reason.contains(MISMATCH))
+                    .map(Into::into);
             }
             Op::Transact(all) => {
                 write.namespace = all.namespace.clone();
@@ -57,6 +74,9 @@ impl Write {
                 all.settle
                     .iter()
                     .for_each(|lease| write.settle(&lease.queue, &lease.range));
+                all.record
+                    .iter()
+                    .for_each(|record| write.add_record(record));
             }
             Op::Publish(one) => {
                 let queue = one.queue.clone();
@@ -74,7 +94,67 @@ impl Write {
             }
             _ => {}
         }
-        Some(write).filter(|write| !write.settles.is_empty() || !write.batches.is_empty())
+        write.add_queue_steps(state);
+        Some(write).filter(|write| {
+            !write.settles.is_empty() || !write.batches.is_empty() || write.run.is_some()
+        })
+    }
+
+    fn add_record(&mut self, record: &Record) {
+        let is_done = |entry: &&Entry| entry.kind() == EntryKind::StepDone;
+        self.steps.extend(
+            record
+                .entries
+                .iter()
+                .filter(is_done)
+                .map(|entry| entry.name.clone()),
+        );
+        let describe = |entry: &Entry| {
+            let kind = workflows::EntryKind::from_number(entry.kind)
+                .as_str()
+                .replace('_', " ");
+            format!("{kind} {}", entry.name).trim_end().to_owned()
+        };
+        let ending = match record.then() {
+            Then::Complete => Some("completed"),
+            Then::Fail => Some("failed"),
+            Then::Cancel => Some("cancelled"),
+            Then::Restart => Some("restarted"),
+            Then::Continue | Then::Suspend | Then::Park => None,
+        };
+        let texts = record
+            .entries
+            .iter()
+            .map(describe)
+            .chain(ending.map(Into::into));
+        let place = Place::new(&self.namespace, &record.workflow, record.position);
+        self.run = Some((place, texts.collect()));
+    }
+
+    /// Adds the steps whose messages it acknowledges.
+    fn add_queue_steps(&mut self, state: &State) {
+        let state = state.read();
+        for (_, place) in self
+            .settles
+            .iter()
+            .filter(|(outcome, _)| *outcome == Outcome::Ack)
+        {
+            let from = (place.position, 1);
+            let found =
+                read::peek_where(&state, &self.namespace, (&place.queue, ""), from, |_| true);
+            let stored = found
+                .ok()
+                .and_then(|(mut page, _)| page.pop())
+                .filter(|it| it.position == place.position);
+            let message = stored
+                .and_then(|it| Message::decode(it.message).ok())
+                .unwrap_or_default();
+            self.steps.extend(
+                message
+                    .values(STEP_HEADER)
+                    .map(|name| String::from_utf8_lossy(name).into()),
+            );
+        }
     }
 
     fn settle(&mut self, queue: &str, range: &SettleRange) {
@@ -89,11 +169,18 @@ impl Write {
             .extend(each.filter(|(outcome, _)| *outcome != Outcome::Extend));
     }
 
+    /// The result of a local step counts as an acknowledgement of its run.
     pub(super) fn acknowledged(&self) -> Vec<Place> {
+        let run = self
+            .run
+            .iter()
+            .filter(|_| !self.steps.is_empty())
+            .map(|(place, _)| place.clone());
         self.settles
             .iter()
             .filter(|(outcome, _)| *outcome == Outcome::Ack)
             .map(|it| it.1.clone())
+            .chain(run)
             .collect()
     }
 
@@ -112,7 +199,7 @@ impl Write {
         self.batches
             .iter()
             .map(|batch| &*batch.queue)
-            .find(|queue| !self.settles.is_empty() || rejects(queue))
+            .find(|queue| !self.settles.is_empty() || self.run.is_some() || rejects(queue))
     }
 
     /// Records what the command did. Returns the messages that it published.
@@ -137,6 +224,11 @@ impl Write {
             }
             _ => return Vec::new(),
         };
+        if let Some((place, texts)) = &self.run {
+            for text in texts {
+                timeline.add_at(self.proposed, Kind::Settled, text, vec![place.clone()]);
+            }
+        }
         for (outcome, place) in &self.settles {
             let is_refused = refused
                 .iter()

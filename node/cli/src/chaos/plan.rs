@@ -29,13 +29,40 @@ pub(super) enum Kind {
     /// Refuse publishes as if their queue were full: in a worker's transaction, or to a queue with
     /// a limit
     FillQueue,
+    /// Kill the workers just before the result of a workflow's step is recorded
+    KillBeforeStep,
+    /// Kill the workers just after the result of a workflow's step is recorded
+    KillAfterStep,
+    /// Replay each workflow run after every record, for the whole run
+    Replay,
 }
 
 impl Kind {
+    /// The kinds that a seed draws by default. Adding one would change the plan of every seed.
+    pub(super) const DRAWN: [Self; 7] = [
+        Self::KillBeforeAck,
+        Self::KillAfterAck,
+        Self::LoseResponse,
+        Self::PauseWorker,
+        Self::KillLeader,
+        Self::IsolateLeader,
+        Self::FillQueue,
+    ];
+
+    pub(super) fn kills_workers(self) -> bool {
+        matches!(self, Self::KillBeforeAck | Self::KillAfterAck) || self.aims_at_steps()
+    }
+
+    fn aims_at_steps(self) -> bool {
+        matches!(self, Self::KillBeforeStep | Self::KillAfterStep)
+    }
+
     /// The durations that a seed chooses from, in milliseconds. The first is the default.
     fn durations_ms(self) -> &'static [u64] {
         match self {
             Self::KillBeforeAck | Self::KillAfterAck => &[2000, 1000, 0],
+            Self::KillBeforeStep | Self::KillAfterStep => &[0, 1000],
+            Self::Replay => &[0],
             Self::LoseResponse => &[0, 0, 2000],
             Self::PauseWorker => &[10, 3, 20, 40],
             Self::KillLeader => &[500, 1500],
@@ -51,11 +78,13 @@ impl Kind {
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub kind: Kind,
     /// It starts with this occurrence of its trigger, or a later one if another fault is under way.
     pub at: u64,
+    /// Only steps with this name trigger it, such as `reserve` or `reserve#2`.
+    pub step: Option<String>,
     /// Its meaning depends on the kind: see docs/chaos.md.
     pub duration: Duration,
 }
@@ -87,17 +116,39 @@ impl Plan {
             let choices = kind.durations_ms();
             faults.push(Fault {
                 kind,
-                at,
+                at: if kind == Kind::Replay { 1 } else { at },
+                step: None,
                 duration: Duration::from_millis(choices[below(choices.len())]),
             });
         }
+        let mut has_replay = false;
+        faults.retain(|fault| {
+            fault.kind != Kind::Replay || !std::mem::replace(&mut has_replay, true)
+        });
         Self(faults)
     }
 }
 
 impl Fault {
+    pub(super) fn replay() -> Self {
+        Self {
+            kind: Kind::Replay,
+            at: 1,
+            step: None,
+            duration: Duration::ZERO,
+        }
+    }
+
+    /// Whether a step with this name and occurrence triggers it.
+    pub(super) fn is_aimed_at(&self, step: &str) -> bool {
+        let base = step.rsplit_once('#').map_or(step, |(base, _)| base);
+        self.step
+            .as_deref()
+            .is_none_or(|name| name == step || name == base)
+    }
+
     /// Copies of this fault with each other duration that a seed can draw, longest first.
-    pub(super) fn variants(self) -> Vec<Self> {
+    pub(super) fn variants(&self) -> Vec<Self> {
         let all = BTreeSet::from_iter(
             self.kind
                 .durations_ms()
@@ -107,20 +158,23 @@ impl Fault {
         all.into_iter()
             .rev()
             .filter(|it| *it != self.duration)
-            .map(|duration| Self { duration, ..self })
+            .map(|duration| Self {
+                duration,
+                ..self.clone()
+            })
             .collect()
     }
 }
 
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{}@{}:{}ms",
-            self.kind.name(),
-            self.at,
-            self.duration.as_millis()
-        )
+        let name = self.kind.name();
+        let ms = self.duration.as_millis();
+        match &self.step {
+            _ if self.kind == Kind::Replay => f.write_str(&name),
+            Some(step) => write!(f, "{name}@{step}:{ms}ms"),
+            None => write!(f, "{name}@{}:{ms}ms", self.at),
+        }
     }
 }
 
@@ -150,12 +204,24 @@ impl FromStr for Fault {
                 all.join(", ")
             )
         })?;
-        let at = at.trim().parse().ok().filter(|at| *at > 0);
+        let at = at.trim();
+        let is_name = kind.aims_at_steps() && !at.bytes().all(|byte| byte.is_ascii_digit());
+        let step = is_name.then(|| at.to_owned());
+        let at = if is_name {
+            Some(1)
+        } else {
+            at.parse().ok().filter(|at| *at > 0)
+        };
         let at =
             at.ok_or_else(|| format!("in {text:?}, a number of at least 1 must follow the @"))?;
         let default = Duration::from_millis(kind.durations_ms()[0]);
         match given.map_or(Ok(default), |given| duration(given.trim()))? {
-            duration if duration <= DURATION_MAX => Ok(Self { kind, at, duration }),
+            duration if duration <= DURATION_MAX => Ok(Self {
+                kind,
+                at,
+                step,
+                duration,
+            }),
             _ => Err(format!("in {text:?}, the duration must be at most 60s")),
         }
     }
@@ -181,11 +247,14 @@ mod tests {
             assert_eq!(plan.to_string().parse(), Ok(plan));
         }
         assert_eq!(Plan::default().to_string().parse(), Ok(Plan::default()));
+        let aimed: Plan = "kill-before-step@reserve,replay".parse().unwrap();
+        assert_eq!(aimed.to_string(), "kill-before-step@reserve:0ms,replay");
+        assert!(aimed.0[0].is_aimed_at("reserve#2") && !aimed.0[0].is_aimed_at("undo reserve#2"));
     }
 
     #[test]
     fn every_fault_kind_starts_a_fault_plan_within_seven_consecutive_seeds() {
-        let all = Kind::value_variants();
+        let all = &Kind::DRAWN;
         let first = Vec::from_iter((40..47).map(|seed| Plan::draw(seed, all).0[0].kind));
         assert!(all.iter().all(|kind| first.contains(kind)), "{first:?}");
     }

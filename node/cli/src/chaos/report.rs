@@ -47,6 +47,9 @@ impl<'a> Report<'a> {
     }
 
     pub(super) fn headline(&self) -> String {
+        if let Some(mismatch) = &self.trial.mismatch {
+            return format!("a workflow is not deterministic: {mismatch}");
+        }
         let how = self.trial.status.map_or_else(
             || "timed out".into(),
             |it| format!("exited with status {it}"),
@@ -187,6 +190,7 @@ impl<'a> Report<'a> {
             "timeline": Vec::from_iter(self.events(|place| self.affected.contains_key(place))),
             "events_omitted": timeline.omitted,
             "exited": exited,
+            "mismatch": self.trial.mismatch,
             "output": BTreeMap::from_iter(outputs.iter().cloned()),
         })
     }
@@ -327,6 +331,7 @@ mod tests {
                 "AssertionError: order o-173 was charged twice".into(),
             )],
             exited: Vec::new(),
+            mismatch: None,
         };
         let text = Report::new(None, &trial, String::new()).text();
         let rows = Vec::from_iter(text.lines().filter(|line| line.contains(" s  ")));

@@ -40,6 +40,8 @@ pub(super) struct Trial {
     pub outputs: Vec<(String, String)>,
     /// The workers that exited by themselves, by the name of their output.
     pub exited: Vec<String>,
+    /// The error of a workflow run that did not match its journal. It fails the trial.
+    pub mismatch: Option<String>,
 }
 
 impl Trial {
@@ -87,6 +89,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
         biased;
         () = stop.requested() => Err(Failure { code: 130, ..Failure::new("interrupted", "") }),
         error = run.faults.finish(&run.stage) => Err(Failure::new(format!("failed to end a fault: {error}"), "")),
+        error = run.skip_time() => Err(Failure::new(format!("failed to skip time: {error}"), "")),
         status = run.supervise(&mut exited) => status,
     };
     let injected = run.faults.disarm();
@@ -107,10 +110,26 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
         timeline,
         outputs,
         exited,
+        mismatch: run.faults.mismatch(),
     })
 }
 
 impl Run<'_> {
+    /// Skips the waits of an idle cluster, if that is wanted. Returns only if it cannot.
+    async fn skip_time(&self) -> io::Error {
+        let Some(idle) = self.args.skip_time else {
+            return std::future::pending().await;
+        };
+        let may_skip = || self.stage.check.lock().is_some() && !self.faults.is_active();
+        loop {
+            let wait = self.stage.nodes.await_idle(idle, may_skip).await;
+            self.faults.note(format!("the clock skips {}", age(wait)));
+            if let Err(error) = self.stage.nodes.advance(wait).await {
+                return error;
+            }
+        }
+    }
+
     async fn supervise(&self, exited: &mut Vec<String>) -> Result<Option<u8>, Failure> {
         let not_run =
             |error: io::Error| Failure::new(format!("failed to start a command: {error}"), "");
@@ -154,6 +173,9 @@ impl Run<'_> {
             sleep(POLL).await;
             if began.elapsed() >= self.args.timeout / 2 {
                 self.faults.disarm();
+            }
+            if self.faults.mismatch().is_some() {
+                return Ok(Some(1));
             }
             if self.reap_workers(exited)? {
                 restart_at = Some(Instant::now() + RESTART_DELAY);

@@ -370,6 +370,7 @@ impl Plan {
         if existing.map_or(wanted.partitions, |existing| existing.partitions) > Some(1) {
             wanted.check_partitioned()?;
         }
+        let is_workflow = wanted.settings().workflow == Some(true);
         let mut new = Queue::of(wanted.settings())?;
         // A topic's retention follows its Kafka settings.
         if let Some(existing) = existing.filter(|existing| existing.kafka_topic) {
@@ -391,8 +392,13 @@ impl Plan {
                 .subscriptions
                 .get(DEFAULT)
                 .cloned()
-                .unwrap_or_default()
-                .settings()?;
+                .unwrap_or_default();
+            let first = if is_workflow {
+                first.of_workflow()
+            } else {
+                first
+            }
+            .settings()?;
             let default_subscription = SubscriptionSettings {
                 forward: Forward::default(),
                 ..first
@@ -433,6 +439,11 @@ impl Plan {
         };
         let mut has_spare = existing.is_none() && !wanted.subscriptions.contains_key(DEFAULT);
         for (name, wanted) in &wanted.subscriptions {
+            let wanted = if is_workflow {
+                &wanted.of_workflow()
+            } else {
+                wanted
+            };
             self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
             // As early as possible: the queue may be at its limit of subscriptions.
             if std::mem::take(&mut has_spare) {

@@ -25,6 +25,10 @@ section! {
         // generated: definition-fields queue trace_bytes..
         trace: Size,
         compression: Option<values::Compression>,
+        workflow: bool,
+        keep_runs: Option<Span>,
+        journal_entries: u64,
+        journal_bytes: Size,
         // end generated
         options: Option<Options>,
         subscriptions: BTreeMap<String, Subscription>,
@@ -57,6 +61,10 @@ impl Queue {
             on_full: spec.on_full.unwrap_or_default().try_into()?,
             trace: Size(spec.trace_bytes.unwrap_or_default()),
             compression: non_default(spec.compression.unwrap_or_default().try_into()?),
+            workflow: spec.workflow.unwrap_or_default(),
+            keep_runs: spec.keep_runs.map(Span),
+            journal_entries: spec.journal_entries.unwrap_or_default(),
+            journal_bytes: Size(spec.journal_bytes.unwrap_or_default()),
             // end generated
             retain: Retain {
                 until_done: retain.until_done && retain != quorate_client::Retain::until_done(),
@@ -127,6 +135,10 @@ impl Queue {
         spec.on_full = non_default(self.on_full).map(Into::into);
         spec.trace_bytes = non_default(self.trace.0);
         spec.compression = self.compression.and_then(non_default).map(Into::into);
+        spec.workflow = non_default(self.workflow);
+        spec.keep_runs = self.keep_runs.and_then(|span| non_default(span.0));
+        spec.journal_entries = non_default(self.journal_entries);
+        spec.journal_bytes = non_default(self.journal_bytes.0);
         // end generated
         spec.routes = self.routes.iter().cloned().collect();
         spec.retain(quorate_client::Retain {

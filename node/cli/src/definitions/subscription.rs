@@ -91,6 +91,21 @@ section! {
 }
 
 impl Subscription {
+    /// With the defaults of a workflow, so that it equals what the cluster reports.
+    pub(super) fn of_workflow(&self) -> Self {
+        let mut own = self.clone();
+        if own.order == DeliveryOrder::default() {
+            own.order = DeliveryOrder::Key;
+        }
+        if own.on_exhausted == OnExhausted::default() {
+            own.on_exhausted = OnExhausted::ParkKey;
+        }
+        if own.max_attempts == 0 {
+            own.max_attempts = quorate_terms::workflows::ATTEMPTS_DEFAULT;
+        }
+        own
+    }
+
     /// Omits default values, so that equivalent settings compare equal.
     pub(super) fn of(settings: SubscriptionSettings) -> Result<Self, Failure> {
         fn unless<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {

@@ -14,7 +14,7 @@ use crate::output::terminal::is_plain;
 pub(super) const EXAMPLES: &str = "Examples:\n";
 
 /// The subcommands as the top-level help lists them, grouped by task.
-const GROUPS: [(&str, &[&str]); 7] = [
+const GROUPS: [(&str, &[&str]); 8] = [
     ("Servers", &["dev", "serve", "tls"]),
     (
         "Messages",
@@ -23,6 +23,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "parked", "message", "delayed", "transact", "signal", "kv",
         ],
     ),
+    ("Workflows", &["workflow"]),
     (
         "Queues",
         &[

@@ -1,13 +1,14 @@
 //! Prints what a stopped node's shard has yet to relay to other partitions.
 
 use bytes::Bytes;
-use quorate_machine::command::{Cargo, Join};
+use quorate_machine::command::{Cargo, Join, StepOutcome};
 use quorate_machine::read::{self, Outbound, ReadError};
 use quorate_machine::store::Read;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use super::contents;
 use crate::Failure;
+use crate::output::json::put_bytes;
 use crate::output::print_json;
 
 /// The outboxes that hold messages, or steps of fan-ins and events.
@@ -42,10 +43,18 @@ fn print_outbox(rows: &impl Read, outbox: &Outbound) -> Result<(), Failure> {
         next = last.number + 1;
         for mut parcel in parcels {
             for length in parcel.lengths {
-                print_json(&Value::Object(describe(
-                    outbox,
-                    parcel.messages.split_to(length as usize),
-                )?))?;
+                let mut object = describe(outbox, parcel.messages.split_to(length as usize))?;
+                if let Some(address) = &parcel.address {
+                    object.insert(
+                        "for_workflow".into(),
+                        json!({
+                        "kind": format!("{:?}", address.kind()).to_lowercase(),
+                        "run": address.run,
+                        "name": address.name,
+                        }),
+                    );
+                }
+                print_json(&Value::Object(object))?;
             }
         }
     }
@@ -54,6 +63,15 @@ fn print_outbox(rows: &impl Read, outbox: &Outbound) -> Result<(), Failure> {
 fn describe(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, Failure> {
     let mut object = Map::new();
     object.insert("from_partition".into(), outbox.source.into());
+    if outbox.cargo == Cargo::Outcomes {
+        let StepOutcome { caller, entry, .. } = prost::Message::decode(encoded)
+            .map_err(|why| Failure::new(format!("an outcome in transit: {why}"), ""))?;
+        object.insert("workflow".into(), caller.workflow.into());
+        object.insert("outcome_of".into(), entry.name.into());
+        object.insert("error".into(), entry.error.into());
+        put_bytes(&mut object, "result", &entry.value);
+        return Ok(object);
+    }
     let (queue, message) = if outbox.cargo == Cargo::Joins {
         let join = <Join as prost::Message>::decode(encoded)
             .map_err(|why| Failure::new(format!("a step in transit: {why}"), ""))?;

@@ -28,7 +28,7 @@ pub(crate) struct Args {
     options: Options,
 }
 
-fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
+pub(crate) fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
     serde_json::from_str(text)
         .map_err(|error| format!("not JSON ({error}); put text in double quotes"))
 }

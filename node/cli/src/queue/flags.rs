@@ -51,6 +51,21 @@ pub(super) struct CreateFlags {
     /// uncompressed bytes [default: lz4].
     #[arg(long, value_enum)]
     compression: Option<choices::CompressionArg>,
+    /// Whether each message starts a run of a workflow. Fixed when the queue is created.
+    #[arg(long)]
+    workflow: bool,
+    /// How long a `--workflow` keeps a finished run, whose id cannot start another until
+    /// then; 0: 7 days [default: 7 days].
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    keep_runs: Option<Duration>,
+    /// A run of a `--workflow` parks once its journal has this many entries; at least 1
+    /// [default: 25,000].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    journal_entries: Option<u64>,
+    /// A run of a `--workflow` parks once its journal has this size; for example 64MiB
+    /// [default: 64 MiB].
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    journal_bytes: Option<u64>,
     // end generated
 }
 
@@ -66,6 +81,10 @@ impl CreateFlags {
         spec.on_full = self.on_full.map(Into::into);
         spec.trace_bytes = self.trace;
         spec.compression = self.compression.map(Into::into);
+        spec.workflow = self.workflow.then_some(true);
+        spec.keep_runs = self.keep_runs.filter(is_set);
+        spec.journal_entries = self.journal_entries;
+        spec.journal_bytes = self.journal_bytes;
         // end generated
         Ok(spec)
     }
@@ -114,6 +133,19 @@ pub(super) struct UpdateFlags {
     /// uncompressed bytes.
     #[arg(long, value_enum)]
     compression: Option<choices::CompressionArg>,
+    /// Whether each message starts a run of a workflow. Fixed when the queue is created.
+    #[arg(long, value_name = "BOOL")]
+    workflow: Option<bool>,
+    /// How long a `--workflow` keeps a finished run, whose id cannot start another until
+    /// then; 0: 7 days.
+    #[arg(long, value_name = "DURATION", value_parser = units::duration)]
+    keep_runs: Option<Duration>,
+    /// A run of a `--workflow` parks once its journal has this many entries; 0: 25,000.
+    #[arg(long, value_name = "N")]
+    journal_entries: Option<u64>,
+    /// A run of a `--workflow` parks once its journal has this size; 0: 64 MiB.
+    #[arg(long, value_name = "SIZE", value_parser = units::size)]
+    journal_bytes: Option<u64>,
     // end generated
 }
 
@@ -133,6 +165,10 @@ impl UpdateFlags {
             spec.on_full = self.on_full.map(Into::into).or(spec.on_full);
             spec.trace_bytes = self.trace.or(spec.trace_bytes).filter(is_set);
             spec.compression = self.compression.map(Into::into).or(spec.compression);
+            spec.workflow = self.workflow.or(spec.workflow).filter(is_set);
+            spec.keep_runs = self.keep_runs.or(spec.keep_runs).filter(is_set);
+            spec.journal_entries = self.journal_entries.or(spec.journal_entries).filter(is_set);
+            spec.journal_bytes = self.journal_bytes.or(spec.journal_bytes).filter(is_set);
             // end generated
             if spec.max_length.or(spec.max_bytes).is_none() && self.on_full.is_none() {
                 spec.on_full = None;
@@ -162,6 +198,19 @@ pub(super) fn further_settings(spec: &QueueSpec) -> Map<String, Value> {
         (
             "compression",
             choices::CompressionArg::name(spec.compression.unwrap_or_default()).into(),
+        ),
+        ("workflow", spec.workflow.unwrap_or_default().into()),
+        (
+            "keep_runs_ms",
+            units::ms(spec.keep_runs.unwrap_or_default()).into(),
+        ),
+        (
+            "journal_entries",
+            spec.journal_entries.unwrap_or_default().into(),
+        ),
+        (
+            "journal_bytes",
+            spec.journal_bytes.unwrap_or_default().into(),
         ),
         // end generated
     ];

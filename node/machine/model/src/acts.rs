@@ -1,6 +1,8 @@
 //! The reference model's audit log, which keeps every administrative operation.
 
-use quorate_machine::command::{Act, Command, Condition, Op, Recorded, RequireVersion, Transact};
+use quorate_machine::command::{
+    Act, AddressKind, Command, Condition, Op, Recorded, RequireVersion, Transact,
+};
 use quorate_machine::reply::{Outcome, Refusal};
 
 use crate::naive::Naive;
@@ -91,7 +93,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
         Op::PutNamespace(one) => (Act::UpdateNamespace, no_namespace, one.name.clone()),
         Op::PlaceNamespace(one) => (Act::CreateNamespace, no_namespace, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), no_namespace, one.subject.clone()),
-        Op::Transact(one) => schedule_act(one)?,
+        Op::Transact(one) => schedule_act(one).or_else(|| run_act(one))?,
         Op::DeclareQueue(one) => (
             Act::CreateQueue,
             namespace_or_default(&one.create.namespace),
@@ -235,4 +237,18 @@ fn schedule_act(transaction: &Transact) -> Option<(Act, String, String)> {
         namespace_or_default(&transaction.namespace),
         name.to_owned(),
     ))
+}
+
+/// A transaction that cancels or resumes a workflow run is audited too.
+fn run_act(transaction: &Transact) -> Option<(Act, String, String)> {
+    transaction.addresses.iter().find_map(|address| {
+        let act = match address.kind() {
+            AddressKind::Cancel | AddressKind::ForceCancel => Act::CancelRun,
+            AddressKind::Resume => Act::ResumeRun,
+            _ => return None,
+        };
+        let workflow = &transaction.publish.get(address.nth as usize)?.queue;
+        let namespace = namespace_or_default(&transaction.namespace);
+        Some((act, namespace, format!("{workflow}/{}", address.run)))
+    })
 }

@@ -84,7 +84,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
         match (key[1], queue) {
             // A consumer that still had to migrate, end or be assigned messages may have detached
             // meanwhile.
-            (1 | 2 | 8 | 9 | 10 | 14..=16, _) | (_, None) => naive.unswept = true,
+            (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
             // The model itself tracks unfinished scans, detaches and assignments.
             (_, Some(_)) => {}
@@ -109,6 +109,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         (!naive.unassigned.is_empty(), "of what is to be handed out"),
         (!naive.over_limit().is_empty(), "of what is over a limit"),
         (!naive.unsent.is_empty(), "of what is to be forwarded"),
+        (!naive.outcomes.is_empty(), "of the outcomes of steps"),
     ];
     let left: Vec<&str> = left
         .iter()
@@ -208,6 +209,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         let queue_name = QueueName { namespace, name };
         compare_subs(store, naive, queue_name, queue)?;
         compare_log(store, queue_name, queue)?;
+        crate::workflows::compare::runs(store, namespace, name, queue)?;
         let declared = read::declared(store, namespace, name).map_err(read_error)?;
         let default = queue.subs.get("default").map(|sub| sub.id);
         let consumers = naive

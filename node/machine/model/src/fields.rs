@@ -152,8 +152,21 @@ pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Ref
     })
 }
 
-/// An existing queue keeps its compression unless another is chosen. The default is LZ4.
-pub(crate) fn keeping_compression(given: QueueSettings, existing: &QueueSettings) -> QueueSettings {
+/// An existing queue keeps its compression and its workflow settings unless others are chosen. The
+/// default compression is LZ4.
+pub(crate) fn keeping_omitted(mut given: QueueSettings, existing: &QueueSettings) -> QueueSettings {
+    if given.workflow.is_none() || given.workflow() == existing.workflow() {
+        given.workflow = existing.workflow;
+    }
+    for (given, existing) in [
+        (&mut given.keep_runs_ms, existing.keep_runs_ms),
+        (&mut given.journal_entries, existing.journal_entries),
+        (&mut given.journal_bytes, existing.journal_bytes),
+    ] {
+        if given.is_none_or(|given| given == existing.unwrap_or(0)) {
+            *given = existing;
+        }
+    }
     let is_same = given.compression == 0 || (given.compression, existing.compression) == (2, 0);
     if is_same {
         QueueSettings {
@@ -283,7 +296,10 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
     let taken = given.settle.len() + given.cancel.len() + given.take_parked.len();
     require(given.joins.len() <= limit, "joins")?;
     let written = given.publish.len() + given.put.len() + given.joins.len();
-    require(given.require.len() + taken + written > 0, "transaction")
+    require(
+        given.require.len() + taken + written > 0 || given.record.is_some(),
+        "transaction",
+    )
 }
 
 pub(crate) fn key(key: &str) -> Result<(), Refusal> {

@@ -56,3 +56,4 @@ mod transact;
 mod users;
 mod validate;
 pub mod view;
+pub mod workflows;

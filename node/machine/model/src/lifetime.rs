@@ -49,6 +49,14 @@ impl Naive {
             replace,
         }: &DeclareQueue,
     ) -> Outcome {
+        let existing = self.whole_queue(&create.namespace, &create.name);
+        let is_workflow = existing
+            .map_or(create.queue, |queue| queue.settings)
+            .workflow();
+        crate::fields::require(
+            !is_workflow || *options == QueueOptions::default(),
+            "options",
+        )?;
         if self.queue(&create.namespace, &create.name).is_err() && !replace {
             self.create_queue(create)?;
             let declared = Declared {

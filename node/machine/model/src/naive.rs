@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_machine::command::{
     Away, Binding, Filter, Forward, ForwardOn, Grant, QueueSettings, Quotas, Recorded, Settings,
-    SubOptions, User,
+    StepOutcome, SubOptions, User,
 };
 use quorate_machine::effect::{Effect, Lease};
 use quorate_machine::message;
 use quorate_machine::read::Counts;
 use quorate_machine::reply::Refusal;
-use quorate_machine::tables::Failure;
+use quorate_machine::tables::{EventKind, Failure};
 use quorate_machine::work::Step;
 
 use crate::event::Event;
@@ -133,6 +133,8 @@ pub struct Row {
     /// It no longer expires, because it was parked individually, or its TTL ran out while its key
     /// was parked.
     pub is_kept: bool,
+    /// How it finished; `None` if it is unfinished, or was skipped or purged.
+    pub outcome: Option<EventKind>,
 }
 
 /// A subscription.
@@ -160,6 +162,8 @@ pub struct Sub {
     pub dead_letters: bool,
     /// Only its oldest consumer that is not passive gets messages.
     pub single_active: bool,
+    /// Its messages are workflow runs.
+    pub is_workflow: bool,
     /// How many more messages its consumers would take, as of the current publish.
     pub free_credit: u64,
     /// Whether the current entry counts leases.
@@ -249,6 +253,8 @@ pub struct Queue {
     pub purges: u64,
     /// Set if it is partitioned.
     pub partitioning: Option<crate::partitions::Partitioning>,
+    /// A workflow's runs, by position.
+    pub runs: BTreeMap<u64, crate::workflows::Run>,
 }
 
 /// A consumer session.
@@ -419,6 +425,10 @@ pub struct Naive {
     pub(crate) hint: Option<crate::hints::Hint>,
     /// The messages in transit between partitions.
     pub transit: crate::partitions::Transit,
+    /// The messages whose outcomes workflow runs wait for.
+    pub calls: Vec<crate::workflows::Call>,
+    /// The outcomes that are not on their way to their runs yet.
+    pub outcomes: Vec<StepOutcome>,
     /// The first mismatch between the machine's reported steps and the model.
     pub wrong: Option<String>,
     /// A subscription has had options, so the machine may have timers that only delete rows.

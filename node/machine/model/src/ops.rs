@@ -40,9 +40,11 @@ impl Naive {
     pub fn end(&mut self) {
         self.transit.placing = Placing::Local;
         self.forward_all();
+        self.finish_workflows();
         let before = self.effects.len();
         self.assign_all();
         self.end_credit_once(before);
+        self.collect_finished();
         self.timestamp_statuses();
     }
 
@@ -65,6 +67,7 @@ impl Naive {
         self.transit.span = None;
         let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
         self.collect_given_up();
+        self.collect_finished();
         self.queues
             .values_mut()
             .for_each(Queue::remove_unneeded_batches);

@@ -165,7 +165,8 @@ impl Sub {
                 positions.push(row.position);
             }
         }
-        let of_whole_keys = from == 0 && to == 0 && filter.is_none();
+        // A workflow's key is parked exactly while its run is.
+        let of_whole_keys = from == 0 && to == 0 && filter.is_none() && !self.is_workflow;
         let keys = self
             .parked_keys
             .iter()
@@ -184,7 +185,7 @@ impl Sub {
 
     /// Returns how many messages are ready again, including those that were parked only with their
     /// keys, whose rows stayed `Ready`.
-    fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
+    pub(crate) fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
         keys.extend(
             positions
                 .iter()
@@ -238,6 +239,10 @@ impl Naive {
         let end = queue.next_position();
         let sub = queue.sub(&command.subscription)?.id;
         let action = fields::action(command.action)?;
+        fields::require(
+            !queue.settings.workflow() || action != Action::Discard,
+            "queue",
+        )?;
         let selector = fields::selector(&command.selector)?;
         let mut job = Job {
             queue: id,
@@ -356,6 +361,10 @@ impl Naive {
     fn apply_job_action(&mut self, job: &Job, positions: Vec<u64>, keys: Vec<Bytes>) -> usize {
         let sub = self.sub_of(job.queue, job.sub);
         match job.action {
+            Action::Discard if sub.is_workflow => positions
+                .into_iter()
+                .filter(|at| sub.take_parked(*at))
+                .count(),
             Action::Discard => sub.discard_parked(positions, &keys, job.end),
             _ => sub.redrive(&positions, keys),
         }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{OnFull, OpenProducer, Publish};
 use quorate_machine::effect::Effect;
-use quorate_machine::message::{self, PRIORITISED};
+use quorate_machine::message::{self, DELAYED, EXPIRES, PRIORITISED};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply, Span};
 use quorate_machine::tables::EventKind;
 use quorate_machine::work::{Kind, Step};
@@ -14,6 +14,7 @@ use quorate_machine::work::{Kind, Step};
 use crate::fields;
 use crate::naive::{At, Message, Naive, Producer, Queue, Row, Sub, Together, invalid, take_step};
 use crate::partitions::{Placing, Transit};
+use crate::workflows::Run;
 
 impl Naive {
     pub(crate) fn open(&mut self, command: &OpenProducer) -> Outcome {
@@ -169,7 +170,7 @@ impl Queue {
         effects: &mut Vec<Effect>,
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = matches!(transit.placing, Placing::Arrived | Placing::Passing);
-        let known = self.find_duplicates(messages, transit.is_joining);
+        let known = self.find_duplicates(messages, transit);
         let is_new = |at: &usize| known[*at].is_none();
         let fresh: Vec<u64> = (0..messages.len())
             .filter(is_new)
@@ -249,6 +250,20 @@ impl Queue {
     ) -> Result<(), Refusal> {
         if attributes & PRIORITISED != 0 && !self.settings.priorities {
             return Err(invalid("priority"));
+        }
+        if self.settings.workflow() {
+            fields::require(attributes & DELAYED == 0, "delay_ms")?;
+            fields::require(attributes & EXPIRES == 0, "ttl_ms")?;
+            for bytes in messages.iter().filter(|_| attributes & message::KEYED != 0) {
+                let one = message::Message::decode(bytes.clone()).unwrap_or_default();
+                let home = self
+                    .partitioning
+                    .and_then(|row| quorate_terms::partitions::of_message(&one.key, "", row.count));
+                fields::require(
+                    home.is_none() || one.partition.is_none() || one.partition == home,
+                    "partition",
+                )?;
+            }
         }
         if self.settings.retain.latest_per_key && messages.iter().any(has_no_key) {
             return Err(invalid("key"));
@@ -387,7 +402,7 @@ impl Queue {
 
     /// For each message, the position of an earlier one with the same id, in the queue or in this
     /// publish.
-    fn find_duplicates(&self, messages: &[Bytes], is_joining: bool) -> Vec<Option<u64>> {
+    fn find_duplicates(&self, messages: &[Bytes], transit: &Transit) -> Vec<Option<u64>> {
         let mut known: Vec<Option<u64>> = Vec::new();
         let mut new: Vec<String> = Vec::new();
         for bytes in messages {
@@ -397,7 +412,9 @@ impl Queue {
             let is_marked = headers
                 .iter()
                 .any(|it| ["quorate-event", "quorate-timeout"].contains(&&*it.name));
-            if is_joining && is_marked && id.starts_with("event/") {
+            if transit.allows_duplicates
+                || transit.is_joining && is_marked && id.starts_with("event/")
+            {
                 id.clear();
             }
             let with_these = new
@@ -406,6 +423,7 @@ impl Queue {
                 .map(|at| self.next_given() + at as u64);
             let at = with_these
                 .or_else(|| self.find_id(&id))
+                .or_else(|| self.find_run(&id))
                 .filter(|_| !id.is_empty());
             if at.is_none() {
                 new.push(id);
@@ -466,10 +484,14 @@ impl Queue {
     /// Appends a message, which every subscription scans unless it is behind. Returns its position.
     fn append(&mut self, bytes: Bytes, now_ms: u64) -> u64 {
         let content = message::Message::decode(bytes.clone()).unwrap_or_default();
-        let due_ms = now_ms
-            .saturating_add(content.delay_ms)
-            .max(content.deliver_at_ms);
-        let ttl_ms = if content.ttl_ms == 0 {
+        let is_run = self.settings.workflow();
+        let due_ms = match is_run {
+            true => now_ms,
+            false => now_ms
+                .saturating_add(content.delay_ms)
+                .max(content.deliver_at_ms),
+        };
+        let ttl_ms = if content.ttl_ms == 0 || is_run {
             self.settings.ttl_ms
         } else {
             content.ttl_ms
@@ -502,8 +524,16 @@ impl Queue {
                 sub.scan(&message, sub.before + sub.rows.len() as u64, true, now_ms);
             }
         }
+        let position = self.next_position();
+        if is_run {
+            let id = match message.content.id.as_str() {
+                "" => format!("@{}.{position}", self.partitioning.map_or(0, |row| row.own)),
+                id => id.into(),
+            };
+            self.runs
+                .insert(position, Run::new(id, &message.content, now_ms));
+        }
         self.messages.push(message);
-        let position = self.next_position() - 1;
         self.trace(position, EventKind::Published);
         position
     }

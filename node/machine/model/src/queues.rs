@@ -14,6 +14,7 @@ use crate::fields;
 use crate::naive::{At, Consumer, Ends, Naive, Queue, Sub, invalid, take_step};
 use crate::namespaces::{check, path};
 use crate::subs::NewSub;
+use crate::workflows::validate;
 
 /// The most tombstones of deleted queues that are kept.
 const TOMBSTONES_MAX: usize = 100_000;
@@ -21,7 +22,8 @@ const TOMBSTONES_MAX: usize = 100_000;
 impl Naive {
     pub(crate) fn create_queue(&mut self, command: &CreateQueue) -> Outcome {
         let space = self.space(&command.namespace)?;
-        let settings = fields::settings(&command.settings)?;
+        let settings =
+            validate::sub_settings(&command.queue, &command.settings, command.filter.as_ref())?;
         let queue = fields::queue_settings(&command.queue)?;
         let filter = fields::filter(command.filter.as_ref())?;
         if queue.priorities && settings.order() != Order::None {
@@ -34,7 +36,7 @@ impl Naive {
             let is_same = |sub: &Sub| {
                 sub.settings == settings && sub.filter == filter && sub.forward == command.forward
             };
-            let queue = fields::keeping_compression(queue, &known.settings);
+            let queue = fields::keeping_omitted(queue, &known.settings);
             let is_as_asked = known.settings == queue && known.routes == command.routes;
             if !known.subs.get("default").is_some_and(is_same) || !is_as_asked {
                 return Err(Refusal::QueueExists(command.name.clone()));
@@ -64,6 +66,7 @@ impl Naive {
             pressure: None,
             purges: 0,
             partitioning: None,
+            runs: BTreeMap::new(),
             class_headers: Vec::new(),
             namespace: space.id,
             id: self.last_queue,
@@ -112,7 +115,7 @@ impl Naive {
         let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
         let settings =
-            fields::keeping_compression(fields::queue_settings(&command.queue)?, &queue.settings);
+            fields::keeping_omitted(fields::queue_settings(&command.queue)?, &queue.settings);
         fields::revision(command.revision, queue.revision)?;
         let has_order = queue.subs.values().any(|sub| sub.order() != Order::None);
         if settings.priorities && has_order {
@@ -121,6 +124,8 @@ impl Naive {
         if settings.retain.latest_per_key != queue.settings.retain.latest_per_key {
             return Err(invalid("retain"));
         }
+        fields::require(settings.workflow() == queue.settings.workflow(), "workflow")?;
+        validate::queue_settings(&settings)?;
         fields::routes(&command.routes)?;
         let is_new = queue.settings != settings || queue.routes != command.routes;
         let bounds_are_new = queue.settings.retain != settings.retain;
@@ -151,6 +156,7 @@ impl Naive {
         let token = tokens.fold(queue.last_token, u64::max);
         self.keep_older_markers(id, &command.name);
         self.collect_given_up();
+        self.collect_finished();
         self.topology(&command.namespace)?
             .unbind(|one| !one.to_exchange && one.target == command.name);
         self.queues.remove(&path(&command.namespace, &command.name));
@@ -240,6 +246,7 @@ impl Naive {
         let live: BTreeSet<u64> = self.consumers.keys().copied().collect();
         let has_joins = self.has_joins;
         let queue = self.queue(&command.namespace, &command.name)?;
+        fields::require(!queue.settings.workflow(), "queue")?;
         queue.purges += u64::from(has_joins);
         let id = queue.id;
         (1..queue.next_position()).for_each(|position| queue.trace(position, EventKind::Purged));
@@ -279,6 +286,7 @@ impl Naive {
                 }
             }
             self.renumber(id, before, after);
+            self.keep_leased_calls(id, before, after);
             self.migrate_sub_consumers(id, after);
         }
         Ok(Reply::Done)

@@ -51,6 +51,7 @@ impl Naive {
         let sub = queue.sub(&command.subscription)?;
         let sub_id = sub.id;
         let settings = sub.settings;
+        let is_workflow = sub.is_workflow;
         let credit = sub.credit(command.credit);
         let is_it = |row: &Consumer| row.namespace == space.id && row.session == command.session;
         let known = self
@@ -59,6 +60,8 @@ impl Naive {
             .find(|(_, row)| is_it(row))
             .map(|(id, _)| *id);
         self.check_role(queue_id, sub_id, known, command)?;
+        fields::require(!is_workflow || command.executes_runs, "queue")?;
+        fields::require(is_workflow || !command.executes_runs, "workflow")?;
         fields::require(command.role() != Role::Exclusive || !is_partitioned, "role")?;
         if known.is_some_and(|id| {
             (self.consumers[&id].queue, self.consumers[&id].sub) != (queue_id, sub_id)

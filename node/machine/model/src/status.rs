@@ -32,11 +32,14 @@ impl Sub {
 
     pub(crate) fn record_outcome(&mut self, position: u64, outcome: EventKind) {
         use EventKind::{Acknowledged, Cancelled, Discarded, Dropped, Expired};
-        if matches!(
+        if !matches!(
             outcome,
             Acknowledged | Cancelled | Discarded | Dropped | Expired
-        ) && self.keeps_status(position)
-        {
+        ) {
+            return;
+        }
+        self.row_mut(position).outcome = Some(outcome);
+        if self.keeps_status(position) {
             let row = self.row(position).clone();
             let keep_ms = self.options.keep_status_ms;
             self.statuses.insert(

@@ -15,6 +15,7 @@ use quorate_machine::work::{Kind, Step};
 use crate::event::Event;
 use crate::naive::{At, Consumer, Message, Naive, Queue, Row, Sub, invalid, take_step};
 use crate::namespaces::check;
+use crate::workflows::validate::sub_settings;
 use crate::{fields, filter};
 
 /// The most subscriptions per queue.
@@ -33,6 +34,11 @@ pub(crate) struct NewSub<'a> {
 }
 
 impl Sub {
+    /// The ids of its queue and of itself.
+    pub(crate) fn ids(&self) -> (u64, u32) {
+        (self.queue, self.id)
+    }
+
     /// Adds an unscanned row for a new message.
     pub(crate) fn add_row(&mut self, message: &Message) {
         self.rows.push(Row {
@@ -59,6 +65,7 @@ impl Sub {
             tenant: 0,
             progress: bytes::Bytes::new(),
             is_kept: false,
+            outcome: None,
         });
     }
 
@@ -163,6 +170,7 @@ impl Queue {
             given_up: Vec::new(),
             dead_letters: false,
             single_active: false,
+            is_workflow: self.settings.workflow(),
             free_credit: 0,
             counts_leases: false,
             revision: 1,
@@ -300,7 +308,7 @@ impl Naive {
         let space = self.space(&command.namespace)?;
         let held = self.held_in(&command.namespace, space.id).subscriptions;
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let settings = fields::settings(&command.settings)?;
+        let settings = sub_settings(&queue.settings, &command.settings, command.filter.as_ref())?;
         let filter = fields::filter(command.filter.as_ref())?;
         if let Some(known) = queue.subs.get(&command.name) {
             if known.settings != settings
@@ -316,6 +324,7 @@ impl Naive {
         }
         self.check_forward_targets(&command.namespace, &command.forward)?;
         let queue = self.queue(&command.namespace, &command.queue)?;
+        fields::require(!queue.settings.workflow(), "name")?;
         if queue.settings.priorities && settings.order() != Order::None {
             return Err(invalid("order"));
         }
@@ -347,10 +356,10 @@ impl Naive {
     pub(crate) fn update_sub(&mut self, command: &UpdateSub) -> Outcome {
         let forward = self.check_forward_targets(&command.namespace, &command.forward);
         let owner = self.owner;
-        let sub = self
-            .queue(&command.namespace, &command.queue)?
-            .sub(&command.name)?;
-        let settings = fields::settings(&command.settings)?;
+        let queue = self.queue(&command.namespace, &command.queue)?;
+        let of_queue = queue.settings;
+        let sub = queue.sub(&command.name)?;
+        let settings = sub_settings(&of_queue, &command.settings, command.filter.as_ref())?;
         let filter = fields::filter(command.filter.as_ref())?;
         fields::revision(command.revision, sub.revision)?;
         if settings.order != sub.settings.order {
@@ -408,11 +417,13 @@ impl Naive {
 
     pub(crate) fn seek(&mut self, command: &Seek) -> Outcome {
         let now_ms = self.now_ms;
+        self.collect_finished();
         let mut told = self.told.clone();
         let old = self
             .queue(&command.namespace, &command.queue)?
             .sub(&command.name)?
             .clone();
+        fields::require(!old.is_workflow, "queue")?;
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve(&command.to, now_ms)?;
@@ -452,6 +463,7 @@ impl Naive {
         let after = queue.last_sub;
         *queue.sub(&command.name)? = Sub { id: after, ..sub };
         self.told = told;
+        self.keep_calls_from(queue_id, before, after, position);
         self.renumber(queue_id, before, after);
         self.effects.extend(revoked);
         Ok(Reply::Sought { position })

@@ -14,7 +14,7 @@ use crate::naive::{At, Naive, Queue, Row, Sub, invalid, take_step};
 use crate::order::Disposition;
 
 /// The longest delay of a message.
-const TEN_YEARS_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
+pub(crate) const TEN_YEARS_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
 /// The failure reason of a message whose last attempt ended with an expired lease.
 const LEASE_EXPIRED: &str = "lease expired";
 
@@ -77,6 +77,11 @@ impl Naive {
                     due.push(queue.due(time_ms, Kind::Expiry, position));
                 }
             }
+            due.extend(
+                queue
+                    .run_expiries()
+                    .map(|time_ms| queue.due(time_ms, Kind::Runs, 0)),
+            );
             for batch in queue.batches.iter().filter(|batch| !batch.is_past) {
                 due.extend(
                     queue
@@ -159,7 +164,8 @@ impl Naive {
         let mut rest = &due[..];
         let mut steps = 0;
         while let Some(step) = take_step(&mut self.told, |step| {
-            matches!(step.kind, Kind::Join) || (Kind::Lease..=Kind::Refill).contains(&step.kind)
+            matches!(step.kind, Kind::Join | Kind::Runs)
+                || (Kind::Lease..=Kind::Refill).contains(&step.kind)
         }) {
             steps += 1;
             if matches!(step.kind, Kind::Status | Kind::Refill) {
@@ -176,7 +182,7 @@ impl Naive {
                     .map_or(0, |one| one.namespace),
                 queue: step.queue,
                 sub: step.sub,
-                first: if matches!(step.kind, Kind::Retain | Kind::Kv | Kind::Join) {
+                first: if matches!(step.kind, Kind::Retain | Kind::Kv | Kind::Join | Kind::Runs) {
                     0
                 } else {
                     step.first
@@ -220,6 +226,20 @@ impl Naive {
             Kind::Retain => {
                 self.expire_batches(step);
                 return 0; // the same timer may have more steps
+            }
+            Kind::Runs => {
+                let queue = self
+                    .queues
+                    .values_mut()
+                    .find(|queue| queue.id == step.queue);
+                let is_valid = queue.is_some_and(|queue| match step.first == step.end {
+                    true => queue.renew_run(step.first, self.now_ms),
+                    false => queue.expire_runs(step.time_ms, Some(step.first)),
+                });
+                if !is_valid {
+                    self.record_mismatch(format!("{step:?} expires no run"));
+                }
+                return 0; // other runs may have ended at the same time
             }
             Kind::Job => {
                 self.continue_job(step.first);
@@ -319,6 +339,9 @@ impl Naive {
                 .get(&due.first)
                 .is_some_and(|row| row.look_at_ms == due.time_ms),
             Kind::Unused => queue.is_some(),
+            Kind::Runs => {
+                queue.is_some_and(|queue| queue.run_expiries().any(|it| it == due.time_ms))
+            }
             Kind::Kv | Kind::Outbox | Kind::Join => true, // nothing else removes them in a tick
             Kind::Job => self
                 .jobs
@@ -370,6 +393,9 @@ impl Naive {
                 .subs
                 .values_mut()
                 .for_each(|sub| sub.expire(due.first, due.time_ms));
+        }
+        if due.kind == Kind::Runs {
+            queue.expire_runs(due.time_ms, None);
         }
         if due.kind == Kind::Retain {
             let next = queue.next_position();

@@ -100,6 +100,7 @@ impl Naive {
             let sub = self
                 .queue(&command.namespace, &one.queue)?
                 .sub(&one.subscription)?;
+            fields::require(!sub.is_workflow, "queue")?;
             if !sub.take_parked(one.position) {
                 let found = Found::NotParked(one.position);
                 return Err(Refusal::PreconditionFailed {
@@ -110,9 +111,7 @@ impl Naive {
             }
         }
         let mut done = Transacted::default();
-        for nth in 0..command.publish.len() as u32 {
-            self.publish_part(command, nth, &mut done)?;
-        }
+        self.record_and_publish(command, &mut done)?;
         let is_continued = |key: &str| {
             let first = command.joins.iter().find(|join| join.key == key);
             first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()))
@@ -138,6 +137,27 @@ impl Naive {
         Ok(done)
     }
 
+    fn record_and_publish(
+        &mut self,
+        command: &Transact,
+        done: &mut Transacted,
+    ) -> Result<(), Refusal> {
+        let record = command.record.as_deref();
+        let recorded = record
+            .map(|it| self.record_run(&command.namespace, it))
+            .transpose()?;
+        let (caller, journaled) = recorded.unzip();
+        done.journaled = journaled;
+        for nth in 0..command.publish.len() as u32 {
+            let mut address = command.addresses.iter().find(|it| it.nth == nth).cloned();
+            for address in address.iter_mut().filter(|it| it.kind().needs_caller()) {
+                address.caller.clone_from(&caller);
+            }
+            self.with_address(address, |own| own.publish_part(command, nth, done))?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn cancel(&mut self, namespace: &str, one: &Cancel) -> Result<(), Refusal> {
         if self.has_joins
             && one.position == 0
@@ -149,7 +169,8 @@ impl Naive {
         if self.cancel_waiter(namespace, one)? {
             return Ok(());
         }
-        self.queue(namespace, &one.queue)?;
+        let is_workflow = self.queue(namespace, &one.queue)?.settings.workflow();
+        fields::require(!is_workflow || !one.in_any_state, "queue")?;
         let Cancel {
             queue,
             id,
@@ -287,9 +308,19 @@ impl Naive {
         let mut effects = Vec::new();
         let leaving: Vec<u64> = self.leaving.keys().copied().collect();
         let context = self.settle_context();
-        let sub = self
+        let report = command.reports.iter().find(|one| one.nth == nth);
+        let report = report.map(|one| match command.failures.contains(&nth) {
+            true => Err(String::from_utf8_lossy(&one.value).into_owned()),
+            false => Ok(one.value.clone()),
+        });
+        let (queue, sub) = self
             .queue(&command.namespace, &lease.queue)?
-            .sub(&lease.subscription)?;
+            .sub(&lease.subscription)?
+            .ids();
+        let is_awaited = self
+            .call_at(queue, sub, lease.range.first_position)
+            .is_some();
+        let sub = self.sub_of(queue, sub);
         let held = sub
             .held_with_tokens(&lease.range, &leaving)
             .map_err(|position| Refusal::PreconditionFailed {
@@ -300,19 +331,29 @@ impl Naive {
         let reason = (lease.range.reason as usize)
             .checked_sub(1)
             .and_then(|at| command.reasons.get(at));
+        // A failure that no run waits for parks the message.
+        let (outcome, reason) = match &report {
+            Some(Err(error)) if !is_awaited => (To::Park.into(), Some(error)),
+            _ => (lease.range.outcome, reason),
+        };
         sub.settle_range(
-            &lease.range,
+            &SettleRange {
+                outcome,
+                ..lease.range
+            },
             &held,
             reason.map_or("", String::as_str),
             &context,
             now_ms,
             &mut effects,
         );
-        command
-            .reports
-            .iter()
-            .filter(|one| one.nth == nth)
-            .for_each(|one| sub.report(&lease.range, &one.value));
+        if let Some(Ok(value)) = &report {
+            sub.report(&lease.range, value);
+        }
+        let (queue, sub) = sub.ids();
+        if let Some(report) = report.filter(|_| lease.range.outcome() == To::Ack) {
+            self.report_step(queue, sub, lease.range.first_position, report);
+        }
         self.effects.extend(effects);
         Ok(())
     }
@@ -324,6 +365,9 @@ impl Naive {
         messages: &[Bytes],
         attributes: u32,
     ) -> Result<Vec<PositionRun>, Refusal> {
+        if let Some(address) = self.transit.address.clone() {
+            return self.publish_addressed(namespace, name, messages, attributes, &address);
+        }
         self.whole_queue(namespace, name)?
             .check_messages(messages, attributes)?;
         self.place(namespace, name, messages)

@@ -13,7 +13,7 @@ use quorate_machine::reply::Refusal;
 
 use crate::fields::{self, require};
 use crate::naive::invalid;
-use crate::{forward, partitions};
+use crate::{forward, partitions, workflows};
 
 pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     let is_bound = |namespace| quorate_terms::partitions::split(namespace).1.is_some();
@@ -25,9 +25,11 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     match op {
         Op::CreateQueue(one) => {
             check_names(&one.namespace, &[("name", &one.name)])?;
-            let settings = fields::settings(&one.settings)?;
+            let settings =
+                workflows::validate::sub_settings(&one.queue, &one.settings, one.filter.as_ref())?;
             let queue = fields::queue_settings(&one.queue)?;
             check_filter(one.filter.as_ref())?;
+            workflows::validate::queue_settings(&queue)?;
             forward::check(&one.forward, &one.name)?;
             require(
                 !queue.priorities || settings.order() == Order::None,
@@ -185,7 +187,7 @@ fn check_ranges<'a>(
     )
 }
 
-fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
+pub(crate) fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
     require(reasons.len() <= SETTLE_RANGES_MAX, "reasons")?;
     reasons
         .iter()
@@ -258,6 +260,7 @@ fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
     }
     one.put.iter().try_for_each(fields::put)?;
     one.joins.iter().try_for_each(crate::joins::validate)?;
+    workflows::validate::transaction(one)?;
     require(
         one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth),
         "report",

@@ -67,12 +67,13 @@ pub fn reply(outcome: &Outcome) -> String {
                 })
                 .collect();
             format!(
-                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}, {:?}",
+                "at {published:?}, versions {:?}, duplicate {}, skipped {:?}, deferred {}, {:?}, {:?}",
                 done.versions,
                 done.duplicate,
                 [&done.unroutable, &done.rejected],
                 done.fan_out != 0,
                 done.transit,
+                done.journaled,
             )
         }
         Ok(Reply::Attached(attached)) => {
@@ -303,6 +304,7 @@ pub fn next_deadline(naive: &Naive) -> Option<u64> {
     of_rows
         .chain(of_options)
         .chain(of_unused)
+        .chain(naive.queues.values().flat_map(Queue::run_expiries))
         .chain(naive.outboxes.values().map(|outbox| outbox.due_ms))
         .chain(of_expiries)
         .chain(of_producers)

@@ -19,6 +19,7 @@ mod trace;
 mod transit;
 mod users;
 mod view;
+mod workflows;
 
 use std::collections::BTreeSet;
 
@@ -47,6 +48,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
     routes::check(store, &view)?;
     topology::check(store, &mut view)?;
     options::check(store, &mut view)?;
+    workflows::check(store, &mut view)?;
     outbox::check(store, &mut view)?;
     transit::check(store, &view)?;
     tombstone::check(store, &view)?;
@@ -121,7 +123,8 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 | Due::Outbox
                 | Due::Status
                 | Due::Refill
-                | Due::Join,
+                | Due::Join
+                | Due::Runs,
             ) => return Ok(false),
             // Future expiries are in `expected`. A past one is waiting for the tick.
             Some(Due::Expiry) => {

@@ -125,4 +125,8 @@ pub enum Act {
     RefoundShard = 34,
     /// An operator aborted a Kafka transaction. Since version 7.
     AbortTransaction = 35,
+    /// A workflow run was cancelled. Since version 7.
+    CancelRun = 36,
+    /// A workflow run was resumed. Since version 7.
+    ResumeRun = 37,
 }

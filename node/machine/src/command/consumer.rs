@@ -44,6 +44,10 @@ pub struct Attach {
     /// version 6.
     #[prost(bool, tag = "12")]
     pub once: bool,
+    /// Whether the consumer executes workflow runs. It must be set for a workflow's queue, and only
+    /// for that. Since version 7.
+    #[prost(bool, tag = "13")]
+    pub executes_runs: bool,
 }
 
 /// Replaces a consumer's credit.

@@ -28,6 +28,7 @@ mod topology;
 mod transact;
 mod user;
 mod version;
+mod workflow;
 
 pub use access::Access;
 pub use act::{Act, Actor, RecordAudit, Recorded};
@@ -67,6 +68,7 @@ pub use transact::{
     RequireTail, RequireVersion, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 pub use user::{ApiToken, Caller, Grant, Permission, PutUser, Resource, Scram, Subject, User};
+pub use workflow::{Address, AddressKind, Entry, EntryKind, Record, RunRef, StepOutcome, Then};
 
 /// One entry of the log. Read it with [`crate::versions::read`], since its messages may be stored
 /// after the commands.

@@ -44,8 +44,8 @@ pub struct Relay {
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// The queue that the parcels are for. Empty for definitions and joins, and for messages that
-    /// are routed by subject.
+    /// The queue that the parcels are for. Empty for definitions, joins and outcomes, and for
+    /// messages that are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
     /// In ascending order.
@@ -81,6 +81,8 @@ pub enum Cargo {
     Definitions = 2,
     /// Each parcel is one encoded [`Join`](super::Join). Since version 7.
     Joins = 3,
+    /// Each parcel is one encoded [`StepOutcome`](super::StepOutcome). Since version 7.
+    Outcomes = 4,
 }
 
 impl Cargo {
@@ -129,6 +131,9 @@ pub struct Parcel {
     /// the earlier messages have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
+    /// Connects the parcel's only message with a workflow run. Since version 7.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub address: Option<Box<super::Address>>,
 }
 
 /// The queues that a subject is routed to, as reported by partition 0 to another partition's

@@ -28,11 +28,23 @@ pub struct QueueSettings {
     /// compression. Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
+    /// Whether each message starts a workflow run. Fixed when the queue is created. This and the
+    /// following settings are kept by an update that omits them. Since version 7.
+    #[prost(bool, optional, tag = "9")]
+    pub workflow: Option<bool>,
+    /// How long a finished run is kept, in milliseconds.
+    #[prost(uint64, optional, tag = "10")]
+    pub keep_runs_ms: Option<u64>,
+    /// The limit on the entries of a run's journal.
+    #[prost(uint64, optional, tag = "11")]
+    pub journal_entries: Option<u64>,
+    /// The limit on the size of a run's journal, in bytes.
+    #[prost(uint64, optional, tag = "12")]
+    pub journal_bytes: Option<u64>,
 }
 
 impl QueueSettings {
-    /// Returns these settings, but with the existing queue's compression unless they specify a
-    /// different one.
+    /// Returns these settings, with the existing queue's values for those that they omit.
     pub(crate) fn for_existing(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
@@ -42,9 +54,29 @@ impl QueueSettings {
         };
         Self {
             compression: keeps.compression,
+            workflow: changed_or(self.workflow, existing.workflow),
+            keep_runs_ms: changed_or(self.keep_runs_ms, existing.keep_runs_ms),
+            journal_entries: changed_or(self.journal_entries, existing.journal_entries),
+            journal_bytes: changed_or(self.journal_bytes, existing.journal_bytes),
             ..self
         }
     }
+
+    /// Whether any setting of workflows is given.
+    pub(crate) fn has_workflow_settings(&self) -> bool {
+        let limits = self
+            .keep_runs_ms
+            .or(self.journal_entries)
+            .or(self.journal_bytes);
+        self.workflow.is_some() || limits.is_some()
+    }
+}
+
+/// Absent and zero both mean the default, so replacing one with the other is no change.
+fn changed_or<T: Copy + Default + PartialEq>(given: Option<T>, existing: Option<T>) -> Option<T> {
+    given
+        .filter(|given| *given != existing.unwrap_or_default())
+        .or(existing)
 }
 
 /// How the leader compresses the batches that are published to a queue.

@@ -235,7 +235,7 @@ operations! {
         precheck: precheck::transact(store, c),
         apply: ops::transact(tx, &c),
         weight: weight::transaction(c),
-        audit: acts::schedule(c),
+        audit: acts::schedule(c).or_else(|| acts::run(c)),
         access: Access::Transaction(c),
     }
     /// Raises the active format version.

@@ -3,8 +3,8 @@
 use quorate_terms::names::is_name;
 
 use super::{
-    Cargo, Condition, CreateQueue, DeclareQueue, Forward, Op, PutNamespace, Settle, Transact,
-    UpdateQueue,
+    Cargo, Condition, CreateQueue, DeclareQueue, Forward, Op, PartitionQueue, PutNamespace, Settle,
+    Transact, UpdateQueue,
 };
 use crate::compression::is_compressed;
 use crate::limits::{NAME_BYTES_MAX, REASON_BYTES_MAX};
@@ -137,6 +137,19 @@ impl Op {
             Op::RecordAudit(one) if one.act() == super::Act::AbortTransaction => {
                 "recording an abort"
             }
+            Op::Transact(one) if one.record.is_some() || !one.addresses.is_empty() => "a workflow",
+            Op::Transact(one) if !one.failures.is_empty() => "failing a step",
+            Op::Attach(one) if one.executes_runs => "a workflow",
+            Op::Relay(one) if one.cargo() == Cargo::Outcomes => "this relay",
+            Op::Relay(one) if one.parcels.iter().any(|it| it.address.is_some()) => "this relay",
+            Op::CreateQueue(create)
+            | Op::DeclareQueue(DeclareQueue { create, .. })
+            | Op::PartitionQueue(PartitionQueue { create, .. })
+                if create.queue.has_workflow_settings() =>
+            {
+                "a workflow"
+            }
+            Op::UpdateQueue(one) if one.queue.has_workflow_settings() => "a workflow",
             Op::AvoidPartitions(_) => "avoiding a partition",
             _ => return Ok(()),
         };

@@ -14,6 +14,7 @@ mod require;
 mod routing;
 mod tick;
 mod transact;
+mod workflows;
 
 pub(crate) use cluster::begin_epoch::begin_epoch;
 pub(crate) use cluster::catalogue::{close_placement, place_namespace, put_layout};

@@ -27,6 +27,7 @@ use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
 use crate::versions::{self, JOINS};
 use crate::work::{Kind, Step};
+use crate::workflows;
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
     tx.with_budget(TICK_ROWS, advance_time)
@@ -69,6 +70,7 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
             None => tx.rows.delete(&Key::read(&row)?)?,
         }
     }
+    workflows::resume(tx)?;
     scan::resume(tx)?;
     if is_complete && !awaits_consumers(tx)? {
         // Consumers that have not migrated yet still read the rows under a subscription's old id.
@@ -96,6 +98,14 @@ struct Part {
 }
 
 impl Part {
+    /// For work that has recorded its own steps.
+    const REPORTED: Self = Self {
+        queue: 0,
+        sub: 0,
+        first: 0,
+        end: 0,
+    };
+
     fn of_sub(sub: SubId, first: u64, end: u64) -> Self {
         Self {
             queue: sub.queue.queue,
@@ -147,14 +157,7 @@ fn process_deadline<S: Store>(
         Some(Due::IdleProducer) => check_idle(tx, row),
         Some(Due::Delay) => end_delay(tx, row),
         Some(Due::Expiry) => expire_messages(tx, row, value),
-        Some(Due::Job) => unpark::resume_job(tx, row).map(|()| {
-            Some(Part {
-                queue: 0,
-                sub: 0,
-                first: 0,
-                end: 0,
-            })
-        }),
+        Some(Due::Job) => unpark::resume_job(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Unused) => super::queues::lifetime::expire(tx, row).map(|()| None),
         Some(Due::Outbox) => {
             let (id, outbox) = key::of_deadline_outbox(row)?;
@@ -173,14 +176,8 @@ fn process_deadline<S: Store>(
             super::produce::log_append::expire(tx, row).map(|()| Some(Part::single(0)))
         }
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
-        Some(Due::Join) => super::joins::time_out(tx, row).map(|()| {
-            Some(Part {
-                queue: 0,
-                sub: 0,
-                first: 0,
-                end: 0,
-            })
-        }),
+        Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::REPORTED)),
+        Some(Due::Runs) => workflows::end::expire(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::handle_age_timer(tx, row)?;

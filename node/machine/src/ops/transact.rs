@@ -18,18 +18,19 @@ use super::partitioned::split;
 use super::produce::append;
 use super::produce::messages::Messages;
 use super::produce::producer_session::current_in;
-use super::{joins, put, require};
+use super::{joins, put, require, workflows};
 use crate::command::{
-    Join, Outcome, PublishTo, Put, QuotaUse, Report, SettleLease, TakeParked, Transact,
+    Address, Join, Outcome, Put, QuotaUse, Report, RunRef, SettleLease, TakeParked, Transact,
 };
 use crate::error::{Done, Stop};
-use crate::limits::{ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
-use crate::reply::{Found, Part, Placed, PositionRun, Refusal, Reply, Transacted};
+use crate::limits::{ENTRY_INPUT_BYTES, ENTRY_ROWS, TRANSACTIONS_UNACKED_MAX};
+use crate::reply::{Found, NotSettled, Part, Placed, PositionRun, Refusal, Reply, Transacted};
 use crate::store::{Store, StoreError};
 use crate::subs::{park, status};
-use crate::tables::QueueId;
+use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
+use crate::workflows::{outcomes, settings};
 use crate::{lookup, quotas, receipts};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
@@ -52,6 +53,10 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     {
         return Err(Refusal::Postponed.into());
     }
+    let concerns_runs = command.record.is_some() || !command.addresses.is_empty();
+    if concerns_runs && tx.copied_input_bytes > ENTRY_INPUT_BYTES {
+        return Err(Refusal::Postponed.into());
+    }
     let done = tx.atomically(|tx| {
         let mut bounds = Bounds::new(begun);
         for (nth, condition) in (0..).zip(&command.require) {
@@ -69,23 +74,21 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             bounds.check(tx)?;
         }
         let mut done = Transacted::default();
-        for (nth, publish) in (0..).zip(&command.publish) {
-            if let Some(passed) = split::relay_if_unknown(tx, namespace, command, nth)? {
-                done.published.push(passed);
-                continue;
-            }
-            match publish.queue == EXCHANGES {
-                true => super::routing::routed::publish(
-                    tx,
-                    namespace,
-                    command,
-                    nth,
-                    &mut bounds,
-                    &mut done,
-                )?,
-                false => publish_to(tx, command, nth, publish, &mut bounds, &mut done.published)?,
-            }
+        let mut caller = None;
+        if let Some(record) = &command.record {
+            let (run, journaled) = workflows::record::record(tx, &command.namespace, record)?;
+            caller = Some(run);
+            done.journaled = Some(journaled);
+            tx.quota_allowance = workflows::send::allowance(tx, namespace)?;
         }
+        publish_all(
+            tx,
+            namespace,
+            command,
+            caller.as_ref(),
+            &mut bounds,
+            &mut done,
+        )?;
         for put in &command.put {
             done.versions.push(write_key(tx, namespace, command, put)?);
             bounds.check(tx)?;
@@ -114,6 +117,51 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         *tx.routed.entry(namespace).or_default() += tx.rows.touched() - begun;
     }
     finish_commit(tx, command, acked_seq, done?)
+}
+
+/// `caller` is the run of the transaction's record.
+fn publish_all<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    command: &Transact,
+    caller: Option<&RunRef>,
+    bounds: &mut Bounds,
+    done: &mut Transacted,
+) -> Result<(), Stop> {
+    for (nth, publish) in (0..).zip(&command.publish) {
+        let address = command.addresses.iter().find(|it| it.nth == nth);
+        let address = address.map(|address| Address {
+            caller: caller.filter(|_| address.kind().needs_caller()).cloned(),
+            ..address.clone()
+        });
+        let messages = Messages {
+            address: address.as_ref(),
+            ..Messages::new(
+                &publish.lengths,
+                &publish.messages,
+                publish.attributes,
+                command.producer,
+            )
+        };
+        let queue = &publish.queue;
+        if let Some(passed) = split::relay_if_unknown(tx, namespace, command, nth, messages)? {
+            done.published.push(passed);
+        } else if queue == EXCHANGES {
+            super::routing::routed::publish(tx, namespace, command, nth, bounds, done)?;
+        } else if queue.is_empty() {
+            route(tx, command, nth, messages, bounds, &mut done.published)?;
+        } else {
+            let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
+            let positions = append(tx, id, queue, messages, bounds)?;
+            let queue = queue.clone();
+            done.published.push(Placed {
+                queue,
+                positions,
+                nth,
+            });
+        }
+    }
+    Ok(())
 }
 
 fn write_key<S: Store>(
@@ -171,12 +219,31 @@ fn settle_all<S: Store>(
                 Some(_) => status::tracked(tx, *sub, range.first, range.end)?.pop(),
                 None => None,
             };
-            let refused =
-                settle::apply_range(tx, *sub, consumer, range, &command.reasons, &mut Vec::new())?;
+            let is_failure = command.failures.contains(&nth);
+            let refused = match report.filter(|_| range.outcome == Outcome::Ack) {
+                Some(Report { value, .. }) if is_failure => {
+                    fail_step(tx, *sub, consumer, range, value)?
+                }
+                report => {
+                    if let Some(Report { value, .. }) = report {
+                        outcomes::report(tx, *sub, range.first, || {
+                            outcomes::Report::Result(value.clone())
+                        })?;
+                    }
+                    settle::apply_range(
+                        tx,
+                        *sub,
+                        consumer,
+                        range,
+                        &command.reasons,
+                        &mut Vec::new(),
+                    )?
+                }
+            };
             if let Some(position) = refused.iter().map(|part| part.first_position).min() {
                 return Err(unmet(position).into());
             }
-            match report.zip(tracked) {
+            match report.zip(tracked).filter(|_| !is_failure) {
                 Some((Report { value, .. }, (_, id, _))) if range.outcome == Outcome::Ack => {
                     status::set_result(tx, *sub, id, value)?
                 }
@@ -192,6 +259,31 @@ fn settle_all<S: Store>(
     Ok(())
 }
 
+/// Acknowledges a step's message with a failure. If no run waits for this subscription, nobody
+/// would learn of the failure, so the message is parked instead.
+fn fail_step<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    consumer: u64,
+    range: &Range,
+    error: &[u8],
+) -> Result<Vec<NotSettled>, StoreError> {
+    let error = String::from_utf8_lossy(error).into_owned();
+    let is_awaited = outcomes::report(tx, sub, range.first, || {
+        outcomes::Report::Failure(error.clone())
+    })?;
+    let range = Range {
+        outcome: if is_awaited {
+            Outcome::Ack
+        } else {
+            Outcome::Park
+        },
+        reason: (!is_awaited).into(),
+        ..*range
+    };
+    settle::apply_range(tx, sub, consumer, &range, &[error], &mut Vec::new())
+}
+
 fn take_parked<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
@@ -200,6 +292,7 @@ fn take_parked<S: Store>(
 ) -> Result<(), Stop> {
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
+    settings::forbid_removal(tx, queue)?;
     if !park::discard_one(tx, sub, one.position)? {
         let found = Found::NotParked(one.position);
         return Err(Refusal::PreconditionFailed {
@@ -213,45 +306,21 @@ fn take_parked<S: Store>(
     Ok(())
 }
 
-/// Publishes a batch to its queue, or, if it names none, to the queues that its messages are routed
-/// to.
-fn publish_to<S: Store>(
-    tx: &mut Tx<'_, S>,
-    command: &Transact,
-    nth: u32,
-    publish: &PublishTo,
-    bounds: &mut Bounds,
-    published: &mut Vec<Placed>,
-) -> Result<(), Stop> {
-    let PublishTo {
-        queue,
-        lengths,
-        messages: bytes,
-        attributes,
-    } = publish;
-    let messages = Messages::new(lengths, bytes, *attributes, command.producer);
-    if queue.is_empty() {
-        return route(tx, command, nth, messages, bounds, published);
-    }
-    let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
-    let positions = append(tx, id, messages, bounds)?;
-    published.push(Placed {
-        queue: queue.clone(),
-        positions,
-        nth,
-    });
-    Ok(())
-}
-
 fn append<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
+    name: &str,
     messages: Messages<'_>,
     bounds: &mut Bounds,
 ) -> Result<Vec<PositionRun>, Stop> {
     bounds.reach(tx, id)?;
-    messages.check_attributes(tx, id)?;
-    let positions = append::plan(tx, id, messages)?.execute(tx)?;
+    let positions = match messages.address {
+        Some(address) => workflows::send::publish(tx, id, name, messages, address)?,
+        None => {
+            messages.check_attributes(tx, id)?;
+            append::plan(tx, id, messages)?.execute(tx)?
+        }
+    };
     bounds.check(tx)?;
     Ok(positions)
 }
@@ -314,7 +383,7 @@ fn route<S: Store>(
             None => messages,
         };
         let positions = match id {
-            Some(id) => append(tx, id, some, bounds)?,
+            Some(id) => append(tx, id, &queue, some, bounds)?,
             None => split::relay_batch(tx, namespace, command, &queue, some)?,
         };
         bounds.check(tx)?;

@@ -8,6 +8,7 @@ use crate::settings;
 use crate::store::Read;
 use crate::subs::{filter, forward};
 use crate::tables::{key, row};
+use crate::workflows::settings::resolve_sub;
 
 macro_rules! differing {
     ($one:expr, $other:expr; $($field:ident),* $(,)?) => {
@@ -25,7 +26,7 @@ pub fn differences(
     (delivery, wanted, rules): (&Settings, Option<&Filter>, &Forward),
 ) -> Result<Vec<&'static str>, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
-    let delivery = settings::resolve(delivery)?;
+    let delivery = resolve_sub(own.unwrap_or(&queue.settings), delivery, None)?;
     let mut all = Vec::from(
         differing!(sub.settings, delivery; order, lease_ms, backoff_first_ms,
         backoff_last_ms, jitter_percent, max_attempts, on_exhausted, per_key_inflight, auto_ack, max_lag,
@@ -50,6 +51,10 @@ pub fn differences(
             // generated: wire-names queue trace_bytes..
             trace_bytes,
             compression,
+            workflow,
+            keep_runs_ms,
+            journal_entries,
+            journal_bytes,
             // end generated
         ));
     }

@@ -224,6 +224,10 @@ pub fn explain(
         add_key_obstacles(store, id, &mut found)?;
     }
     add_nonblocking_obstacles(store, id, &stat, &mut found)?;
+    if sub.is_workflow {
+        // A waiting run is stored as a retrying message, but it has not failed.
+        found.retain(|one| !matches!(one, Obstacle::Retrying { .. } | Obstacle::Failed { .. }));
+    }
     Ok((found, stat))
 }
 

@@ -24,6 +24,8 @@ mod producers;
 mod queues;
 mod routing;
 mod rows;
+mod run_list;
+mod runs;
 mod stat;
 mod status;
 mod summaries;
@@ -62,6 +64,8 @@ pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
 pub use routing::{Routing, routing};
+pub use run_list::{Endings, RunCounts, run_counts, runs};
+pub use runs::{RunDetails, RunInfo, require_workflow, run, run_at};
 pub use stat::{Counts, Readiness, Stat, readiness, stat};
 pub use status::{Finished, Status, current_status, status, sub_options};
 pub use summaries::{QueueSummary, SubSummary, summaries};
@@ -78,7 +82,7 @@ pub use warnings::{Warning, forwarded_from, warnings};
 
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Ids};
-use crate::tables::{key, time};
+use crate::tables::{Key, Table, key, time};
 
 /// Replicated time, in milliseconds since 1970; 0 before the first entry. Fails only if the store
 /// does.
@@ -108,4 +112,18 @@ pub fn data_loss_epoch(store: &impl Read) -> Result<u64, StoreError> {
 /// [`crate::Applied::next_deadline_ms`]. Fails only if the store does.
 pub fn next_deadline(store: &impl Read) -> Result<Option<u64>, StoreError> {
     time::next_deadline_ms(store)
+}
+
+/// When the next retrying message, such as a waiting workflow run, becomes ready. It reads all
+/// earlier timers, so it is meant for tests.
+pub fn next_retry(store: &impl Read) -> Result<Option<u64>, StoreError> {
+    let mut from = key::all(Table::Deadline);
+    let end = from.end();
+    while let Some((timer, _)) = store.first(&from, &end)? {
+        if let (time_ms, Some(key::Due::Retry)) = key::deadline(&timer)? {
+            return Ok(Some(time_ms));
+        }
+        from = Key::read(&timer)?.next();
+    }
+    Ok(None)
 }

@@ -1,5 +1,7 @@
 //! Reads messages without leasing them.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use super::error::ReadError;
@@ -93,12 +95,25 @@ pub fn peek_where(
     is_wanted: impl Fn(State) -> bool,
 ) -> Result<(Vec<Peeked>, u64), ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
+    let scanned = from..sub.seen_end(queue.next_position);
+    Ok(peek_range(store, id, &sub, scanned, count, is_wanted)?)
+}
+
+/// Like [`peek_where`], within `positions`. Messages that are not scanned yet count as ready.
+pub(super) fn peek_range(
+    store: &impl Read,
+    id: SubId,
+    sub: &Sub,
+    positions: Range<u64>,
+    count: u32,
+    is_wanted: impl Fn(State) -> bool,
+) -> Result<(Vec<Peeked>, u64), StoreError> {
     let count = if count == 0 {
         COUNT_DEFAULT
     } else {
         count.min(PAGE_MAX)
     } as usize;
-    let tail = sub.seen_end(queue.next_position);
+    let tail = positions.end;
     let mut page = Page {
         id,
         found: Vec::new(),
@@ -107,12 +122,12 @@ pub fn peek_where(
         rows: 0,
         chunk: None,
     };
-    let mut at = from.max(1);
+    let mut at = positions.start.max(1);
     while at < tail {
         if page.rows >= PEEK_ROWS_MAX {
             return Ok((page.found, at));
         }
-        let stretch = stretch_at(store, id, &sub, at, tail)?;
+        let stretch = stretch_at(store, id, sub, at, tail)?;
         page.rows += 1;
         if is_wanted(stretch.state)
             && let Some(stopped_at) = page.add(store, &stretch)?

@@ -18,6 +18,8 @@ pub struct QueueSummary {
     /// The number of partitions; 0 if the queue is not partitioned. The statistics cover only one
     /// partition.
     pub partitions: u32,
+    /// Whether its messages are workflow runs.
+    pub is_workflow: bool,
 }
 
 /// A subscription's statistics.
@@ -57,6 +59,7 @@ pub fn summaries(
             name: name.into(),
             subs,
             partitions: queue.partitions(),
+            is_workflow: queue.settings.workflow(),
         })
     })
 }

@@ -9,12 +9,13 @@ use super::error::ReadError;
 use super::rows::queue_row;
 use crate::command::{Cargo, Parcel, Relay};
 use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, RELAY_BYTES, RELAY_PARCELS_MAX};
-use crate::message::{KEYED, Message, PRIORITISED};
+use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::reply::{Problem, Refusal, Span};
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, StoredParcel, Transit};
 use crate::tables::{Key, QueueId, Table, key};
 use crate::versions::{self, JOINS};
+use crate::workflows::settings::unsupported;
 use crate::{lookup, routes, shared};
 
 /// An outbox to other partitions.
@@ -286,6 +287,8 @@ pub fn check_target(
             "priority",
             "priorities are not enabled in the queue's settings".into(),
         )
+    } else if attributes & (DELAYED | EXPIRES) != 0 && settings.workflow() {
+        Err(unsupported("queue", "a delayed start or a time to live").into())
     } else if attributes & KEYED == 0 && settings.retain.latest_per_key {
         invalid(
             "key",

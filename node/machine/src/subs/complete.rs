@@ -10,6 +10,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::chunk::bytes_of;
 use crate::tables::{EventKind, LaneId, SubId};
 use crate::tx::Tx;
+use crate::workflows;
 
 /// Why messages leave a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +130,12 @@ pub(crate) fn record_completion<S: Store>(
     };
     if why != Why::Skipped {
         status::finish(tx, sub, run, kind)?;
+    }
+    if tx.sub(sub)?.is_workflow {
+        workflows::end::on_completion(tx, sub.queue, run, why)?;
+    }
+    if tx.sub(sub)?.return_addresses > 0 {
+        workflows::outcomes::on_completion(tx, sub, run, why)?;
     }
     if run.noted {
         failures::remove(tx, sub, run.first, run.end())?;

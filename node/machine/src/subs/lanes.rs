@@ -214,9 +214,14 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
     let lane = tx.lane(id)?;
     let offered = lane.offered;
     let closed = lane.parked || !lane.leased.is_empty();
-    let low = match lane.queued {
+    let queued = lane.queued;
+    let low = match queued {
         0 => None,
-        _ if planted(Bug::KeyLostOnRetry) => waiting_from(&tx.rows, id, 0)?,
+        _ if planted(Bug::KeyLostOnRetry)
+            || planted(Bug::SuspendFreesKey) && tx.sub(id.sub)?.is_workflow =>
+        {
+            waiting_from(&tx.rows, id, 0)?
+        }
         _ => lowest(&tx.rows, id)?,
     };
     if offered != 0 && (closed || low.is_some_and(|low| low < offered)) {
@@ -294,6 +299,22 @@ pub(crate) fn list(
         .into_iter()
         .map(decode)
         .collect()
+}
+
+/// The position of a lane's first message, for queries.
+pub(crate) fn first_position(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
+    let stored = lane_store::LaneStore::default().get(rows, id)?;
+    let lane: row::Lane = match stored {
+        Some(value) => row::decode(&key::lane(id.sub, id.lane), value)?,
+        None => row::Lane::default(),
+    };
+    let offered = (lane.offered != 0).then_some(lane.offered);
+    Ok(lane
+        .leased
+        .into_iter()
+        .chain(offered)
+        .chain(lowest(rows, id)?)
+        .min())
 }
 
 /// Whether a key is parked.

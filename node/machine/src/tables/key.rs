@@ -3,6 +3,7 @@
 mod catalogue;
 mod deadline;
 mod join;
+mod journal;
 mod log;
 mod options;
 mod outbox;
@@ -21,6 +22,7 @@ use crate::store::StoreError;
 pub(crate) use catalogue::*;
 pub(crate) use deadline::*;
 pub(crate) use join::*;
+pub(crate) use journal::*;
 pub(crate) use log::*;
 pub(crate) use options::*;
 pub(crate) use outbox::*;

@@ -11,6 +11,7 @@ mod consumer;
 mod failures;
 mod forward;
 pub(crate) mod hash;
+mod journal;
 pub mod key;
 pub(crate) mod lane_page;
 mod limits;
@@ -29,7 +30,7 @@ mod user;
 
 pub use failures::Failure;
 pub(crate) use failures::Failures;
-pub(crate) use key::{Key, LaneId, QueueId, SubId};
+pub(crate) use key::{Key, LaneId, QueueId, RunId, SubId};
 pub use outbox::Blocked;
 pub use trace::EventKind;
 
@@ -79,7 +80,8 @@ pub enum Table {
     /// - 1 (lease), 2 (retry), 4 (delay): the key of the run.
     /// - 3 (idle producer), 6 (job): its id.
     /// - 5 (expiry): namespace, queue, first position.
-    /// - 7 (retention by age), 9 (unused queue), 13 (compaction): namespace, queue.
+    /// - 7 (retention by age), 9 (unused queue), 13 (compaction), 16 (finished runs): namespace,
+    ///   queue.
     /// - 8 (KV expiry), 15 (join): namespace, KV key.
     /// - 10 (outbox): its id and key.
     /// - 11 (status), 12 (bucket): its key.
@@ -125,6 +127,8 @@ pub enum Table {
     /// - 15, a deleted chunk's body, which messages to forward may still need: namespace, queue,
     ///   first position.
     /// - 16, a subscription over its limit on ready messages: namespace, queue, subscription.
+    /// - 17, the outcome of a workflow's step: a number (u64) that grows by one per outcome.
+    /// - 18, a journal to clean up: namespace, queue, position.
     ///
     /// The value is the key at which the sweep continues, or empty before it starts. Exceptions:
     ///
@@ -133,6 +137,8 @@ pub enum Table {
     /// - 9: the consumer (u64).
     /// - 13: each position (u64) with the hash of its id (u128).
     /// - 14: `row::Unsent`.
+    /// - 17: `command::StepOutcome`.
+    /// - 18: the number of the entry at which the cleanup continues (u64).
     Garbage = 20,
     /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it has no filter.
     Filter = 21,
@@ -281,4 +287,20 @@ pub enum Table {
     /// An index of the join steps in an outbox, by join name and by message key. Key: as in
     /// [`Table::Transit`], one of the parcel's tags (u64), its number (u64). No value.
     Tagged = 72,
+    /// The header of a workflow run's journal. It is created when the run first needs an entry.
+    /// Key: namespace, queue, position. Value: `row::Journal`.
+    Journal = 73,
+    /// Key: as in [`Table::Journal`], 0 (1 byte), number (u64). Value: `command::Entry`. Also the
+    /// ids of the run's signals. Key: as in [`Table::Journal`], 1 (1 byte), xxh3-128 of the id. No
+    /// value.
+    JournalEntry = 74,
+    /// The latest finished run with an id. Key: namespace, queue, xxh3-128 of the id. Value:
+    /// position (u64).
+    FinishedId = 75,
+    /// The finished runs, from the latest. Key: namespace, queue, how it ended (1 byte), the
+    /// complement of its time (u64), position. No value.
+    FinishedRun = 76,
+    /// The run that waits for a message's outcome. Key: namespace, queue, subscription, position.
+    /// Value: `row::ReturnAddress`.
+    ReturnAddress = 77,
 }

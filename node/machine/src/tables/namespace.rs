@@ -101,6 +101,9 @@ pub(crate) struct Namespace {
     /// The sum of `counted_bytes` over the rows in [`super::Table::Failures`].
     #[prost(uint64, tag = "30")]
     pub failure_bytes: u64,
+    /// The size of the journals of its workflows.
+    #[prost(uint64, tag = "31")]
+    pub journal_bytes: u64,
 }
 
 impl Namespace {
@@ -118,7 +121,7 @@ impl Namespace {
             self.status_bytes,
         ]
         .into_iter()
-        .chain([self.appender_bytes, self.failure_bytes])
+        .chain([self.appender_bytes, self.failure_bytes, self.journal_bytes])
         .fold(self.bytes, u64::saturating_add)
     }
 

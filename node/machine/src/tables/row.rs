@@ -11,6 +11,8 @@ use crate::tables::Key;
 
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
+pub use super::journal::Endings;
+pub(crate) use super::journal::{Journal, ReturnAddress, SignalId, Workflow};
 pub(crate) use super::limits::{Bucket, Limits, Tenant};
 pub use super::log::LogBounds;
 pub(crate) use super::log::{AppendedBatch, Appender, Log, LogChunk, LogSize};
@@ -198,6 +200,9 @@ pub(crate) struct Queue {
     /// then count from position 1, so that they start above those consumers' offsets.
     #[prost(bool, tag = "33")]
     pub may_replace_lost: bool,
+    /// Set if its messages are workflow runs.
+    #[prost(message, optional, boxed, tag = "34")]
+    pub workflow: Option<Box<Workflow>>,
 }
 
 /// A range of positions that were skipped after a data loss.

@@ -122,6 +122,12 @@ pub(crate) struct Sub {
     /// subscription but never collides with a subscription id.
     #[prost(uint32, tag = "36")]
     pub status_set: u32,
+    /// Whether its messages are workflow runs.
+    #[prost(bool, tag = "37")]
+    pub is_workflow: bool,
+    /// Its rows in [`super::Table::ReturnAddress`].
+    #[prost(uint64, tag = "38")]
+    pub return_addresses: u64,
 }
 
 /// Totals by outcome of a subscription's messages, since its creation or last seek.

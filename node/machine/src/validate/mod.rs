@@ -15,6 +15,7 @@ mod sub_options;
 mod topology;
 mod transact;
 mod user;
+mod workflow;
 
 pub(crate) use catalogue::{close_placement, layout, place_namespace, sync_catalogue};
 pub use content::admit;
@@ -30,8 +31,8 @@ pub(crate) use transact::transact;
 pub(crate) use user::put_user;
 
 use crate::command::{
-    Action, Attach, CreateQueue, CreateSub, Credit, OpenProducer, PutNamespace, RecordAudit,
-    Reschedule, Seek, Start, StartKind, Unpark, UpdateQueue, UpdateSub,
+    Action, Attach, CreateQueue, CreateSub, Credit, Filter, OpenProducer, PutNamespace,
+    RecordAudit, Reschedule, Seek, Start, StartKind, Unpark, UpdateQueue, UpdateSub,
 };
 use crate::limits::{
     CONSUMER_LABEL_BYTES_MAX, CREDIT_MAX, MESSAGE_KEY_BYTES_MAX, NODE_NAME_BYTES_MAX,
@@ -41,7 +42,7 @@ use crate::names::{Name, ProducerName, SessionName};
 use crate::ops::{credit_bytes, session_timeout_ms, ttl_ms};
 use crate::reply::Refusal;
 use crate::subs::{filter, forward};
-use crate::{routes, settings};
+use crate::{routes, settings, workflows};
 use field::{at_most, invalid, namespace};
 
 pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
@@ -53,9 +54,14 @@ pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
 
 pub(crate) fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
-    let resolved = settings::resolve(&command.settings)?;
+    let filter = command
+        .filter
+        .as_ref()
+        .filter(|it| **it != Filter::default());
+    let resolved = workflows::settings::resolve_sub(&command.queue, &command.settings, filter)?;
     let of_queue = settings::resolve_queue(&command.queue)?;
     filter::check(command.filter.as_ref())?;
+    workflows::settings::check_queue(&of_queue)?;
     forward::check(&command.forward, &command.name)?;
     settings::check_priorities("priorities", &of_queue, resolved.order())?;
     routes::check(&command.routes)

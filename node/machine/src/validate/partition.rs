@@ -32,7 +32,7 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     let is_fit = match (command.cargo(), split(&command.namespace).1) {
         (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
         (Cargo::Unplaced, Some(0)) => true,
-        (Cargo::Joins, Some(_)) => command.queue.is_empty(),
+        (Cargo::Joins | Cargo::Outcomes, Some(_)) => command.queue.is_empty(),
         (Cargo::Definitions, Some(target)) => {
             command.queue.is_empty() && (target == 0) != (command.source == 0)
         }
@@ -57,7 +57,12 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
             .map(|length| *length as usize)
             .sum::<usize>()
             == parcel.messages.len();
-        match is_whole && (1..=PUBLISH_MESSAGES_MAX).contains(&parcel.lengths.len()) {
+        let count_max = if parcel.address.is_some() {
+            1
+        } else {
+            PUBLISH_MESSAGES_MAX
+        };
+        match is_whole && (1..=count_max).contains(&parcel.lengths.len()) {
             true => Ok(()),
             false => invalid(
                 "parcels",

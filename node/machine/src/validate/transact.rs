@@ -80,6 +80,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     }
     command.put.iter().try_for_each(put)?;
     command.joins.iter().try_for_each(super::join)?;
+    super::workflow::parts(command)?;
     check_reports(command)
 }
 
@@ -204,7 +205,7 @@ fn check_counts(command: &Transact) -> Result<(), Refusal> {
         "steps of fan-ins and events in a transaction",
     )?;
     let changes = settle.len() + cancel.len() + take_parked.len() + publish.len() + put.len();
-    if require.len() + changes + joins.len() == 0 {
+    if require.len() + changes + joins.len() == 0 && command.record.is_none() {
         return invalid("transaction", "must not be empty");
     }
     Ok(())

@@ -207,7 +207,10 @@ fn encoded(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
 
 /// Whether a step belongs to the work that follows an entry's commands.
 fn is_after_commands(step: &Step) -> bool {
-    matches!(step.kind, Kind::Retried | Kind::Forwarded | Kind::Assigned)
+    matches!(
+        step.kind,
+        Kind::Retried | Kind::Forwarded | Kind::Outcome | Kind::Unread | Kind::Assigned
+    )
 }
 
 /// How often each coverage case occurred.

@@ -187,6 +187,7 @@ pub fn update_queue(
         retain,
         trace_bytes,
         compression,
+        ..QueueSettings::default()
     };
     Op::UpdateQueue(UpdateQueue {
         namespace: namespace(),

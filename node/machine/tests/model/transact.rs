@@ -329,6 +329,9 @@ impl TransactInput {
             PublishTo { queue, ..publish }
         });
         Op::Transact(Transact {
+            record: None,
+            addresses: Vec::new(),
+            failures: Vec::new(),
             quota_use: 0,
             tolerance: 0,
             joins: self.joins.clone(),

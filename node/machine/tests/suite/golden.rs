@@ -152,7 +152,7 @@ fn entries_and_resulting_rows_match_the_golden_files() {
             .collect();
         assert_eq!(golden(&format!("v{version}.rows"), &rows), rows);
         let tables: std::collections::BTreeSet<u8> = store.rows().map(|(key, _)| key[0]).collect();
-        let last_table = [43, 44, 44, 44, 48, 67, 72][version as usize - 1];
+        let last_table = [43, 44, 44, 44, 48, 67, 77][version as usize - 1];
         assert_eq!(tables, (1..=last_table).collect(), "a row in every table");
         assert_ne!(read::digest(&store).expect("memory works"), [0; 16]);
     }
@@ -208,4 +208,9 @@ fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
         crate::logs::version_7_sample_ops(),
     ]
     .into_iter()
+    .chain(
+        crate::partitions::workflows::sample_ops(1_000)
+            .into_iter()
+            .map(|op| vec![op]),
+    )
 }

@@ -273,6 +273,7 @@ fn ops_of_later_versions() -> Vec<Op> {
         crate::exchanges::sample_ops(),
         partitions::sample_ops(),
         partitions::joins::sample_ops(),
+        partitions::workflows::sample_ops(1),
         crate::logs::sample_ops(),
         crate::logs::version_7_sample_ops(),
     ]

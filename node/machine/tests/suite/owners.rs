@@ -5,9 +5,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Act, Actor, Batch, Caller, Command, Condition, CreateQueue, Forward, Grant, OnFull, Op,
-    Permission, Publish, PublishTo, Put, PutUser, QueueSettings, Require, RequireVersion, Resource,
-    Transact, UpdateSub, User,
+    Act, Actor, Address, AddressKind, Batch, Caller, Command, Condition, CreateQueue, Forward,
+    Grant, OnFull, Op, Permission, Publish, PublishTo, Put, PutUser, QueueSettings, Require,
+    RequireVersion, Resource, Tick, Transact, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Warning};
@@ -23,6 +23,7 @@ struct Both {
     store: MemoryStore,
     naive: Naive,
     version: u32,
+    time_ms: u64,
 }
 
 impl Both {
@@ -31,6 +32,7 @@ impl Both {
             store: MemoryStore::new(),
             naive: Naive::default(),
             version,
+            time_ms: 1_000,
         };
         let grants = vec![Grant {
             namespace: "*".into(),
@@ -53,7 +55,7 @@ impl Both {
     fn run(&mut self, command: impl Into<Command>) -> Outcome {
         let batch = Batch {
             format_version: self.version,
-            time_ms: 1_000,
+            time_ms: self.time_ms,
             commands: vec![command.into()],
         };
         lockstep(&mut self.store, &mut self.naive, &batch)
@@ -376,5 +378,59 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
         both.run(crate::exchanges::publish_via("amq.topic", ["key"]))
             .expect("it is valid");
         assert_eq!(both.peek_all("mine").len(), stored);
+    }
+}
+
+#[test]
+fn a_finished_run_is_kept_until_its_unread_signals_can_be_forwarded() {
+    let mut both = Both::new(7);
+    both.set_grants(Some(Vec::new()));
+    both.run(Op::CreateQueue(plain("unread"))).expect("a queue");
+    both.as_ben(Op::CreateQueue(CreateQueue {
+        queue: QueueSettings {
+            workflow: Some(true),
+            keep_runs_ms: Some(1000),
+            ..QueueSettings::default()
+        },
+        forward: Forward {
+            dropped: "unread".into(),
+            ..Forward::default()
+        },
+        ..plain("flow")
+    }));
+    both.run(publish("flow", &[])).expect("a run");
+    for kind in [AddressKind::Signal, AddressKind::ForceCancel] {
+        let (lengths, messages) = Publish::pack(&[Message::default().encode_to_vec()]);
+        let address = Address {
+            kind: kind.into(),
+            run: "@0.1".into(),
+            name: "paid".into(),
+            ..Address::default()
+        };
+        both.run(Op::Transact(Transact {
+            publish: vec![PublishTo {
+                queue: "flow".into(),
+                lengths,
+                messages,
+                attributes: 0,
+            }],
+            addresses: vec![address],
+            ..Transact::default()
+        }))
+        .expect("the run is open");
+    }
+    let allowed = vec![
+        grant(Permission::Peek, "flow"),
+        grant(Permission::Publish, "unread"),
+    ];
+    for (grants, is_kept) in [(Vec::new(), true), (allowed, false)] {
+        both.set_grants(Some(grants));
+        both.time_ms += 1000;
+        both.run(Op::Tick(Tick {})).expect("a tick");
+        assert_eq!(
+            read::run(&both.store, "", "flow", "@0.1", 0, 0).is_ok(),
+            is_kept
+        );
+        assert_eq!(both.naive.transit.parcels.is_empty(), is_kept);
     }
 }

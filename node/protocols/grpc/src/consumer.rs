@@ -81,6 +81,7 @@ fn attach_in(attach: v1::Attach) -> Attach {
         role,
         priority: attach.priority,
         discards: attach.discards,
+        executes_runs: attach.executes_runs,
         ..Attach::default()
     }
 }

@@ -54,6 +54,7 @@ pub fn range_in(range: v1::SettleRange) -> Range {
         delay_ms,
         reason,
         report: None,
+        is_failure: false,
     }
 }
 

@@ -23,6 +23,7 @@ mod subscriptions;
 mod topology;
 mod transactions;
 mod users;
+mod workflows;
 
 use std::time::Duration;
 
@@ -43,6 +44,7 @@ use quorate_proto::v1::subscriptions_server::SubscriptionsServer;
 use quorate_proto::v1::topology_server::TopologyServer;
 use quorate_proto::v1::transactions_server::TransactionsServer;
 use quorate_proto::v1::users_server::UsersServer;
+use quorate_proto::v1::workflows_server::WorkflowsServer;
 use quorate_service::budgets::connections::{ConnectionId, Share};
 use quorate_service::{Context, FIRST, Service, Target};
 use quorate_terms::limits::{FRAME_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -259,6 +261,11 @@ impl Api {
             )
             .add_service(
                 SchedulesServer::new(self.clone())
+                    .max_decoding_message_size(SETTINGS_BYTES_MAX)
+                    .max_encoding_message_size(usize::MAX),
+            )
+            .add_service(
+                WorkflowsServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )

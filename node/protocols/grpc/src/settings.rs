@@ -163,6 +163,10 @@ pub fn queue_in(
         on_full: command::OnFull::from_wire("on_full", settings.on_full)?,
         trace_bytes: settings.trace_bytes,
         compression: command::Compression::from_wire("compression", settings.compression)?,
+        workflow: settings.workflow,
+        keep_runs_ms: settings.keep_runs_ms,
+        journal_entries: settings.journal_entries,
+        journal_bytes: settings.journal_bytes,
         // end generated
         retain: retain_in(settings.retain.unwrap_or_default()),
     };
@@ -180,6 +184,10 @@ pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSett
         on_full: settings.on_full().to_wire(),
         trace_bytes: settings.trace_bytes,
         compression: settings.compression().to_wire(),
+        workflow: settings.workflow,
+        keep_runs_ms: settings.keep_runs_ms,
+        journal_entries: settings.journal_entries,
+        journal_bytes: settings.journal_bytes,
         // end generated
         retain: Some(retain_out(settings.retain)),
         routes,

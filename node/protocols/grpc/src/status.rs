@@ -207,6 +207,9 @@ fn code(reason: Reason) -> Code {
         Reason::TooFewPartitions => Code::FailedPrecondition,
         Reason::InTransit => Code::Unknown,
         Reason::UnknownKey => Code::NotFound,
+        Reason::UnknownRun => Code::NotFound,
+        Reason::RunFinished => Code::FailedPrecondition,
+        Reason::JournalFull => Code::ResourceExhausted,
         // end generated
     }
 }
@@ -339,6 +342,19 @@ mod tests {
             },
             Refusal::TooFewPartitions(2),
             Refusal::AccessChanged,
+            Refusal::UnknownRun {
+                workflow: name(),
+                id: name(),
+            },
+            Refusal::RunFinished {
+                id: name(),
+                state: quorate_terms::workflows::RunState::Failed,
+            },
+            Refusal::JournalFull {
+                id: name(),
+                what: "entries",
+                limit: 1,
+            },
         ]
     }
 

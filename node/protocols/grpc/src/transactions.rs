@@ -6,7 +6,7 @@ use quorate_machine::command::{
     Cancel, Condition, Join, JoinKind, JoinOutcome, LeaseRange, Put, Require, RequireLengthBelow,
     RequireTail, RequireVersion, TakeParked,
 };
-use quorate_machine::reply::{Placed, Transacted};
+use quorate_machine::reply::{Journaled, Placed, Transacted};
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition as Wanted;
 use quorate_proto::v1::transactions_server::Transactions;
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::credentials::credentials;
 use super::producer::open_in;
 use super::status::Failure;
-use super::{Api, commit, convert, request_stream};
+use super::{Api, commit, convert, request_stream, workflows};
 
 #[tonic::async_trait]
 impl Transactions for Api {
@@ -99,6 +99,7 @@ fn counts(request: &v1::TransactRequest) -> Counts {
             .sum(),
         put: request.put.len(),
         joins: request.joins.len(),
+        record: request.record.as_ref().map_or(0, |it| 1 + it.entries.len()),
     }
 }
 
@@ -122,9 +123,17 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
         publish,
         put,
         joins,
+        record,
+        addresses,
+        failures,
         ..
     } = request;
-    let settle = settle.into_iter().map(|lease| {
+    if failures.len() > settle.len() || failures.iter().any(|nth| *nth as usize >= settle.len()) {
+        return Err(Failure::invalid(
+            "failures: each must be an index of `settle`",
+        ));
+    }
+    let settle = (0..).zip(settle).map(|(nth, lease)| {
         let range = lease
             .range
             .ok_or_else(|| Failure::invalid("settle: each lease requires a range"))?;
@@ -133,6 +142,7 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
             lease.subscription,
             Range {
                 report: lease.report,
+                is_failure: failures.contains(&nth),
                 ..convert::range_in(range)
             },
         ))
@@ -152,6 +162,8 @@ fn transaction_in(mut request: v1::TransactRequest) -> Result<Transaction, Failu
             .collect(),
         put: put.into_iter().map(put_in).collect(),
         joins: joins.into_iter().map(join_in).collect::<Result<_, _>>()?,
+        record: record.map(|record| Box::new(workflows::record_in(*record))),
+        addresses: addresses.into_iter().map(workflows::address_in).collect(),
         tolerance: request.tolerance,
         bytes,
     })
@@ -295,6 +307,7 @@ fn transacted_out(done: Transacted) -> v1::TransactResponse {
         unroutable,
         rejected,
         transit,
+        journaled,
         ..
     } = done;
     let placed = |placed: Placed| v1::Placed {
@@ -309,6 +322,17 @@ fn transacted_out(done: Transacted) -> v1::TransactResponse {
         unroutable,
         rejected,
         outcomes,
+        journaled: journaled.map(
+            |Journaled {
+                 first,
+                 time_ms,
+                 replays,
+             }| v1::Journaled {
+                first,
+                time_ms,
+                replays,
+            },
+        ),
         in_transit: transit.is_some(),
     }
 }

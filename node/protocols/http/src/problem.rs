@@ -118,6 +118,10 @@ impl Problem {
         Self::of(Description::new(reason, message))
     }
 
+    pub fn is(&self, reason: Reason) -> bool {
+        self.reason == reason
+    }
+
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Reason::Invalid, message)
     }
@@ -306,6 +310,9 @@ fn status(reason: Reason) -> StatusCode {
         Reason::TooFewPartitions => StatusCode::CONFLICT,
         Reason::InTransit => StatusCode::ACCEPTED,
         Reason::UnknownKey => StatusCode::NOT_FOUND,
+        Reason::UnknownRun => StatusCode::NOT_FOUND,
+        Reason::RunFinished => StatusCode::CONFLICT,
+        Reason::JournalFull => StatusCode::CONFLICT,
         // end generated
     }
 }

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission, PublishTo, Require,
-    Subject, Transact,
+    Access, AddressKind, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission,
+    PublishTo, Require, Subject, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
@@ -242,14 +242,33 @@ impl Principal {
                 Subject::Queue(&parked.queue),
             )?;
         }
-        for PublishTo {
-            queue,
-            lengths,
-            messages,
-            ..
-        } in &transaction.publish
+        if let Some(record) = &transaction.record {
+            self.permit_on(
+                namespace,
+                Permission::Consume,
+                Subject::Queue(&record.workflow),
+            )?;
+        }
+        for (
+            nth,
+            PublishTo {
+                queue,
+                lengths,
+                messages,
+                ..
+            },
+        ) in (0..).zip(&transaction.publish)
         {
-            self.permit_publish(namespace, queue, lengths, messages)?;
+            let address = transaction.addresses.iter().find(|it| it.nth == nth);
+            match address.map(|address| address.kind()) {
+                Some(AddressKind::Cancel | AddressKind::ForceCancel) => {
+                    self.permit_on(namespace, Permission::Manage, Subject::Queue(queue))?
+                }
+                Some(AddressKind::Resume) => {
+                    self.permit_on(namespace, Permission::Redrive, Subject::Queue(queue))?
+                }
+                _ => self.permit_publish(namespace, queue, lengths, messages)?,
+            }
         }
         for put in &transaction.put {
             self.permit_on(namespace, Permission::Publish, Subject::Key(&put.key))?;

@@ -55,6 +55,9 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::OutOfRange { .. } => Reason::OutOfRange,
         Refusal::UnknownMessage(_) | Refusal::UnknownId(_) => Reason::UnknownMessage,
         Refusal::NotDelayed(_) => Reason::NotDelayed,
+        Refusal::UnknownRun { .. } => Reason::UnknownRun,
+        Refusal::RunFinished { .. } => Reason::RunFinished,
+        Refusal::JournalFull { .. } => Reason::JournalFull,
         Refusal::QueueFull { .. } | Refusal::LagReached { .. } | Refusal::CopiesPending { .. } => {
             Reason::QueueFull
         }
@@ -87,7 +90,9 @@ fn details(refusal: &Refusal) -> Details {
             facts([("namespace", name)])
         }
         Refusal::NamespaceInUse { queues, keys } => facts([("queues", queues), ("keys", keys)]),
-        Refusal::QuotaReached { what, limit } => facts([("what", what), ("limit", limit)]),
+        Refusal::QuotaReached { what, limit } | Refusal::LimitReached { what, limit } => {
+            facts([("what", what), ("limit", limit)])
+        }
         Refusal::UnknownQueue(name) | Refusal::QueueExists(name) => facts([("queue", name)]),
         Refusal::SettingsDiffer { is_queue, name, .. } => {
             facts([(if *is_queue { "queue" } else { "subscription" }, name)])
@@ -119,6 +124,11 @@ fn details(refusal: &Refusal) -> Details {
         ]),
         Refusal::InUse { name, what } => facts([("name", name), ("what", what)]),
         Refusal::UnknownId(id) => facts([("id", id)]),
+        Refusal::UnknownRun { workflow, id } => facts([("workflow", workflow), ("id", id)]),
+        Refusal::RunFinished { id, state } => facts([("id", id), ("state", state)]),
+        Refusal::JournalFull { id, what, limit } => {
+            facts([("id", id), ("what", what), ("limit", limit)])
+        }
         Refusal::UnknownUser(name) | Refusal::UserExists(name) => facts([("user", name)]),
         Refusal::UnknownToken(name) => facts([("token", name)]),
         Refusal::QueueFull {
@@ -126,12 +136,7 @@ fn details(refusal: &Refusal) -> Details {
             holds,
             more,
             limit,
-        } => facts([
-            ("what", what),
-            ("holds", holds),
-            ("more", more),
-            ("limit", limit),
-        ]),
+        } => capacity_details(what, *holds, *more, *limit),
         Refusal::CopiesPending { messages, bytes } => facts([
             ("what", &"pending copies"),
             ("holds", messages),
@@ -162,7 +167,7 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::PreconditionFailed { part, nth, found } => {
             precondition_details(*part, *nth, *found)
         }
-        Refusal::LimitReached { what, limit } => facts([("what", what), ("limit", limit)]),
+
         Refusal::ProducerTaken { epoch } => facts([("current", epoch)]),
         Refusal::SequenceGap { given, last } => facts([("given", given), ("last", last)]),
         Refusal::ReceiptForgotten { given, acked } => facts([("given", given), ("acked", acked)]),
@@ -175,6 +180,15 @@ fn details(refusal: &Refusal) -> Details {
         | Refusal::StaleLease
         | Refusal::NeverLeased => Vec::new(),
     }
+}
+
+fn capacity_details(what: &str, holds: u64, more: u64, limit: u64) -> Details {
+    facts([
+        ("what", &what),
+        ("holds", &holds),
+        ("more", &more),
+        ("limit", &limit),
+    ])
 }
 
 fn lag_details(subscription: &str, holds: u64, more: u64, limit: u64) -> Details {

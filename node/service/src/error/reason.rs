@@ -151,5 +151,11 @@ reasons! {
     InTransit = "IN_TRANSIT", true, "do not send it anew: it arrives when that partition takes it; `quorate queue show` lists what waits";
     /// No such key in the key-value store.
     UnknownKey = "UNKNOWN_KEY", false, "list the keys with `quorate kv list`";
+    /// The workflow has no run with that id. It was never started, or is no longer kept.
+    UnknownRun = "UNKNOWN_RUN", false, "check the id with `quorate workflow list`";
+    /// The workflow run has already ended.
+    RunFinished = "RUN_FINISHED", false, "see its outcome with `quorate workflow show`";
+    /// The journal of the workflow run is at its limit.
+    JournalFull = "JOURNAL_FULL", false, "let the run restart, or raise the limit with `quorate queue update --journal-entries` or `--journal-bytes`";
     // end generated
 }

@@ -10,6 +10,7 @@ mod history;
 mod lookups;
 pub mod queue;
 pub mod receive;
+mod runs;
 pub mod search;
 pub mod stats;
 pub mod summaries;

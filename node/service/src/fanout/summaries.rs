@@ -22,6 +22,8 @@ pub struct Summary {
     pub name: String,
     /// 0 if it is not partitioned.
     pub partitions: u32,
+    /// Whether its messages are workflow runs.
+    pub is_workflow: bool,
     /// Partitions that the statistics leave out.
     pub unavailable: Vec<u32>,
     /// Sorted by name.
@@ -203,6 +205,7 @@ impl Service {
                 });
                 let subs = subs.collect();
                 page.push(Summary {
+                    is_workflow: queue.is_workflow,
                     name: queue.name,
                     partitions: queue.partitions,
                     unavailable: Vec::new(),

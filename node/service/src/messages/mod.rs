@@ -17,3 +17,4 @@ pub(crate) mod sequence;
 pub mod settle;
 pub(crate) mod status;
 pub mod transactions;
+pub mod workflows;

@@ -32,6 +32,8 @@ pub struct Range {
     /// In a transaction: the result with [`Outcome::Ack`], or the progress with
     /// [`Outcome::Extend`].
     pub report: Option<Bytes>,
+    /// Whether the report of an acknowledgement is an error, which fails a workflow's step.
+    pub is_failure: bool,
 }
 
 /// Builds a consumer's settle command. Ranges with the same reason share one copy of it.
@@ -123,6 +125,7 @@ pub(crate) fn to_command_range(range: Range, reasons: &mut Reasons) -> command::
         delay_ms,
         reason,
         report: _,
+        is_failure: _,
     } = range;
     let outcome = outcome.into();
     let reason = reasons.number(reason);

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Cancel, IDEMPOTENCY_PREFIX, Join, Op, Publish, PublishTo, Put, Report, Require,
-    SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
+    Address, AddressKind, Cancel, IDEMPOTENCY_PREFIX, Join, Op, Publish, PublishTo, Put, Record,
+    Report, Require, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
@@ -66,6 +66,11 @@ pub struct Transaction {
     pub put: Vec<Put>,
     /// Steps of fan-ins and events.
     pub joins: Vec<Join>,
+    /// Entries for the journal of a workflow run.
+    pub record: Option<Box<Record>>,
+    /// Connects some of the batches in `publish` with workflow runs.
+    pub addresses: Vec<Address>,
+
     /// A [`Tolerance`](quorate_machine::command::Tolerance).
     pub tolerance: i32,
     /// The encoded size of the request, in bytes.
@@ -111,6 +116,8 @@ pub struct Counts {
     pub put: usize,
     /// Steps of fan-ins and events.
     pub joins: usize,
+    /// A record and its journal entries.
+    pub record: usize,
 }
 
 impl Counts {
@@ -132,7 +139,7 @@ impl Counts {
 
     fn sum(&self) -> usize {
         let taken = self.settle + self.cancel + self.take_parked;
-        self.require + taken + self.publish + self.messages + self.put + self.joins
+        self.require + taken + self.publish + self.messages + self.put + self.joins + self.record
     }
 }
 
@@ -151,6 +158,7 @@ impl Transaction {
                 .sum(),
             put: self.put.len(),
             joins: self.joins.len(),
+            record: self.record.as_ref().map_or(0, |it| 1 + it.entries.len()),
         }
     }
 
@@ -195,6 +203,8 @@ impl Transaction {
             publish: self.publish.iter().map(batch).collect(),
             put: self.put.clone(),
             joins: self.joins.clone(),
+            record: self.record.clone(),
+            addresses: self.addresses.clone(),
             ..Transact::default()
         }
     }
@@ -207,7 +217,16 @@ impl Transaction {
     /// Whether the transaction stores new data. Acks and deletes do not, so they keep working when
     /// the disk is full.
     fn needs_disk_space(&self) -> bool {
-        !self.publish.is_empty() || !self.joins.is_empty() || self.put.iter().any(|put| !put.delete)
+        let grows = |record: &Record| !record.entries.is_empty() || !record.value.is_empty();
+        // A forced cancel stores no message, and is the only way to end a run on a full disk.
+        let forced = self
+            .addresses
+            .iter()
+            .filter(|it| it.kind() == AddressKind::ForceCancel);
+        self.publish.len() > forced.count()
+            || !self.joins.is_empty()
+            || self.put.iter().any(|put| !put.delete)
+            || self.record.as_deref().is_some_and(grows)
     }
 
     fn into_command(
@@ -227,6 +246,10 @@ impl Transaction {
         let reports = reports
             .filter(|_| shard.replica.written_version() >= OUTBOXES)
             .collect();
+        let failures = (0..)
+            .zip(&self.settle)
+            .filter(|(_, (.., range))| range.is_failure);
+        let failures = failures.map(|(nth, _)| nth).collect();
         let settle = self.settle.into_iter().map(|(queue, subscription, range)| {
             let range = to_command_range(range, &mut reasons);
             SettleLease {
@@ -257,6 +280,8 @@ impl Transaction {
             put,
             joins,
             tolerance,
+            record,
+            addresses,
             ..
         } = self;
         let reasons = reasons.into_list();
@@ -277,6 +302,9 @@ impl Transaction {
             tolerance,
             reports,
             joins,
+            record,
+            addresses,
+            failures,
             routes: Vec::new(),
             exchange_routes: Vec::new(),
         })

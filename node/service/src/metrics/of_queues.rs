@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use quorate_machine::command::QueueSettings;
 use quorate_machine::limits::PAGE_MAX;
-use quorate_machine::read::{self, NamespaceInfo, ReadError, Stat};
+use quorate_machine::read::{self, NamespaceInfo, ReadError, RunCounts, Stat};
 use quorate_terms::partitions::{bind, split};
+use quorate_terms::workflows::RunState;
 use tokio::time::Instant;
 
 use super::samples::Samples;
@@ -26,6 +27,8 @@ struct SubscriptionStats {
     labels: [String; 5],
     queue: QueueSettings,
     stat: Stat,
+    /// Set for a workflow.
+    runs: Option<RunCounts>,
 }
 
 /// The statistics accumulated over all namespaces.
@@ -182,10 +185,13 @@ impl Service {
                         subscription,
                         partition,
                     ];
+                    let count_runs =
+                        || read::run_counts(&shard.state().read(), &bound, &queue.name).ok();
                     found.longest.push(SubscriptionStats {
                         labels,
                         queue: queue.queue,
                         stat,
+                        runs: queue.queue.workflow().then(count_runs).flatten(),
                     });
                 }
                 found.queues += u64::from(own == 0);
@@ -268,7 +274,14 @@ impl Totals {
             let [shard, namespace, queue, _, partition] = &sub_stats.labels;
             ([shard.as_str(), namespace, queue, partition], sub_stats)
         });
-        for (labels, SubscriptionStats { queue, stat, .. }) in queues.collect::<BTreeMap<_, _>>() {
+        for (
+            labels,
+            SubscriptionStats {
+                queue, stat, runs, ..
+            },
+        ) in queues.collect::<BTreeMap<_, _>>()
+        {
+            runs.inspect(|runs| add_run_samples(labels, runs, &mut samples));
             samples.add(&m::QUEUE_PUBLISHED, &labels, stat.published);
             samples.add(&m::QUEUE_PENDING_COPIES, &labels, stat.pending_copies);
             let limits = [
@@ -281,6 +294,24 @@ impl Totals {
         }
         samples
     }
+}
+
+fn add_run_samples(labels: [&str; 4], runs: &RunCounts, samples: &mut Samples) {
+    let [shard, namespace, queue, partition] = labels;
+    for (state, count) in RunState::ALL.into_iter().zip(runs.by_state) {
+        let (metric, value) = match state {
+            RunState::Completed => (&m::WORKFLOW_FINISHED, runs.total.completed),
+            RunState::Failed => (&m::WORKFLOW_FINISHED, runs.total.failed),
+            RunState::Cancelled => (&m::WORKFLOW_FINISHED, runs.total.cancelled),
+            _ => (&m::WORKFLOW_RUNS, count),
+        };
+        samples.add(
+            metric,
+            &[shard, namespace, queue, state.as_str(), partition],
+            value,
+        );
+    }
+    samples.add(&m::WORKFLOW_UNREAD, &labels, runs.unread_signals);
 }
 
 fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {

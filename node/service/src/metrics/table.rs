@@ -52,6 +52,7 @@ const OF_MEMBER: &[&str] = &["shard", "member", "role"];
 const OF_QUOTA: &[&str] = &["shard", "queue_namespace", "resource", PARTITION];
 const OF_GROUP: &[&str] = &["shard", "queue_namespace", "group", "queue"];
 const OF_QUEUE: &[&str] = &["shard", "queue_namespace", "queue", PARTITION];
+const OF_RUNS: &[&str] = &["shard", "queue_namespace", "queue", "state", PARTITION];
 const OF_SUBSCRIPTION: &[&str] = &[
     "shard",
     "queue_namespace",
@@ -150,6 +151,9 @@ metrics! {
     QUEUE_PENDING_COPIES = "queue_pending_copies", Gauge, "", OF_QUEUE, "Dead letters and forwarded copies that wait for their targets";
     QUEUE_LENGTH_MAX = "queue_length_max", Gauge, "", OF_QUEUE, "The queue's limit on messages per subscription; absent if unlimited";
     QUEUE_MAX = "queue_max", Gauge, "bytes", OF_QUEUE, "The queue's limit on encoded bytes per subscription; absent if unlimited";
+    WORKFLOW_RUNS = "workflow_runs", Gauge, "", OF_RUNS, "A workflow's unfinished runs that are queued, running, waiting or parked";
+    WORKFLOW_FINISHED = "workflow_finished", Counter, "", OF_RUNS, "A workflow's runs that have completed, failed or been cancelled";
+    WORKFLOW_UNREAD = "workflow_unread_signals", Counter, "", OF_QUEUE, "Signals that a workflow's runs never consumed";
     LENGTH = "queue_length", Gauge, "", OF_SUBSCRIPTION, "Backlog: messages not yet acknowledged or otherwise completed";
     QUEUE_READY = "queue_ready", Gauge, "", OF_SUBSCRIPTION, "Messages ready for delivery";
     LEASED = "queue_leased", Gauge, "", OF_SUBSCRIPTION, "Messages in flight: leased to a consumer and not yet settled";

@@ -7,3 +7,5 @@ mod jobs;
 mod partitioned;
 mod reservation;
 mod schedules;
+mod workflow_edges;
+mod workflows;

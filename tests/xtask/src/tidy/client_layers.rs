@@ -4,7 +4,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// The client's modules, lowest layer first. Each may import only from those before it.
-const LAYERS: [&str; 48] = [
+const LAYERS: [&str; 50] = [
     "random",
     "reason",
     "error",
@@ -31,6 +31,7 @@ const LAYERS: [&str; 48] = [
     "core",
     "kv",
     "message_status",
+    "runs",
     "backup",
     "cluster",
     "users",
@@ -49,6 +50,7 @@ const LAYERS: [&str; 48] = [
     "schedules",
     "request",
     "joins",
+    "workflow",
     "client",
     "by_id",
     "compat",

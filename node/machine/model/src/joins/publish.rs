@@ -112,7 +112,7 @@ impl Naive {
             !queue.subs.is_empty() && queue.settings.max_length | queue.settings.max_bytes != 0;
         let is_bounded =
             has_limit || [for_ms, bytes, count] != [0; 3] || latest_per_key || has_lag_limit;
-        if home.is_paired || is_elsewhere && is_bounded {
+        if home.is_paired || is_elsewhere && is_bounded || queue.settings.workflow() {
             queue.check_messages(std::slice::from_ref(&join.message), attributes(&message))?;
             home.published = Some(Placed {
                 queue: join.queue.clone(),

@@ -90,6 +90,7 @@ fn compare_parcel(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u
         &split_messages(&given.lengths, &given.messages),
         &parcel.messages,
     )?;
+    same(&what, &given.address.as_deref(), &parcel.address.as_ref())?;
     let routed_to = given.is_routed.then_some(given.origin);
     same(
         &what,

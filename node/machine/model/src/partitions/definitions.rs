@@ -162,7 +162,9 @@ impl Naive {
                     });
                 }
                 Reply::Done if before != command.partitions => {
-                    let can_move = command.remaps_keys && !queue.settings.retain.latest_per_key;
+                    let is_fixed =
+                        queue.settings.retain.latest_per_key || queue.settings.workflow();
+                    let can_move = command.remaps_keys && !is_fixed;
                     require(command.partitions > before && can_move, "partitions")?;
                 }
                 _ => {}

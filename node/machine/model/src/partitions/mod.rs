@@ -95,7 +95,7 @@ fn validate_relay(command: &Relay) -> Result<(), Refusal> {
     let fits = match (Cargo::try_from(command.cargo), split(&command.namespace).1) {
         (Ok(Cargo::Placed), Some(_)) => !["", "$exchanges"].contains(&command.queue.as_str()),
         (Ok(Cargo::Unplaced), Some(0)) => true,
-        (Ok(Cargo::Joins), Some(_)) => command.queue.is_empty(),
+        (Ok(Cargo::Joins | Cargo::Outcomes), Some(_)) => command.queue.is_empty(),
         (Ok(Cargo::Definitions), Some(target)) => {
             command.queue.is_empty() && (target == 0) != (command.source == 0)
         }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, Transact,
+    Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, StepOutcome, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
@@ -227,6 +227,12 @@ impl Naive {
             self.transit.behind = None;
             return taken.map(|()| true);
         }
+        if command.cargo() == Cargo::Outcomes {
+            let outcome =
+                StepOutcome::decode(messages[0].clone()).map_err(|_| invalid("parcels"))?;
+            self.receive_outcome(outcome);
+            return Ok(true);
+        }
         if name.is_empty() {
             let (lengths, messages) = Publish::pack(messages);
             let publish = vec![PublishTo {
@@ -266,7 +272,8 @@ impl Naive {
         // Even a queue without priorities accepts them, because the publish can no longer be
         // rejected.
         self.transit.is_joining = parcel.is_join;
-        let stored = self.publish_to(namespace, name, messages, 0);
+        let address = parcel.address.as_deref().cloned();
+        let stored = self.with_address(address, |own| own.publish_to(namespace, name, messages, 0));
         self.transit.is_joining = false;
         stored.map(|_| true)
     }

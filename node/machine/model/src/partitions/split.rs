@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Op, Tolerance, Transact};
+use quorate_machine::command::{
+    AddressKind, Cargo, Condition, IDEMPOTENCY_PREFIX, Op, Tolerance, Transact,
+};
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Placed, PositionRun, Refusal, Transacted};
 use quorate_terms::partitions::{REPLY_PREFIX, of_key};
@@ -195,6 +197,13 @@ impl Naive {
         name: &str,
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
+        let address = self.transit.address.clone();
+        if let Some((address, message)) = address
+            .filter(|it| it.kind() != AddressKind::Step)
+            .zip(messages.first())
+        {
+            return self.send_to_run(namespace, name, message, &address);
+        }
         self.update_free_credit();
         let Self {
             queues,
@@ -336,6 +345,7 @@ impl Naive {
     pub(crate) fn check_local_keys(&mut self, command: &Transact) -> Result<(), Refusal> {
         let mut used = Vec::from_iter(command.put.iter().map(|put| &put.key));
         let mut leased = Vec::from_iter(command.settle.iter().map(|lease| &lease.queue));
+        leased.extend(command.record.iter().map(|record| &record.workflow));
         for require in &command.require {
             match &require.condition {
                 Some(Condition::Version(wanted)) => used.push(&wanted.key),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_machine::command::{Cargo, TrimRelayed};
+use quorate_machine::command::{Address, Cargo, TrimRelayed};
 use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
 
@@ -55,6 +55,8 @@ pub struct Parcel {
     pub routed_to: Option<u64>,
     /// The partitions that must receive it.
     pub targets: std::ops::Range<u32>,
+    /// Connects its only message with a workflow run.
+    pub address: Option<Address>,
 }
 
 impl Parcel {
@@ -65,6 +67,7 @@ impl Parcel {
             messages,
             is_forwarded: false,
             routed_to: None,
+            address: None,
         }
     }
 }
@@ -124,12 +127,16 @@ pub struct Transit {
     pub(crate) placing: Placing,
     /// The message of a fan-in or an event is being published.
     pub(crate) is_joining: bool,
+    /// A step is published again, although its queue has its id.
+    pub(crate) allows_duplicates: bool,
     /// The source of the current step, if it still has earlier messages for the step's queue.
     pub(crate) behind: Option<u32>,
     /// The message being published replaces its timer.
     pub(crate) replaces_timer: bool,
     /// The source of the messages being stored.
     pub(crate) source: Source,
+    /// The address of the message being published.
+    pub(crate) address: Option<Address>,
     /// The relay numbers of the messages that the current command has sent.
     pub(crate) span: Option<Span>,
 }
@@ -205,7 +212,8 @@ impl Naive {
     }
 
     /// Appends a parcel to its outbox, and returns its number.
-    pub(crate) fn send_parcel(&mut self, parcel: Parcel) -> u64 {
+    pub(crate) fn send_parcel(&mut self, mut parcel: Parcel) -> u64 {
+        parcel.address.clone_from(&self.transit.address);
         if !self.has_outbox(&parcel.way) {
             self.note_progress(&parcel.way);
         }
@@ -233,6 +241,9 @@ impl Naive {
                     targets: self.targets_of(&parcel),
                     ..parcel
                 };
+                if parcel.targets.is_empty() {
+                    self.lose_step(&parcel);
+                }
                 self.transit
                     .movements
                     .push(Movement::Trimmed { number, parcel });

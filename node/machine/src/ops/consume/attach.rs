@@ -32,6 +32,7 @@ pub(crate) fn attach<S: Store>(tx: &mut Tx<'_, S>, command: Attach) -> Done {
         .transpose()?;
     let role = command.role();
     check_role(tx.sub(sub)?, before, role, &command.queue)?;
+    check_kind(tx.sub(sub)?, &command)?;
     if role == Role::Exclusive
         && command.namespace.contains('@')
         && tx.queue(queue)?.partitions() > 0
@@ -114,6 +115,23 @@ pub(crate) fn end_credit_once<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreE
         })?;
     }
     Ok(())
+}
+
+/// Keeps ordinary consumers away from a workflow, because acknowledging would end its runs
+/// unexecuted.
+fn check_kind(sub: &Sub, command: &Attach) -> Result<(), Refusal> {
+    match (sub.is_workflow, command.executes_runs) {
+        (true, false) => Err(Refusal::Invalid {
+            field: "queue",
+            problem: format!(
+                "{:?} is a workflow, so only its own workers can consume it",
+                command.queue
+            )
+            .into(),
+        }),
+        (false, true) => Err(Refusal::not_a_workflow(&command.queue)),
+        _ => Ok(()),
+    }
 }
 
 /// Refuses a role that conflicts with the other consumers. Only passive consumers may share a

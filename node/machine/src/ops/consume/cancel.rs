@@ -33,6 +33,9 @@ pub(crate) fn cancel<S: Store>(
         return Ok(());
     }
     let queue = lookup::queue(&tx.rows, namespace, &command.queue)?;
+    if command.in_any_state {
+        crate::workflows::settings::forbid_removal(tx, queue)?;
+    }
     let found = match command.in_any_state {
         true => unfinished_runs(tx, queue, &command.queue, command.position, &command.id),
         false => delayed_runs(tx, queue, command.position, &command.id),
@@ -48,6 +51,19 @@ pub(crate) fn cancel<S: Store>(
         }
         Err(stop) => Err(stop),
     }
+}
+
+/// Cancels a message in any state. `name` is that of its queue.
+pub(crate) fn cancel_unfinished<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    name: &str,
+    position: u64,
+) -> Result<(), Stop> {
+    for (sub, run) in unfinished_runs(tx, queue, name, position, "")?.1 {
+        cancel_in_sub(tx, sub, &run, position)?;
+    }
+    Ok(())
 }
 
 /// The position of a message that is named by its position or by its id.

@@ -7,13 +7,14 @@ use prost::Message as _;
 
 use crate::command::{Action, Selector, Unpark};
 use crate::error::Done;
+use crate::limits::RUNS_DISCARDED_MAX;
 use crate::message::Message;
 use crate::ops::queues::update_sub::find;
 use crate::reply::Reply;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::filter::{self, takes};
 use crate::subs::lanes;
-use crate::subs::park::{discard, discard_key, redrive};
+use crate::subs::park::{discard, discard_key, discard_one, redrive};
 use crate::subs::runs;
 use crate::tables::hash::lane_of;
 use crate::tables::row::{self, Ids, Job};
@@ -28,6 +29,9 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
         &command.queue,
         &command.subscription,
     )?;
+    if command.action() == Action::Discard {
+        crate::workflows::settings::forbid_removal(tx, id.queue)?;
+    }
     let Selector {
         from_position,
         to_position,
@@ -160,6 +164,10 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
         step_runs(tx, id, job, limit)?;
         begun = true;
     }
+    // A workflow's key is parked exactly while its run is, so the job must not handle keys.
+    if tx.sub(id)?.is_workflow {
+        return Ok(true);
+    }
     while let Some(lane) = next_key(&tx.rows, id, job)? {
         let limit = step_limit(tx, job, begun)?;
         if limit == 0 {
@@ -179,9 +187,11 @@ fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u6
     if begun && tx.is_full() {
         return Ok(0);
     }
-    Ok(tx
-        .message_budget(sub_of(job))?
-        .min(rate_allowance(job, tx.now_ms).saturating_sub(job.done)))
+    let mut limit = tx.message_budget(sub_of(job))?;
+    if tx.sub(sub_of(job))?.is_workflow {
+        limit = limit.min(RUNS_DISCARDED_MAX);
+    }
+    Ok(limit.min(rate_allowance(job, tx.now_ms).saturating_sub(job.done)))
 }
 
 /// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
@@ -227,6 +237,10 @@ fn step_runs<S: Store>(
     if selected {
         job.done += match job.action() {
             Action::Redrive => redrive(tx, id, &run, from, stop)?,
+            _ if tx.sub(id)?.is_workflow => {
+                (from..stop).try_for_each(|position| discard_one(tx, id, position).map(drop))?;
+                stop - from
+            }
             _ => {
                 discard(tx, id, &run, from, stop)?;
                 stop - from

@@ -40,6 +40,8 @@ fn is_plain(command: &Transact) -> bool {
     cancel.is_empty()
         && command.reports.is_empty()
         && command.joins.is_empty()
+        && command.record.is_none()
+        && command.addresses.is_empty()
         && command.quota_use == 0
         && take_parked.is_empty()
         && require.len().max(publish.len()).max(put.len()) <= PARTS_MAX

@@ -116,7 +116,8 @@ fn set_timer<S: Store>(
     // Store no timer if it would displace other messages, or if this transaction also signals the
     // event. That signal would need the timer to be scanned, which may happen only after the
     // transaction.
-    if would_displace || home.is_paired {
+    // A workflow has no delayed messages.
+    if would_displace || home.is_paired || tx.queue(queue)?.workflow.is_some() {
         Encoded::of(&message)
             .messages()
             .check_attributes(tx, queue)?;

@@ -134,7 +134,8 @@ pub(crate) fn adopt<S: Store>(
         let row = tx.queue(id)?;
         let has_new_messages = row.bytes_published > 0 && row.next_position > restored_at;
         let differs = row.settings.retain.latest_per_key != wanted.queue.retain.latest_per_key
-            || row.log.is_some() != wanted.log.is_some();
+            || row.log.is_some() != wanted.log.is_some()
+            || row.settings.workflow() != wanted.queue.workflow();
         if !is_wanted || (differs && !has_new_messages && row.origin() < Some(wanted.origin)) {
             apply_in_partition(
                 tx,
@@ -147,6 +148,9 @@ pub(crate) fn adopt<S: Store>(
             found = None;
         } else if differs {
             // Keep the queue and its retention, because no user has deleted its messages.
+            if row.settings.workflow() != wanted.queue.workflow() {
+                return Ok(()); // no setting of the other kind of queue applies
+            }
             wanted.queue.retain = row.settings.retain;
             wanted.log = crate::ops::log_settings(&tx.rows, id)?;
         }

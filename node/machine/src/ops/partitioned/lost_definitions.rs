@@ -134,6 +134,10 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         on_full,
         trace_bytes,
         compression,
+        workflow,
+        keep_runs_ms,
+        journal_entries,
+        journal_bytes,
         // end generated
     );
     take_changed!(queue, before.queue, sent.queue; retain.until_done, retain.for_ms, retain.bytes, retain.count);

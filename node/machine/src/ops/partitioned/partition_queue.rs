@@ -99,6 +99,8 @@ fn check_raise<S: Store>(
     } else if tx.queue(id)?.settings.retain.latest_per_key {
         "cannot be raised with latest-per-key retention: a key would have a latest message in two partitions"
             .into()
+    } else if tx.queue(id)?.workflow.is_some() {
+        "cannot be raised for a workflow, because its runs cannot move".into()
     } else if !command.remaps_keys {
         "raising them moves keys to other partitions. Order by key survives only if producers are stopped and \
          the queue is drained; local KV keys, message ids and fencing tokens do not follow. Confirm with \

@@ -7,15 +7,17 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
 use super::{lost_definitions, passed};
-use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, Transact};
+use crate::command::{
+    Address, AddressKind, Cargo, Definition, Join, Parcel, PublishTo, Relay, StepOutcome, Transact,
+};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
 use crate::joins::Joining;
 use crate::message::PRIORITISED;
-use crate::ops::joins;
 use crate::ops::produce::append;
 use crate::ops::produce::messages::Messages;
 use crate::ops::routing::copies::Copies;
+use crate::ops::{joins, workflows};
 use crate::reply::{Refusal, Reply, Span};
 use crate::store::Store;
 use crate::tables::row::{self, Relayed, Via};
@@ -23,6 +25,7 @@ use crate::tables::{QueueId, key};
 use crate::transit::{self, Placing};
 use crate::tx::Tx;
 use crate::versions::JOINS;
+use crate::workflows::outcomes;
 use crate::{lookup, outbox};
 
 pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
@@ -222,6 +225,7 @@ fn take_parcel<S: Store>(
             Messages {
                 forwarded: parcel.is_forwarded,
                 is_copy: true,
+                address: parcel.address.as_deref(),
                 ..some
             },
             parcel,
@@ -256,6 +260,10 @@ fn store<S: Store>(
     if command.cargo() == Cargo::Joins {
         let join = Join::decode(messages.bytes.clone()).map_err(invalid)?;
         return joins::take_relayed(tx, queue.namespace, &command.namespace, &join);
+    }
+    if command.cargo() == Cargo::Outcomes {
+        let outcome = StepOutcome::decode(messages.bytes.clone()).map_err(invalid)?;
+        return Ok(outcomes::receive(tx, outcome)?);
     }
     if command.cargo() == Cargo::Definitions {
         let definition = Definition::decode(messages.bytes.clone()).map_err(invalid)?;
@@ -314,7 +322,19 @@ fn store<S: Store>(
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }
-    messages.check_attributes(tx, queue)?;
-    append::plan(tx, queue, messages)?.execute(tx)?;
-    Ok(())
+    // Journals shrink only after their runs have finished, and those may wait for this outbox. So
+    // they hold up nothing but new runs.
+    tx.quota_allowance = match messages.address.map(Address::kind) {
+        None if tx.queue(queue)?.workflow.is_some() => 0,
+        None | Some(AddressKind::Signal) => tx.namespace(queue.namespace)?.journal_bytes,
+        Some(_) => workflows::send::allowance(tx, queue.namespace)?,
+    };
+    let stored = match messages.address {
+        Some(address) => workflows::send::publish(tx, queue, &command.queue, messages, address),
+        None => messages
+            .check_attributes(tx, queue)
+            .and_then(|()| Ok(append::plan(tx, queue, messages)?.execute(tx)?)),
+    };
+    tx.quota_allowance = 0;
+    stored.map(drop)
 }

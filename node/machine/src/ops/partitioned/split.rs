@@ -9,7 +9,7 @@ use quorate_terms::partitions;
 use quorate_terms::routing::EXCHANGES;
 
 use super::rotation;
-use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, PublishTo, Transact};
+use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, Transact};
 use crate::error::Stop;
 use crate::joins::Joining;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
@@ -195,6 +195,7 @@ fn parcel_of(messages: Messages<'_>) -> Parcel {
         bytes,
         attributes,
         forwarded: is_forwarded,
+        address,
         ..
     } = messages;
     Parcel {
@@ -202,6 +203,7 @@ fn parcel_of(messages: Messages<'_>) -> Parcel {
         messages: bytes.clone(),
         attributes,
         is_forwarded,
+        address: address.cloned().map(Box::new),
         ..Parcel::default()
     }
 }
@@ -309,16 +311,12 @@ pub(crate) fn relay_if_unknown<S: Store>(
     id: u32,
     command: &Transact,
     nth: u32,
+    messages: Messages<'_>,
 ) -> Result<Option<Placed>, Stop> {
     let (_, Some(1..)) = partitions::split(&command.namespace) else {
         return Ok(None);
     };
-    let PublishTo {
-        queue,
-        lengths,
-        messages,
-        attributes,
-    } = &command.publish[nth as usize];
+    let queue = &command.publish[nth as usize].queue;
     if queue == EXCHANGES || queue.is_empty() && !command.routes.is_empty() {
         return Ok(None);
     }
@@ -327,13 +325,7 @@ pub(crate) fn relay_if_unknown<S: Store>(
     {
         return Ok(None);
     }
-    let positions = relay_batch(
-        tx,
-        id,
-        command,
-        queue,
-        Messages::new(lengths, messages, *attributes, 0),
-    )?;
+    let positions = relay_batch(tx, id, command, queue, messages)?;
     Ok(Some(Placed {
         queue: queue.clone(),
         positions,
@@ -428,6 +420,7 @@ pub(crate) fn check_keys<S: Store>(
             Some(Condition::Held(leases)) => Some(&leases.queue),
             _ => None,
         });
+    let held = held.chain(command.record.iter().map(|record| &record.workflow));
     let keys = tx.namespace(id)?.key_partitions;
     let mut last = None;
     for queue in command.settle.iter().map(|lease| &lease.queue).chain(held) {

@@ -111,7 +111,7 @@ fn admit<S: Store>(
         let ids: Vec<u128> = messages
             .heads()
             .map(|message| {
-                if tx.joining != Joining::No && is_waiter(&message) {
+                if messages.allows_duplicates || tx.joining != Joining::No && is_waiter(&message) {
                     0
                 } else {
                     id_of(&message.id)
@@ -382,7 +382,11 @@ fn columns(
     };
     let ttl_ms = settings.ttl_ms;
     let hashed = settings.retain.latest_per_key;
-    let attributes = messages.attributes | if hashed { KEYED } else { 0 };
+    let mut attributes = messages.attributes | if hashed { KEYED } else { 0 };
+    if settings.workflow() {
+        // Copies cannot be refused for these, and a run must neither overtake others nor expire.
+        attributes &= !(DELAYED | EXPIRES);
+    }
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {
         if ttl_ms != 0 {
             columns.all_expire_ms = now_ms.saturating_add(ttl_ms);

@@ -5,17 +5,21 @@ use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
+use quorate_terms::partitions;
+use quorate_terms::workflows::VALUE_BYTES_MAX;
 
-use crate::command::Parcel;
+use crate::command::{Address, Parcel};
 use crate::compression::{self, Head};
 use crate::error::Stop;
 use crate::limits::LONG_ROW_BYTES;
-use crate::message::{Message, PRIORITISED, RecordFields, attributes};
+use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED, RecordFields, attributes};
 use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::tables::QueueId;
-use crate::tables::row::Link;
+use crate::tables::row::{Link, Partitioning};
+use crate::transit::Placing;
 use crate::tx::Tx;
+use crate::workflows::settings::unsupported;
 
 /// A batch for a queue: the encoded lengths, the concatenated bytes, and the union of the messages'
 /// attributes.
@@ -34,6 +38,10 @@ pub(crate) struct Messages<'a> {
     /// Set if the batch is a single message whose shared body is missing from `lengths` and
     /// `bytes`.
     pub(crate) link: Option<Link>,
+    /// Set if the batch is a single message that concerns a workflow run.
+    pub(crate) address: Option<&'a Address>,
+    /// Whether the messages are stored even if the queue has their ids.
+    pub(crate) allows_duplicates: bool,
 }
 
 impl<'a> Messages<'a> {
@@ -52,6 +60,8 @@ impl<'a> Messages<'a> {
             forwarded: false,
             is_copy: false,
             link: None,
+            address: None,
+            allows_duplicates: false,
         }
     }
 
@@ -115,7 +125,7 @@ impl<'a> Messages<'a> {
     }
 
     /// Refuses messages that have a priority if the queue has not enabled priorities, and messages
-    /// without a key if the queue requires keys.
+    /// without a key if the queue requires keys. Also checks the inputs of workflow runs.
     pub(crate) fn check_attributes<S: Store>(
         &self,
         tx: &mut Tx<'_, S>,
@@ -129,7 +139,14 @@ impl<'a> Messages<'a> {
             }
             .into());
         }
+        let is_chosen = tx.placing == Placing::Chosen;
         let row = tx.queue(queue)?;
+        if row.workflow.is_some() && !self.is_copy {
+            self.check_inputs()?;
+            if let Some(Partitioning { count, own, .. }) = row.partitioning {
+                self.check_partitions(count, is_chosen.then_some(own))?;
+            }
+        }
         // A compacted log accepts a copy without a key. It is never compacted, but refusing it
         // would block its outbox.
         let is_compacted = !self.is_copy && row.log.is_some_and(|log| log.compaction.is_some());
@@ -143,6 +160,38 @@ impl<'a> Messages<'a> {
             .into());
         }
         Ok(())
+    }
+
+    /// Runs of a key would overlap if they were in different partitions.
+    fn check_partitions(&self, count: u32, chosen: Option<u32>) -> Result<(), Refusal> {
+        let is_misplaced = |message: Message| {
+            let given = chosen.or(message.partition);
+            given
+                .zip(partitions::of_message(&message.key, "", count))
+                .is_some_and(|(given, home)| given != home)
+        };
+        match self.attributes & KEYED != 0 && self.heads().any(is_misplaced) {
+            true => Err(unsupported(
+                "partition",
+                "a run outside the partition of its key",
+            )),
+            false => Ok(()),
+        }
+    }
+
+    fn check_inputs(&self) -> Result<(), Refusal> {
+        if self.attributes & DELAYED != 0 {
+            return Err(unsupported("delay_ms", "a delayed start; sleep in the run"));
+        }
+        if self.attributes & EXPIRES != 0 {
+            return Err(unsupported("ttl_ms", "a time to live"));
+        }
+        let is_long = |length: &u32| *length as usize > VALUE_BYTES_MAX;
+        if !self.whole_lengths().iter().any(is_long) {
+            return Ok(());
+        }
+        let longest = self.body_sizes().into_iter().max().unwrap_or(0) as usize;
+        Refusal::unless_at_most("body", longest, VALUE_BYTES_MAX, "bytes in a run's input")
     }
 
     /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They

@@ -1,5 +1,7 @@
 //! Creates a queue with its `default` subscription.
 
+use quorate_terms::partitions::{bind, split};
+
 use super::create_sub::add_sub;
 use crate::command::{CreateQueue, Filter, QueueSettings, Settings};
 use crate::error::Done;
@@ -10,18 +12,19 @@ use crate::read::loss_time_ms;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::subs::{filter, forward};
-use crate::tables::row::{self, Ids, Queue};
+use crate::tables::row::{self, Ids, Queue, Workflow};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
+use crate::workflows::settings::resolve_sub;
 use crate::{quotas, routes, settings, tombstone};
 
 pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let name = Name::queue("name", &command.name)?;
-    let resolved = settings::resolve(&command.settings)?;
     let queue_settings = settings::resolve_queue(&command.queue)?;
     let filter = filter::check(command.filter.as_ref())?;
+    let resolved = resolve_sub(&queue_settings, &command.settings, filter)?;
     let name_key = key::queue_name(namespace, name);
     if let Some(id) = lookup::find_queue(&tx.rows, namespace, name)? {
         if routes::of(&tx.rows, id)? != command.routes {
@@ -72,6 +75,13 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         first_token: former.next_token,
         revision: 1,
         settings: queue,
+        workflow: queue.workflow().then(|| {
+            Box::new(Workflow {
+                namespace: bind(&command.namespace, split(&command.namespace).1.unwrap_or(0)),
+                name: command.name.clone(),
+                ..Workflow::default()
+            })
+        }),
         ..Queue::default()
     });
     let sub = add_sub(tx, id, Name::DEFAULT, resolved, filter, next_position)?;

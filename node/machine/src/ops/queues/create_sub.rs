@@ -14,13 +14,18 @@ use crate::tables::row::{self, Sub};
 use crate::tables::{QueueId, SubId, chunk, key};
 use crate::tx::Tx;
 use crate::work::Kind;
-use crate::{quotas, settings};
+use crate::workflows::settings::{forbid, resolve_sub};
+use crate::{quotas, settings, workflows};
 
 pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
     let name = Name::of("name", &command.name)?;
-    let resolved = settings::resolve(&command.settings)?;
     let filter = filter::check(command.filter.as_ref())?;
+    let resolved = resolve_sub(
+        &workflows::settings::of(tx, queue)?,
+        &command.settings,
+        filter,
+    )?;
     if let Ok(sub) = lookup::sub(&tx.rows, queue, &command.name) {
         let known: Option<Filter> = row::get(&tx.rows, &key::filter(sub))?;
         let forwards = forward::of(&tx.rows, sub)?;
@@ -37,6 +42,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
     }
     forward::find(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
+    forbid(&row.settings, "name", "further subscriptions")?;
     settings::check_priorities("order", &row.settings, resolved.order())?;
     if row.subs.len() >= SUBSCRIPTIONS_MAX {
         let limit = SUBSCRIPTIONS_MAX as u64;
@@ -90,6 +96,7 @@ pub(crate) fn add_sub<S: Store>(
     row.subs.push(id.sub);
     row.seats.push(id.sub);
     let bytes_done = row.bytes_published;
+    let is_workflow = row.workflow.is_some();
     let next_token = row.first_token;
     let unseen_from = if start < row.next_position { start } else { 0 };
     tx.rows.insert(
@@ -112,6 +119,7 @@ pub(crate) fn add_sub<S: Store>(
         bytes_done,
         seat: id.sub,
         left_ms: now_ms,
+        is_workflow,
         ..Sub::default()
     });
     Ok(id)

@@ -103,6 +103,7 @@ pub(crate) fn delete<S: Store>(
     if due_ms != 0 {
         tx.rows.remove(&key::deadline_retain(due_ms, id), &[])?;
     }
+    crate::workflows::end::on_deletion(tx, id)?;
     routes::remove(tx, id)?;
     let was_partitioned = tx
         .find_queue(id)?

@@ -46,6 +46,13 @@ fn queue_tables() -> impl Iterator<Item = Table> {
         .chain([Table::Latest, Table::LatestIn, Table::Trace, Table::Forward])
         .chain(OPTION_TABLES)
         .chain([Table::Relayed, Table::Log])
+        .chain([
+            Table::Journal,
+            Table::JournalEntry,
+            Table::FinishedId,
+            Table::FinishedRun,
+            Table::ReturnAddress,
+        ])
 }
 
 pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
@@ -116,6 +123,7 @@ fn sweep_one<S: Store>(
             SUB_TABLES
                 .into_iter()
                 .chain(OPTION_TABLES)
+                .chain([Table::ReturnAddress])
                 .map(|table| key::of_sub(table, id))
                 .collect()
         }
@@ -195,6 +203,8 @@ fn sweep_range<S: Store>(
             remove_dependents(tx, queue, &chunk)?;
         } else if row.first() == Some(&(Table::Failures as u8)) {
             crate::subs::failures::count(tx, &row, &value, u64::saturating_sub)?;
+        } else if row.first() == Some(&(Table::ReturnAddress as u8)) {
+            crate::workflows::outcomes::on_loss(tx, crate::tables::row::decode(&row, value)?)?;
         } else if let Some(queue) = key::queue_of_appender(&row) {
             crate::ops::produce::log_append::free_quota(
                 tx,

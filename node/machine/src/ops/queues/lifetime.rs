@@ -16,6 +16,7 @@ use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
+use crate::workflows::settings;
 use crate::{lookup, outbox, owner};
 
 pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue) -> Done {
@@ -24,6 +25,14 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
         options,
         replace,
     } = command;
+    if *options != QueueOptions::default() {
+        let existing = lookup::whole_queue(tx.rows.uncounted(), &create.namespace, &create.name);
+        let queue = match existing {
+            Ok((id, _)) => settings::of(tx, id)?,
+            Err(_) => create.queue,
+        };
+        settings::forbid(&queue, "options", "AMQP queue options")?;
+    }
     let id = match lookup::queue(&tx.rows, &create.namespace, &create.name) {
         Err(Stop::Refused(Refusal::UnknownQueue(_))) if !replace => {
             create_queue(tx, create)?;

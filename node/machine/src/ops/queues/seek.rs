@@ -19,16 +19,27 @@ use crate::tables::chunk::bytes_of;
 use crate::tables::row::{self, Queue};
 use crate::tables::{EventKind, Key, LaneId, SubId, Table, key};
 use crate::tx::Tx;
+use crate::workflows::{outcomes, settings};
 
 pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
     let id = find(tx, &command.namespace, &command.queue, &command.name)?;
+    settings::forbid(&settings::of(tx, id.queue)?, "queue", "seeking")?;
     let position = position_of(tx, id.queue, &command.to)?;
     let name = Name::or_default("name", &command.name)?;
+    let next = tx.queue(id.queue)?.next_position;
+    let steps = tx.sub(id)?.return_addresses;
+    if position < next && steps > PURGE_HELD_MAX {
+        return Err(Refusal::LimitReached {
+            what: "steps of workflows that wait in a subscription during a seek",
+            limit: PURGE_HELD_MAX,
+        }
+        .into());
+    }
     let new = renumber(tx, id, name, position)?;
-    let next = tx.queue(new.queue)?.next_position;
     if position < next {
         let moved = Run::fresh(position, next - position, State::Ready);
         trace::record(tx, new, &moved, EventKind::Sought, "")?;
+        outcomes::migrate(tx, id, new, &moved)?;
     }
     following::start_migration(tx, new)?;
     start_scan(tx, new)?;
@@ -38,6 +49,11 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
 
 pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
+    settings::forbid(
+        &tx.queue(queue)?.settings,
+        "queue",
+        "purging; cancel its runs",
+    )?;
     if tx.queue(queue)?.log.is_some_and(|log| log.undecided != 0) {
         let problem =
             "it has an open Kafka transaction, which would lose records; try again when that ends";
@@ -92,7 +108,7 @@ fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Resul
         let run = runs::get(&tx.rows, id, first)?.ok_or_else(|| {
             StoreError(format!("missing record for the leased messages at {first}"))
         })?;
-        let cost = if sub.is_keyed() || run.noted {
+        let cost = if sub.is_keyed() || run.noted || sub.return_addresses > 0 {
             run.count
         } else {
             1
@@ -150,6 +166,7 @@ fn migrate_lease<S: Store>(
     if run.noted {
         failures::migrate(tx, old, new, run.first, run.end())?;
     }
+    outcomes::migrate(tx, old, new, run)?;
     let bytes = bytes_of(&tx.rows, old.queue, run.first, run.end())?;
     let sub = tx.sub(new)?;
     sub.bytes_done = sub.bytes_done.saturating_sub(bytes);

@@ -10,7 +10,7 @@ use crate::store::Store;
 use crate::subs::sweep;
 use crate::tables::{SubId, key};
 use crate::tx::Tx;
-use crate::{lookup, routes, settings};
+use crate::{lookup, routes, settings, workflows};
 
 pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
@@ -27,6 +27,14 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     let before = tx.queue(id)?.settings;
     let queue = queue.for_existing(&before);
     settings::check_retain(&before.retain, &queue.retain)?;
+    if queue.workflow() != before.workflow() {
+        return Err(Refusal::Invalid {
+            field: "workflow",
+            problem: "cannot be changed after the queue is created".into(),
+        }
+        .into());
+    }
+    workflows::settings::check_queue(&queue)?;
     if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
         let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
                        retention.bytes with a Kafka client";
@@ -52,6 +60,9 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     }
     if before.retain != queue.retain {
         sweep::apply_settings(tx, id)?;
+    }
+    if before.keep_runs_ms != queue.keep_runs_ms {
+        workflows::end::set_timer(tx, id)?;
     }
     Ok(Reply::Updated { revision })
 }

@@ -3,18 +3,19 @@
 use super::update_queue::check_revision;
 use crate::command::{Filter, Pause, UpdateSub};
 use crate::error::{Done, Stop};
+use crate::lookup;
 use crate::names::Name;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
 use crate::subs::{filter, forward};
 use crate::tables::{SubId, key, row};
 use crate::tx::Tx;
-use crate::{lookup, settings};
+use crate::workflows::settings;
 
 pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> Done {
     let id = find(tx, &command.namespace, &command.queue, &command.name)?;
-    let resolved = settings::resolve(&command.settings)?;
     let filter = filter::check(command.filter.as_ref())?;
+    let resolved = settings::resolve_sub(&settings::of(tx, id.queue)?, &command.settings, filter)?;
     let sub = tx.sub(id)?;
     check_revision(command.revision, sub.revision)?;
     for (field, same) in [

@@ -25,6 +25,7 @@ pub(crate) enum Due {
     Compaction = 13,
     Appender = 14,
     Join = 15,
+    Runs = 16,
 }
 
 impl Due {
@@ -45,6 +46,7 @@ impl Due {
             Due::Refill => Kind::Refill,
             Due::Compaction | Due::Appender => Kind::Log,
             Due::Join => Kind::Join,
+            Due::Runs => Kind::Runs,
         }
     }
 }
@@ -109,6 +111,7 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         13 => Some(Due::Compaction),
         14 => Some(Due::Appender),
         15 => Some(Due::Join),
+        16 => Some(Due::Runs),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

@@ -10,6 +10,7 @@ mod random;
 mod relays;
 mod restored;
 mod rules;
+pub mod workflows;
 
 use bytes::Bytes;
 use prost::Message as _;

@@ -125,6 +125,9 @@ pub struct Settlement {
     /// With `ack`: any JSON value of up to 64 KiB, which the message's status shows.
     #[cfg_attr(test, schema(value_type = Value, required = false))]
     result: Option<Box<RawValue>>,
+    /// With `ack`, for the message of a workflow's step: fails the step with this error, without a
+    /// retry. It is cut to 256 bytes.
+    error: Option<String>,
     /// With `extend`: any JSON value of up to 1 KiB, which the message's status shows.
     #[cfg_attr(test, schema(value_type = Value, required = false))]
     progress: Option<Box<RawValue>>,
@@ -133,6 +136,16 @@ pub struct Settlement {
 impl Settlement {
     pub fn range(&self) -> Result<Range> {
         let report = match (self.outcome, &self.result, &self.progress) {
+            (Outcome::Ack, None, None) => self.error.as_deref().map(|error| {
+                let stack = self.stack.as_deref().unwrap_or_default();
+                failure::join(failure::cut_reason(error), stack).into()
+            }),
+            _ if self.error.is_some() => {
+                return Err(Problem::field(
+                    "error",
+                    "needs the outcome ack, and no result",
+                ));
+            }
             (_, None, None) => None,
             (Outcome::Ack, Some(result), None) => Some(json_body("result", result)?),
             (Outcome::Extend, None, Some(progress)) => Some(json_body("progress", progress)?),
@@ -160,6 +173,7 @@ impl Settlement {
             delay_ms: self.delay_ms.unwrap_or(0),
             reason: failure::join(failure::cut_reason(reason), stack),
             report,
+            is_failure: self.error.is_some(),
         })
     }
 }

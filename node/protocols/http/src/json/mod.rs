@@ -6,6 +6,7 @@ pub mod lease;
 pub mod message;
 pub mod progress;
 pub mod respond;
+pub mod runs;
 pub mod settings;
 pub mod stats;
 pub mod values;

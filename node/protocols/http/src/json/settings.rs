@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::headers::Headers;
 use super::values::{Start, unless_default};
+use crate::problem::{Problem, Result};
 
 /// Declares an enum with the variants of the state machine's enum of the same name.
 macro_rules! choice {
@@ -221,6 +222,22 @@ with_delivery! {
         /// uncompressed bytes. Default: lz4. An update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         compression: Option<Compression>,
+        /// Whether each message starts a run of a workflow. Fixed when the queue is created. An
+        /// update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        workflow: Option<bool>,
+        /// How long a `workflow` keeps a finished run, whose id cannot start another until
+        /// then. Default: 7 days. An update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        keep_runs_ms: Option<u64>,
+        /// A run of a `workflow` parks once its journal has this many entries. Default: 25,000.
+        /// An update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        journal_entries: Option<u64>,
+        /// A run of a `workflow` parks once its journal has this size. Default: 64 MiB. An
+        /// update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        journal_bytes: Option<u64>,
         // end generated
         /// Creates it with so many partitions; 1 means none. An update keeps the number.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -244,6 +261,17 @@ with_delivery! {
 }
 
 impl QueueSettings {
+    /// The same settings for a workflow.
+    pub fn of_workflow(self) -> Result<Self> {
+        match self.workflow {
+            Some(false) => Err(Problem::field("workflow", "must be true, or left out")),
+            _ => Ok(Self {
+                workflow: Some(true),
+                ..self
+            }),
+        }
+    }
+
     pub fn of(stored: &command::QueueSettings, routes: Vec<String>, partitions: u32) -> Self {
         let command::Retain {
             until_done,
@@ -261,6 +289,10 @@ impl QueueSettings {
             on_full: OnFull::of(stored.on_full()),
             trace_bytes: unless_default(stored.trace_bytes),
             compression: Compression::of(stored.compression()),
+            workflow: stored.workflow.and_then(unless_default),
+            keep_runs_ms: stored.keep_runs_ms.and_then(unless_default),
+            journal_entries: stored.journal_entries.and_then(unless_default),
+            journal_bytes: stored.journal_bytes.and_then(unless_default),
             // end generated
             retain: Some(Retain {
                 until_done,
@@ -293,6 +325,10 @@ impl QueueSettings {
             on_full: OnFull::number(self.on_full),
             trace_bytes: self.trace_bytes.unwrap_or_default(),
             compression: Compression::number(self.compression),
+            workflow: self.workflow,
+            keep_runs_ms: self.keep_runs_ms,
+            journal_entries: self.journal_entries,
+            journal_bytes: self.journal_bytes,
             // end generated
             retain: command::Retain {
                 until_done,

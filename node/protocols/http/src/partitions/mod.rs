@@ -6,6 +6,7 @@
 //! queue has no overhead.
 
 pub mod ready;
+pub mod runs;
 pub mod summaries;
 
 use std::sync::Arc;
@@ -34,6 +35,7 @@ pub fn routes() -> Router<Node> {
     Router::new()
         .route("/internal/ready/{queue}/{subscription}", get(ready::ready))
         .route("/internal/summaries", get(summaries::partition_summaries))
+        .route("/internal/runs/{workflow}/{id}", get(runs::locate))
 }
 
 impl Caller {

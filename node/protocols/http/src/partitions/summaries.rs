@@ -65,6 +65,7 @@ impl From<SummaryJson> for Summary {
         Self {
             name: queue.name,
             partitions: queue.partitions,
+            is_workflow: false, // only the statistics of other partitions are used
             unavailable: queue.unavailable,
             subs: queue.subs.into_iter().map(sub).collect(),
         }

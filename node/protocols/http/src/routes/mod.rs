@@ -27,6 +27,7 @@ mod status;
 mod subscriptions;
 mod transact;
 mod users;
+mod workflows;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
@@ -62,6 +63,7 @@ pub const ALL: &[&[Route]] = &[
     subscriptions::ROUTES,
     transact::ROUTES,
     users::ROUTES,
+    workflows::ROUTES,
 ];
 
 /// Get this description

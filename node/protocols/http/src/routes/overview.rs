@@ -93,6 +93,9 @@ struct QueueRow {
     /// How many of them are paused.
     paused: usize,
     stats: Stats,
+    /// Set for a workflow.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workflow: Option<bool>,
     /// Absent if it is not partitioned.
     #[serde(skip_serializing_if = "Option::is_none")]
     partitions: Option<u32>,
@@ -113,6 +116,7 @@ fn to_queue_row(
     Summary {
         name,
         partitions,
+        is_workflow,
         unavailable,
         subs,
     }: Summary,
@@ -130,6 +134,7 @@ fn to_queue_row(
         stats: stats::Stats::of_queue(subs.iter().map(|sub| sub.stats)).into(),
         name,
         partitions: unless_default(partitions),
+        workflow: unless_default(is_workflow),
         unavailable_partitions: unless_default(unavailable),
     }
 }
@@ -197,7 +202,8 @@ enum Trouble {
 }
 
 impl Trouble {
-    fn of(paused: bool, stats: &Stats) -> Option<Self> {
+    /// A waiting run counts as retrying and has any age, so that says nothing about a workflow.
+    fn of(paused: bool, is_workflow: bool, stats: &Stats) -> Option<Self> {
         let waits = |ms| stats.acknowledged_per_second == 0.0 && stats.oldest_age_ms >= ms;
         let found = [
             (Self::Parked, stats.parked > 0),
@@ -206,10 +212,10 @@ impl Trouble {
                 Self::NoConsumer,
                 stats.consumers == 0 && stats.ready > 0 && waits(UNCONSUMED_AFTER_MS),
             ),
-            (Self::Failing, stats.retrying > 0),
+            (Self::Failing, stats.retrying > 0 && !is_workflow),
             (
                 Self::Stalled,
-                stats.ready + stats.leased > 0 && waits(STALLED_AFTER_MS),
+                stats.ready + stats.leased > 0 && waits(STALLED_AFTER_MS) && !is_workflow,
             ),
         ];
         found
@@ -263,7 +269,7 @@ async fn overview(caller: Caller, Query(partial): Query<Partial>) -> Result<Json
         }
         for sub in &queue.subs {
             let stats = sub.stats.into();
-            if let Some(trouble) = Trouble::of(sub.paused, &stats) {
+            if let Some(trouble) = Trouble::of(sub.paused, queue.is_workflow, &stats) {
                 let queue = queue.name.clone();
                 let subscription = sub.name.clone();
                 all.attention.push(Attention {

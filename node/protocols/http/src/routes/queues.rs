@@ -132,7 +132,7 @@ async fn show_queue(
     responses(
         (status = CREATED, description = "The queue is new.", body = Queue),
         (status = OK, description = "The queue existed.", body = Queue))))]
-async fn put_queue(
+pub async fn put_queue(
     caller: Caller,
     Path(name): Path<String>,
     headers: HeaderMap,

@@ -186,6 +186,7 @@ impl Source {
             delay_ms: 0,
             reason: String::new(),
             report: None,
+            is_failure: false,
         };
         for some in Vec::from_iter(leases.map(range)).chunks(SETTLE_RANGES_MAX) {
             // If this fails, the leases expire.
@@ -244,6 +245,7 @@ impl Source {
                         delay_ms,
                         reason,
                         report: None,
+                        is_failure: false,
                     },
                 );
             }

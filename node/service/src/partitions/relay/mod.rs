@@ -204,6 +204,7 @@ impl Service {
             let what = match outbox.queue.as_str() {
                 _ if outbox.cargo == Cargo::Definitions => "changes of queues".into(),
                 _ if outbox.cargo == Cargo::Joins => "steps of fan-ins and events".into(),
+                _ if outbox.cargo == Cargo::Outcomes => "results of workflow steps".into(),
                 "" => "messages by subject".into(),
                 name if context.permit(Need::Any(name)).is_ok() => format!("messages for {name}"),
                 _ => continue,

@@ -263,6 +263,8 @@ fn outline(queue: &str, encoded: &Bytes) -> Message {
         key,
         priority: whole.priority.min(1),
         partition: whole.partition,
+        delay_ms: (whole.delay_ms | whole.deliver_at_ms).min(1),
+        ttl_ms: whole.ttl_ms.min(1),
         ..Message::default()
     }
 }

@@ -100,6 +100,12 @@ impl Hub {
             .add(owner, quorate_machine::effect::id_hash(id))
     }
 
+    /// Like [`Self::watch`], for the entries that are sent to the workflow run with this id.
+    pub fn watch_journal(&self, owner: &str, id: &str) -> Option<Watch> {
+        self.watches
+            .add(owner, quorate_machine::effect::journal_hash(id))
+    }
+
     /// Like [`Self::watch`], for the queue with this id.
     pub fn watch_queue(&self, owner: &str, queue: u64) -> Option<Watch> {
         self.queue_watches.add(owner, queue)

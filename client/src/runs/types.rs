@@ -1,0 +1,188 @@
+//! What the server reports of workflow runs.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::v1;
+use quorate_terms::failure;
+pub use quorate_terms::workflows::EntryKind;
+use quorate_terms::workflows::RunState;
+
+use crate::error::Error;
+
+/// A workflow run. Times are in Unix milliseconds (cluster clock).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunInfo {
+    /// Its id. A run that was started without one has `@PARTITION.POSITION`.
+    pub id: String,
+    /// Its key; may be empty.
+    pub key: Bytes,
+    /// Its partition, if the workflow has partitions.
+    pub partition: Option<u32>,
+    /// Its state.
+    pub state: RunState,
+    /// When it was started.
+    pub started_at_ms: u64,
+    /// When it ended.
+    pub ended_at_ms: Option<u64>,
+    /// What it waits for, in the state `Waiting`.
+    pub waiting_for: Option<String>,
+    /// When it continues at the latest, in the state `Waiting`.
+    pub wakes_at_ms: Option<u64>,
+    /// Why it failed, is parked or is retried.
+    pub error: Option<String>,
+    /// The name of the worker that executes it.
+    pub worker: Option<String>,
+    /// How many of its signals it has not consumed.
+    pub unread: u64,
+    /// Whether it was asked to cancel.
+    pub cancel_requested: bool,
+}
+
+/// A run with its outcome and its journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunDetails {
+    /// The run.
+    pub run: RunInfo,
+    /// Its result as JSON, in the state `Completed`.
+    pub result: Option<Bytes>,
+    /// The stack trace of its error.
+    pub stack: Option<String>,
+    /// The earlier run that holds its key, in the state `Queued`.
+    pub behind: Option<String>,
+    /// How many workers the workflow has in the run's partition.
+    pub workers: u32,
+    /// Its journal since its latest start.
+    pub timeline: Vec<TimelineEntry>,
+}
+
+/// An entry of a run's journal.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TimelineEntry {
+    /// Its number, from 0.
+    pub number: u64,
+    /// When it was appended, in Unix milliseconds (cluster clock).
+    pub at_ms: u64,
+    /// What happened.
+    pub kind: EntryKind,
+    /// An operation with its occurrence, such as `reserve#2`, the name of an event or a patch, or
+    /// the parent of a run that starts.
+    pub name: Option<String>,
+    /// An input, a result or a signal's value, as JSON.
+    pub value: Option<Bytes>,
+    /// The start of a step's argument.
+    pub argument: Option<String>,
+    /// A failure.
+    pub error: Option<String>,
+    /// The stack trace of that failure.
+    pub stack: Option<String>,
+    /// A step's attempt, from 1.
+    pub attempt: Option<u32>,
+    /// The length of a wait or a backoff.
+    pub duration: Option<Duration>,
+    /// The queue of a step's message, or the workflow of a child.
+    pub queue: Option<String>,
+    /// The id of that message or child, or of a signal.
+    pub id: Option<String>,
+    /// Whether it is a signal that the run has not consumed.
+    pub is_unread: bool,
+}
+
+/// A page of a workflow's runs: unfinished ones from the oldest, and then failed, cancelled and
+/// completed ones from the latest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RunPage {
+    /// The runs. A page may be short, or even empty, although more follow.
+    pub runs: Vec<RunInfo>,
+    /// Where the list continues; `None` at its end.
+    pub next: Option<String>,
+    /// The number of all runs in each state.
+    pub counts: Vec<(RunState, u64)>,
+}
+
+fn given<T: Default + PartialEq>(value: T) -> Option<T> {
+    (value != T::default()).then_some(value)
+}
+
+impl RunInfo {
+    pub(super) fn from_wire(run: v1::Run, partition: Option<u32>) -> Result<Self, Error> {
+        let unknown = || Error::Protocol(format!("a run has the unknown state {}", run.state));
+        Ok(Self {
+            state: RunState::from_number(run.state).ok_or_else(unknown)?,
+            id: run.id,
+            key: run.key,
+            partition,
+            started_at_ms: run.started_ms,
+            ended_at_ms: given(run.ended_ms),
+            waiting_for: given(run.waiting_for),
+            wakes_at_ms: given(run.wakes_ms),
+            error: given(run.error),
+            worker: given(run.worker),
+            unread: run.unread,
+            cancel_requested: run.cancel_requested,
+        })
+    }
+}
+
+impl RunDetails {
+    pub(super) fn from_wire(
+        found: v1::ShowRunResponse,
+        partition: Option<u32>,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            run: RunInfo::from_wire(found.run.unwrap_or_default(), partition)?,
+            result: given(found.result),
+            stack: given(found.stack),
+            behind: given(found.behind),
+            workers: found.workers,
+            timeline: found
+                .entries
+                .into_iter()
+                .map(TimelineEntry::from_wire)
+                .collect(),
+        })
+    }
+
+    /// The entries of the steps whose messages are published and have no outcome yet.
+    pub fn open_calls(&self) -> Vec<&TimelineEntry> {
+        let mut open = std::collections::BTreeMap::new();
+        for entry in &self.timeline {
+            match entry.kind {
+                EntryKind::Called => open.insert(&entry.name, entry),
+                EntryKind::Returned | EntryKind::Rejected | EntryKind::Missing => {
+                    open.remove(&entry.name)
+                }
+                _ => None,
+            };
+        }
+        let mut open = Vec::from_iter(open.into_values());
+        open.sort_by_key(|entry| entry.number);
+        open
+    }
+}
+
+impl TimelineEntry {
+    fn from_wire(entry: v1::JournalEntry) -> Self {
+        let kind = EntryKind::from_number(entry.kind);
+        let (error, stack) = failure::split(&entry.error);
+        Self {
+            number: entry.number,
+            at_ms: entry.time_ms,
+            kind,
+            name: given(entry.name),
+            value: given(entry.value),
+            argument: given(entry.argument),
+            error: given(error.into()),
+            stack: given(stack.into()),
+            attempt: given(entry.attempt),
+            duration: entry.duration_ms.map(Duration::from_millis),
+            queue: given(entry.queue),
+            id: given(entry.id),
+            is_unread: kind == EntryKind::Signal && entry.link == 0,
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! The parts of a transaction that concern workflow runs.
+
+use bytes::Bytes;
+use futures::future::try_join_all;
+use quorate_proto::v1;
+use quorate_terms::failure;
+use quorate_terms::workflows::STEP_HEADER;
+
+use super::{Transaction, settles_delivery};
+use crate::consumer::Delivery;
+use crate::error::Error;
+use crate::message::{Encoder, Message, decode_outgoing};
+use crate::partitioned::destination;
+use crate::runs::{RunId, locate};
+
+const JSON: &str = "application/json";
+
+/// A signal whose message does not name its run's partition yet.
+pub(super) struct Unlocated {
+    /// The index of its address.
+    address: usize,
+    run: RunId,
+}
+
+impl Transaction {
+    /// Fails a message for good. If it is a step of a workflow, it is acknowledged, and the step
+    /// fails with this error. Any other message is parked.
+    pub fn fail<T>(self, delivery: &Delivery<T>, error: &str) -> Self {
+        let (reason, stack) = failure::split(error);
+        if delivery.meta.header(STEP_HEADER).is_none() {
+            return self.park(delivery, reason);
+        }
+        let mut all = self.ack_with_result(delivery, &());
+        let found = all
+            .parts
+            .settle
+            .iter()
+            .position(|lease| settles_delivery(lease, delivery));
+        if let Some(nth) = found {
+            all.parts.settle[nth].report =
+                Some(failure::join(failure::cut_reason(reason), stack).into());
+            all.parts.failures.push(nth as u32);
+        }
+        all
+    }
+
+    /// Makes it the record of a run that the delivery's lease holds.
+    pub(crate) fn with_record<T>(mut self, delivery: &Delivery<T>, record: v1::RunRecord) -> Self {
+        self.leases.add(delivery);
+        self.jobs.clear();
+        self.parts.record = Some(Box::new(record));
+        // Steps keep their order without waiting, and a full queue must not hold up the worker.
+        self.parts.set_arrival(v1::Arrival::Skip);
+        self
+    }
+
+    pub(crate) fn push_addressed(
+        mut self,
+        queue: &str,
+        message: Message<Bytes>,
+        content_type: &str,
+        address: v1::RunAddress,
+    ) -> Self {
+        let nth = self.parts.publish.len() as u32;
+        self.parts.addresses.push(v1::RunAddress { nth, ..address });
+        self.push(queue, Ok(message.value), content_type, message.meta)
+    }
+
+    /// Adds a signal. The commit finds the partition of its run.
+    pub(crate) fn push_signal(
+        mut self,
+        workflow: &str,
+        run: RunId,
+        event: &str,
+        value: Bytes,
+        id: &str,
+    ) -> Self {
+        let address = v1::RunAddress {
+            kind: v1::RunAddressKind::Signal.into(),
+            run: run.id.clone(),
+            name: event.into(),
+            id: id.into(),
+            ..v1::RunAddress::default()
+        };
+        let index = self.parts.addresses.len();
+        self.unlocated.push(Unlocated {
+            address: index,
+            run,
+        });
+        self.push_addressed(workflow, Message::new(value), JSON, address)
+    }
+
+    /// Gives each signal the partition of its run. Runs never move, so that stays correct.
+    pub(super) async fn locate_runs(&mut self) -> Result<(), Error> {
+        let partitions = try_join_all(
+            self.unlocated
+                .iter()
+                .map(|signal| self.partition_of_run(signal)),
+        )
+        .await?;
+        for (signal, partition) in std::mem::take(&mut self.unlocated)
+            .into_iter()
+            .zip(partitions)
+        {
+            let nth = self.parts.addresses[signal.address].nth as usize;
+            let encoded = &mut self.parts.publish[nth].messages[0];
+            let (mut meta, body, _) = decode_outgoing(encoded.clone())
+                .map_err(|error| Error::Encode(error.to_string()))?;
+            meta.set_partition(Some(partition));
+            *encoded = Encoder::new(JSON).encode(meta, body);
+        }
+        Ok(())
+    }
+
+    async fn partition_of_run(&self, signal: &Unlocated) -> Result<u32, Error> {
+        let address = &self.parts.addresses[signal.address];
+        let (earlier, rest) = self.parts.publish.split_at(address.nth as usize);
+        let workflow = &rest[0].queue;
+        let partitions = self.core.counts().get(&self.core.calls, workflow).await?;
+        // The transaction may start the run itself.
+        let starts = earlier
+            .iter()
+            .filter(|batch| batch.queue == *workflow)
+            .flat_map(|batch| &batch.messages);
+        let mut starts = starts.filter_map(|encoded| decode_outgoing(encoded.clone()).ok());
+        if let Some((meta, ..)) = starts.find(|(meta, ..)| meta.id == signal.run.id) {
+            return Ok(destination(&meta, partitions.max(1)).unwrap_or(0));
+        }
+        // The commit itself refuses a signal for its own partition, but a relayed one only later.
+        let own = self.core.calls.bound().unwrap_or(0);
+        if signal.run.certain_partition(partitions) == Some(own) {
+            return Ok(own);
+        }
+        // A finished run still accepts the repeat of a signal with an id.
+        let found = locate(&self.core, workflow, &signal.run, address.id.is_empty()).await?;
+        Ok(found.unwrap_or(0))
+    }
+}

@@ -1,0 +1,375 @@
+//! Handles what the host reports: operations, the results of local steps, and the code's end.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_proto::v1::{JournalEntry, JournalKind};
+use quorate_terms::limits::MESSAGE_ID_BYTES_MAX;
+use quorate_terms::workflows::{
+    RUN_HEADER, SEED_HEADER, STEP_HEADER, STEP_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+};
+
+use super::identity::{Draw, fingerprint, hash};
+use super::operation::{Action, Call, Ending, OpId, Rejection, StepResult, StepSpec};
+use super::replay::is_progress;
+use super::state::{
+    Completion, Op, OpKind, Replay, Stage, Step, Wait, bounded_error, new_entry, shorten,
+};
+
+/// How much of an argument is kept for display.
+const ARGUMENT_BYTES_SHOWN: usize = 256;
+/// Conflicts in a row after which a step is postponed.
+const CONFLICTS_MAX: u32 = 20;
+const CONFLICT_DELAY: Duration = Duration::from_secs(1);
+/// A cancelled run that issues this many operations is ignoring the cancellation in a loop.
+const REJECTIONS_MAX: u64 = 100_000;
+
+fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
+}
+
+fn check_name(what: &str, name: &str) -> Result<(), Rejection> {
+    match (1..=STEP_NAME_BYTES_MAX).contains(&name.len()) {
+        true => Ok(()),
+        false => Err(Rejection::Invalid(format!(
+            "the name of {what} must have 1 to {STEP_NAME_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+/// The error for a value that is too large for a journal, if it is.
+pub(super) fn oversize(what: &str, value: &Bytes) -> Option<String> {
+    let bytes = value.len();
+    (bytes > VALUE_BYTES_MAX).then(|| {
+        format!(
+            "{what} has {bytes} bytes, but a workflow's values are limited to {VALUE_BYTES_MAX}"
+        )
+    })
+}
+
+impl Replay {
+    pub(super) fn issue(&mut self, name: &str, action: Action) -> Result<OpId, Rejection> {
+        let undo = self.next_undo.take();
+        if self.is_stopped || self.broken.is_some() || self.ending.is_some() && undo.is_none() {
+            return Err(Rejection::Stopped);
+        }
+        let base = match &action {
+            Action::Step(spec) => {
+                check_name("a step", name)?;
+                spec.call
+                    .iter()
+                    .try_for_each(|call| self.check_call(call))?;
+                if spec.attempts == Some(0) {
+                    return Err(Rejection::Invalid("attempts must be at least 1".into()));
+                }
+                name.to_owned()
+            }
+            Action::Sleep(_) | Action::SleepUntil(_) => "sleep".into(),
+            Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
+        };
+        let is_undo = undo.is_some();
+        let full_name = undo.map_or_else(|| self.next_occurrence(base), Ok)?;
+        let wait = |event, duration: Option<Duration>, until_ms| {
+            OpKind::Wait(Wait {
+                event,
+                until_ms,
+                duration_ms: duration.map(millis),
+                is_recorded: false,
+                deadline_ms: None,
+            })
+        };
+        let kind = match action {
+            Action::Step(spec) => OpKind::Step(Box::new(self.new_step(&full_name, *spec, is_undo))),
+            Action::Sleep(duration) => wait(None, Some(duration), 0),
+            Action::SleepUntil(until_ms) => {
+                let left = Duration::from_millis(until_ms.saturating_sub(self.clock_ms));
+                wait(None, Some(left), until_ms.max(1))
+            }
+            Action::Event(timeout) => wait(Some(name.into()), timeout, 0),
+        };
+        self.last_op += 1;
+        self.by_name.insert(full_name.clone(), self.last_op);
+        self.ops.insert(
+            self.last_op,
+            Op {
+                name: full_name,
+                kind,
+            },
+        );
+        Ok(self.last_op)
+    }
+
+    fn next_occurrence(&mut self, base: String) -> Result<String, Rejection> {
+        let count = self.occurrences.entry(base.clone()).or_default();
+        *count += 1;
+        let name = format!("{base}#{count}");
+        if self.is_cancelled {
+            self.rejections += 1;
+            if self.rejections < REJECTIONS_MAX {
+                return Err(Rejection::Cancelled);
+            }
+            self.end(Ending::Cancelled);
+            return Err(Rejection::Stopped);
+        }
+        self.broken = self.changed_arguments.remove(&base);
+        self.broken
+            .is_none()
+            .then_some(name)
+            .ok_or(Rejection::Stopped)
+    }
+
+    fn check_call(&self, call: &Call) -> Result<(), Rejection> {
+        let meta = &call.message.meta;
+        let own = &self.identity;
+        let is_own_workflow = call.queue == own.workflow;
+        let problem = if is_own_workflow && !own.key.is_empty() && meta.key == own.key {
+            "a child cannot have the workflow and key of its parent, because each would wait for the other".into()
+        } else if is_own_workflow && meta.id == own.id {
+            "a child cannot have the workflow and id of its parent".into()
+        } else if call.is_child && (meta.ttl.is_some() || meta.priority != 0) {
+            "a child has no timeout or priority; to limit the wait, use run.any with a sleep".into()
+        } else if meta.id.len() > MESSAGE_ID_BYTES_MAX {
+            format!("an id must have at most {MESSAGE_ID_BYTES_MAX} bytes")
+        } else {
+            return Ok(());
+        };
+        Err(Rejection::Invalid(problem))
+    }
+
+    fn new_step(&self, name: &str, mut spec: StepSpec, is_undo: bool) -> Step {
+        let id = self.identity.step_id(name, is_undo);
+        let mut hashed = spec.argument.as_deref().map_or(0, fingerprint);
+        if let Some(Call {
+            message, is_child, ..
+        }) = &mut spec.call
+        {
+            let meta = &mut message.meta;
+            // Steps may differ only in their ids or keys.
+            if !meta.id.is_empty() || !meta.key.is_empty() {
+                hashed = fingerprint(&hash(&[
+                    &hashed.to_le_bytes(),
+                    meta.id.as_bytes(),
+                    &meta.key,
+                ]));
+            }
+            if meta.id.is_empty() {
+                meta.id.clone_from(&id);
+            }
+            let run = format!("{}/{}", self.identity.workflow, self.identity.id);
+            meta.headers.retain(|(name, _)| {
+                ![RUN_HEADER, STEP_HEADER, SEED_HEADER].contains(&name.as_str())
+            });
+            meta.headers.push((RUN_HEADER.into(), run.into()));
+            meta.headers
+                .push((STEP_HEADER.into(), name.to_owned().into()));
+            meta.headers
+                .extend(is_child.then(|| (SEED_HEADER.into(), id.clone().into())));
+        }
+        Step {
+            fingerprint: hashed,
+            spec,
+            id,
+            stage: Stage::New,
+            is_undo,
+            failures: 0,
+            forgiven: 0,
+            must_run: false,
+            has_returned: false,
+            postponements: 0,
+            was_called: false,
+            is_cancel_sent: false,
+            conflicts: (0, String::new()),
+        }
+    }
+
+    /// Ends a wait that the code no longer needs, and returns the time that was left of it.
+    pub(super) fn withdraw(&mut self, id: OpId) -> Option<Duration> {
+        let OpKind::Wait(wait) = &self.ops.get(&id).filter(|_| !self.is_stopped)?.kind else {
+            return None;
+        };
+        let is_recorded = wait.is_recorded;
+        let left_ms = match wait.deadline_ms {
+            Some(deadline_ms) => Some(deadline_ms.saturating_sub(self.now_ms)),
+            None => wait.duration_ms,
+        };
+        let left_ms = left_ms.map(|left_ms| left_ms.min(wait.duration_ms.unwrap_or(u64::MAX)));
+        let name = self.close(id)?.name;
+        match is_recorded {
+            true => self
+                .notes
+                .push_back(new_entry(JournalKind::Withdrawn, &name)),
+            false => drop(self.closed_early.insert(name)),
+        }
+        left_ms.map(Duration::from_millis)
+    }
+
+    /// The first answer for a name holds for the whole run.
+    pub(super) fn patched(&mut self, name: &str) -> Result<bool, Rejection> {
+        check_name("a patch", name)?;
+        self.unasked_patches.remove(name);
+        if let Some(known) = self.patches.get(name) {
+            return Ok(*known);
+        }
+        // Only an operation that the code has not issued yet shows that the run got further before.
+        let is_issued = |name| self.by_name.contains_key(name) || self.closed_early.contains(name);
+        let is_new = self
+            .pending
+            .iter()
+            .all(|entry| !is_progress(entry) || is_issued(&entry.name));
+        if is_new && !self.is_stopped {
+            self.notes.push_back(new_entry(JournalKind::Patched, name));
+        }
+        self.patches.insert(name.into(), is_new);
+        Ok(is_new)
+    }
+
+    pub(super) fn random(&mut self, kind: Draw) -> [u8; 16] {
+        let count = &mut self.draws[kind as usize];
+        *count += 1;
+        self.identity.random(&self.last_result, kind, *count)
+    }
+
+    pub(super) fn end(&mut self, ending: Ending) {
+        if self.is_stopped {
+            return;
+        }
+        // A loop that catches the cancellation would otherwise restart for ever.
+        let ending = match ending {
+            Ending::Restart(_) if self.is_cancelled => Ending::Cancelled,
+            other => other,
+        };
+        let too_large = match &ending {
+            Ending::Return(value) => oversize("the run's result", value),
+            Ending::Restart(value) => oversize("the input of the restart", value),
+            _ => None,
+        };
+        match (too_large.map_or(ending, Ending::Bug), &self.ending) {
+            (ending, None) => self.ending = Some(ending),
+            // The host has failed to issue an undo.
+            (Ending::Bug(bug), Some(_)) if self.is_compensating => self.fail_execution(bug),
+            _ => {}
+        }
+        for id in Vec::from_iter(self.waits().map(|(id, ..)| id)) {
+            self.withdraw(id);
+        }
+    }
+
+    /// Takes the result of a running step. It is ignored for any other operation.
+    pub(super) fn complete(&mut self, id: OpId, result: StepResult) {
+        let is_running = self
+            .step_mut(id)
+            .is_some_and(|step| step.stage == Stage::Running);
+        if is_running && self.completions.iter().all(|earlier| earlier.op != id) {
+            self.running -= 1;
+            self.conclude_attempt(id, result, false);
+        }
+    }
+
+    /// Queues the entry for an attempt of a step, unless the step simply runs again.
+    /// `has_returned` is set if the function succeeded, and its transaction was refused.
+    pub(super) fn conclude_attempt(&mut self, id: OpId, result: StepResult, has_returned: bool) {
+        let result = match result {
+            StepResult::Done(value, transaction) => match oversize("the result", &value) {
+                Some(error) => StepResult::Unstorable(error, transaction),
+                None => StepResult::Done(value, transaction),
+            },
+            StepResult::Conflict(conflict) => match self.count_conflict(id, conflict) {
+                Some(result) => result,
+                None => return,
+            },
+            other => other,
+        };
+        let Some((name, step)) = self.step(id) else {
+            return;
+        };
+        let mut entry = step_entry(JournalKind::StepRetry, name, step);
+        entry.has_returned = has_returned || step.must_run && self.is_failing();
+        let mut transaction = None;
+        let is_last = !has_returned && step.spec.attempts.is_some_and(|most| entry.attempt >= most);
+        match result {
+            StepResult::Done(value, parts) => {
+                entry.set_kind(JournalKind::StepDone);
+                entry.value = value;
+                transaction = parts;
+            }
+            // Nothing needs the result of an undo, or of a step in a run that is ending.
+            StepResult::Unstorable(error, parts) if step.is_undo || self.is_failing() => {
+                entry.set_kind(JournalKind::StepDone);
+                if !step.is_undo {
+                    entry.error = bounded_error(&error);
+                }
+                transaction = parts;
+            }
+            StepResult::Unstorable(error, _) => {
+                entry.error = bounded_error(&error);
+                entry.has_returned = true;
+                self.park_request = Some(format!("{name} has succeeded, but {error}"));
+            }
+            StepResult::Retry(error, after) if !is_last => {
+                entry.error = bounded_error(&error);
+                entry.duration_ms = Some(after.map_or_else(|| self.backoff_ms(step), millis));
+            }
+            StepResult::Retry(error, _) | StepResult::Fail(error) | StepResult::Conflict(error) => {
+                entry.set_kind(JournalKind::StepFailed);
+                entry.error = bounded_error(&error);
+            }
+            StepResult::Postpone(reason, after) => {
+                entry.attempt -= 1;
+                entry.error = bounded_error(&reason);
+                entry.duration_ms = Some(millis(after));
+            }
+            StepResult::Park(error) => {
+                entry.error = bounded_error(&error);
+                self.park_request = Some(format!("{name} parked the run: {error}"));
+            }
+        }
+        self.completions.push_back(Completion {
+            op: id,
+            entry,
+            transaction,
+        });
+    }
+
+    /// Makes a step run again at once, or else returns what its conflict amounts to.
+    fn count_conflict(&mut self, id: OpId, conflict: String) -> Option<StepResult> {
+        let step = self.step_mut(id)?;
+        let (count, last) = std::mem::take(&mut step.conflicts);
+        // A conflict names the version that it found, so the same text means that nothing changed.
+        if conflict == last {
+            return Some(StepResult::Retry(conflict, None));
+        }
+        if count >= CONFLICTS_MAX {
+            return Some(StepResult::Postpone(conflict, CONFLICT_DELAY));
+        }
+        step.conflicts = (count + 1, conflict);
+        step.stage = Stage::New;
+        step.must_run = true;
+        None
+    }
+
+    fn backoff_ms(&self, step: &Step) -> u64 {
+        let own = step
+            .spec
+            .backoff
+            .map(|(first, last)| (millis(first), millis(last)));
+        let (first_ms, last_ms) = own.unwrap_or(self.policy.backoff_ms);
+        let doublings = step.failures.saturating_sub(step.forgiven).min(40);
+        let delay_ms = first_ms
+            .saturating_mul(1 << doublings)
+            .min(last_ms.max(first_ms));
+        let draw = fingerprint(format!("{}{}", step.id, step.failures).as_bytes());
+        delay_ms - delay_ms / 100 * (draw % (u64::from(self.policy.jitter_percent.min(100)) + 1))
+    }
+}
+
+/// An entry about a step's next attempt.
+pub(super) fn step_entry(kind: JournalKind, name: &str, step: &Step) -> JournalEntry {
+    let argument = step.spec.argument.as_deref().unwrap_or_default();
+    let shown = &argument[..argument.len().min(2 * ARGUMENT_BYTES_SHOWN)];
+    JournalEntry {
+        argument: shorten(&String::from_utf8_lossy(shown), ARGUMENT_BYTES_SHOWN),
+        fingerprint: step.fingerprint,
+        attempt: step.failures + 1,
+        ..new_entry(kind, name)
+    }
+}

@@ -1,0 +1,73 @@
+//! Derives step ids and random values from a run's identity, so that every replay has the same.
+
+use bytes::Bytes;
+use sha2::{Digest as _, Sha256};
+
+/// Names a run. `seed` differs between all runs, and between the restarts of one.
+pub(super) struct Identity {
+    pub(super) workflow: String,
+    pub(super) id: String,
+    pub(super) key: Bytes,
+    pub(super) seed: [u8; 16],
+}
+
+/// Hashes a list of fields. The lengths keep different lists apart.
+pub(super) fn hash(fields: &[&[u8]]) -> [u8; 16] {
+    let mut hasher = Sha256::new();
+    for field in fields {
+        hasher.update((field.len() as u64).to_le_bytes());
+        hasher.update(field);
+    }
+    let digest = hasher.finalize();
+    std::array::from_fn(|index| digest[index])
+}
+
+/// A short hash, which is never 0.
+pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
+    (u128::from_le_bytes(hash(&[bytes])) as u64).max(1)
+}
+
+/// Formats random bits as a UUID of version 4.
+pub(crate) fn uuid(mut bits: [u8; 16]) -> String {
+    bits[6] = bits[6] & 0x0f | 0x40;
+    bits[8] = bits[8] & 0x3f | 0x80;
+    let hex = format!("{:032x}", u128::from_be_bytes(bits));
+    [0..8, 8..12, 12..16, 16..20, 20..32]
+        .map(|part| &hex[part])
+        .join("-")
+}
+
+/// The kinds of random value.
+#[derive(Clone, Copy)]
+pub(super) enum Draw {
+    Number,
+    Uuid,
+}
+
+impl Identity {
+    /// The seed after a restart. Unlike times and positions, it is the same after a restore.
+    pub(super) fn next_seed(&self) -> String {
+        uuid(hash(&[&self.seed, b"restart"]))
+    }
+
+    pub(super) fn step_id(&self, name: &str, is_undo: bool) -> String {
+        uuid(hash(&[
+            &self.seed,
+            b"step",
+            name.as_bytes(),
+            &[is_undo.into()],
+        ]))
+    }
+
+    /// The `nth` random value of its kind after the result of the operation `after`. Code that
+    /// draws another value therefore changes none of those that follow a later operation.
+    pub(super) fn random(&self, after: &str, kind: Draw, nth: u64) -> [u8; 16] {
+        hash(&[
+            &self.seed,
+            b"random",
+            &[kind as u8],
+            after.as_bytes(),
+            &nth.to_le_bytes(),
+        ])
+    }
+}

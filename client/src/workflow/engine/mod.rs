@@ -1,0 +1,23 @@
+//! The replay engine, which all languages share. Guarantee P16.
+//!
+//! A language layer, the *host*, runs the workflow's code. It reports each operation that the code
+//! issues, and asks for the next [`Event`] whenever the code is blocked. Events are a function of
+//! the journal alone, so a replay repeats what the first execution did.
+//!
+//! `replay` applies journal entries, `plan` decides what to do at the journal's end, and `batch`
+//! builds the records. None of them does I/O; `execution` does.
+
+mod batch;
+mod execution;
+mod host;
+mod identity;
+mod operation;
+mod plan;
+mod replay;
+mod state;
+
+pub use execution::{Controls, Execution};
+pub(crate) use identity::uuid;
+pub use operation::{
+    Action, Call, Ending, Event, OpId, Rejection, Resolution, StepResult, StepSpec,
+};

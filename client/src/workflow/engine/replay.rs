@@ -1,0 +1,526 @@
+//! Applies a journal's entries, one at a time. Committed entries take this same path, so the first
+//! execution and every replay give the code the same results in the same order.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_proto::v1::{JournalEntry, JournalKind};
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::failure;
+use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX};
+
+use super::identity::{Identity, hash};
+use super::operation::{Ending, Event, OpId, Resolution};
+use super::state::{Op, OpKind, Policy, Replay, Stage, new_entry, shorten, size};
+
+const NULL: Bytes = Bytes::from_static(b"null");
+/// How much of a run's id is shown before an error, whose length is limited.
+const LABEL_ID_BYTES: usize = 48;
+
+/// Whether an entry shows that the code has issued an operation, or has ended.
+pub(super) fn is_progress(entry: &JournalEntry) -> bool {
+    use JournalKind as Kind;
+    matches!(
+        entry.kind(),
+        Kind::StepDone
+            | Kind::StepRetry
+            | Kind::StepFailed
+            | Kind::StepCancelled
+            | Kind::Called
+            | Kind::Waiting
+            | Kind::Compensating
+    )
+}
+
+impl Replay {
+    /// Begins a replay of a whole journal. Returns `None` unless it has exactly one start.
+    pub(super) fn new(
+        mut identity: Identity,
+        policy: Policy,
+        mut journal: Vec<JournalEntry>,
+        clock_ms: u64,
+        was_interrupted: bool,
+    ) -> Option<Self> {
+        let is_start = |entry: &JournalEntry| entry.kind() == JournalKind::Started;
+        let start = journal.remove(journal.iter().position(is_start)?);
+        if journal.iter().any(is_start) {
+            return None;
+        }
+        // The parent or the previous start gives a seed, because times and positions are different
+        // when the run is repeated after a restore.
+        identity.seed = match start.id.as_bytes() {
+            [] => hash(&[&identity.seed, &start.time_ms.to_le_bytes()]),
+            given => hash(&[identity.workflow.as_bytes(), identity.id.as_bytes(), given]),
+        };
+        let mut replay = Self {
+            identity,
+            policy,
+            pending: VecDeque::new(),
+
+            clock_ms: 0,
+            used: (1, size(&start)),
+            unread: (0, 0),
+            ignores_before: 0,
+            patches: BTreeMap::new(),
+            unasked_patches: BTreeSet::new(),
+            lacks_patch: false,
+            ops: BTreeMap::new(),
+            last_op: 0,
+            by_name: BTreeMap::new(),
+            occurrences: BTreeMap::new(),
+            closed_early: BTreeSet::new(),
+            changed_arguments: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            waiters: BTreeSet::new(),
+            signals: BTreeMap::new(),
+            notes: VecDeque::new(),
+            now_ms: start.time_ms,
+            last_result: String::new(),
+            draws: [0; 2],
+            is_cancelled: false,
+            rejections: 0,
+            cancels_waits: false,
+            ending: None,
+            to_undo: Vec::new(),
+            is_compensating: false,
+            next_undo: None,
+            broken: None,
+            is_stopped: false,
+            was_interrupted,
+            is_live: false,
+            running: 0,
+            completions: VecDeque::new(),
+            park_request: None,
+            full_queues: BTreeMap::new(),
+            calls_per_record: RECORD_ENTRIES_MAX,
+            input: start.value,
+        };
+        replay.load(journal, clock_ms);
+        Some(replay)
+    }
+
+    /// Adds the journal's next entries. All entries before `clock_ms` must now be loaded.
+    pub(super) fn load(&mut self, entries: Vec<JournalEntry>, clock_ms: u64) {
+        for entry in &entries {
+            if entry.kind() == JournalKind::Patched
+                && self.patches.insert(entry.name.clone(), true).is_none()
+            {
+                self.unasked_patches.insert(entry.name.clone());
+            }
+            if entry.ignores_arguments {
+                self.ignores_before = entry.number;
+                self.changed_arguments.clear();
+            }
+        }
+        self.pending.extend(entries);
+        self.clock_ms = self.clock_ms.max(clock_ms);
+    }
+
+    /// Applies entries until one concerns the host. Returns `None` at the end of the journal.
+    pub(super) fn advance(&mut self) -> Option<Event> {
+        if let Some(name) = self.next_undo.take() {
+            self.fail_execution(format!("{name:?} was not issued"));
+        }
+        while self.broken.is_none() {
+            if let Some(event) = self
+                .cancel_wait()
+                .or_else(|| self.expire_wait())
+                .or_else(|| self.begin_undo())
+            {
+                return Some(event);
+            }
+            let entry = self.pending.pop_front()?;
+
+            if let Some(event) = self.apply(entry) {
+                return Some(event);
+            }
+        }
+        self.pending.clear();
+        None
+    }
+
+    fn cancel_wait(&mut self) -> Option<Event> {
+        let first = self.cancels_waits.then(|| self.waits().next()).flatten();
+        let Some((id, name, _)) = first else {
+            self.cancels_waits = false;
+            return None;
+        };
+        let name = name.to_owned();
+        self.withdraw(id);
+        self.resolve(id, name, self.now_ms, Resolution::Cancelled)
+    }
+
+    /// A wait expires just before the first entry that is stamped at or after its deadline.
+    fn expire_wait(&mut self) -> Option<Event> {
+        let (deadline_ms, id) = *self.deadlines.first()?;
+        let is_due = match self.pending.front() {
+            Some(next) if !self.is_live && planted(Bug::ReplayBreaksTiesLate) => {
+                deadline_ms < next.time_ms
+            }
+            Some(next) if !planted(Bug::ReplayUsesCurrentTime) => deadline_ms <= next.time_ms,
+            _ => deadline_ms <= self.clock_ms,
+        };
+        let op = is_due.then(|| self.close(id))??;
+        self.notes
+            .push_back(new_entry(JournalKind::Elapsed, &op.name));
+        let resolution = match op.kind {
+            OpKind::Wait(wait) if wait.event.is_some() => Resolution::TimedOut,
+            _ => Resolution::Value(NULL),
+        };
+        self.resolve(id, op.name, deadline_ms, resolution)
+    }
+
+    fn begin_undo(&mut self) -> Option<Event> {
+        let is_next = self.is_compensating && self.ops.is_empty();
+        let (id, name) = is_next.then(|| self.to_undo.pop())??;
+        self.next_undo = Some(format!("undo {name}"));
+        Some(Event::Undo(id))
+    }
+
+    /// Gives a result to the code, unless that has ended.
+    fn resolve(
+        &mut self,
+        id: OpId,
+        name: String,
+        time_ms: u64,
+        result: Resolution,
+    ) -> Option<Event> {
+        self.now_ms = self.now_ms.max(time_ms);
+        self.last_result = name;
+        self.draws = [0; 2];
+        self.ending.is_none().then_some(Event::Resolved(id, result))
+    }
+
+    fn count(&mut self, entry: &JournalEntry) {
+        self.used = (self.used.0 + 1, self.used.1 + size(entry));
+    }
+
+    fn apply(&mut self, entry: JournalEntry) -> Option<Event> {
+        use JournalKind as Kind;
+        if entry.kind() != Kind::Signal {
+            self.count(&entry);
+        }
+        match entry.kind() {
+            Kind::Signal => return self.on_signal(entry),
+            Kind::Waiting => return self.on_waiting(&entry),
+            Kind::Returned | Kind::Rejected | Kind::Missing => return self.on_outcome(entry),
+            Kind::StepDone
+            | Kind::StepRetry
+            | Kind::StepFailed
+            | Kind::StepCancelled
+            | Kind::Called => {
+                return self.on_step(entry);
+            }
+            Kind::Received | Kind::Elapsed | Kind::Withdrawn | Kind::Patched => {
+                self.on_note(&entry)
+            }
+            Kind::Cancel => {
+                self.now_ms = self.now_ms.max(entry.time_ms);
+                self.is_cancelled = true;
+                self.cancels_waits = true;
+            }
+            Kind::Resume | Kind::Parked => self.on_resume(&entry),
+            Kind::CancelSent => {
+                let id = self.by_name.get(&entry.name).copied();
+                if let Some(step) = id.and_then(|id| self.step_mut(id)) {
+                    step.is_cancel_sent = true;
+                }
+            }
+            Kind::Compensating => self.on_compensating(&entry),
+            Kind::Started | Kind::Completed | Kind::Failed | Kind::Cancelled => {}
+            Kind::Unspecified => {
+                self.fail_execution(format!("entry {} needs a newer client", entry.number));
+            }
+        }
+        None
+    }
+
+    fn on_signal(&mut self, signal: JournalEntry) -> Option<Event> {
+        let event = signal.name.clone();
+        self.unread = (self.unread.0 + 1, self.unread.1 + size(&signal));
+        let first = self.waiters.range((event.clone(), 0)..).next();
+        match first.filter(|(awaited, _)| *awaited == event) {
+            Some((_, id)) => self.receive(*id, signal.time_ms, signal),
+            None => {
+                self.signals.entry(event).or_default().push_back(signal);
+                None
+            }
+        }
+    }
+
+    fn receive(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
+        let op = self.close(id)?;
+        self.count(&signal);
+        self.unread = (self.unread.0 - 1, self.unread.1 - size(&signal));
+        self.notes.push_back(JournalEntry {
+            link: signal.number,
+            ..new_entry(JournalKind::Received, &op.name)
+        });
+        self.resolve(id, op.name, time_ms, json(signal.value))
+    }
+
+    /// Finds the operation of a recorded entry. Its absence is a mismatch, unless it ended early.
+    fn recorded_op(&mut self, entry: &JournalEntry) -> Option<OpId> {
+        let found = self.by_name.get(&entry.name).copied();
+        if found.is_none() && !self.closed_early.contains(&entry.name) {
+            self.mismatch(entry, &format!("{:?}", entry.name));
+        }
+        found
+    }
+
+    fn on_waiting(&mut self, entry: &JournalEntry) -> Option<Event> {
+        if self.closed_early.remove(&entry.name) {
+            self.notes
+                .push_back(new_entry(JournalKind::Withdrawn, &entry.name));
+            return None;
+        }
+        let id = self.recorded_op(entry)?;
+        let Some(Op {
+            kind: OpKind::Wait(wait),
+            ..
+        }) = self.ops.get_mut(&id)
+        else {
+            self.mismatch(entry, &format!("the wait {:?}", entry.name));
+            return None;
+        };
+        wait.is_recorded = true;
+        wait.deadline_ms = match entry.fingerprint {
+            0 => entry.duration_ms.map(|ms| entry.time_ms.saturating_add(ms)),
+            until_ms => Some(until_ms.max(entry.time_ms)),
+        };
+        self.deadlines
+            .extend(wait.deadline_ms.map(|deadline_ms| (deadline_ms, id)));
+        let Some(event) = wait.event.clone() else {
+            // Sleeps have no names, so only the duration shows that one was inserted.
+            let is_changed = entry.fingerprint != wait.until_ms
+                || wait.until_ms == 0 && entry.duration_ms != wait.duration_ms;
+            if is_changed && entry.number > self.ignores_before {
+                let argument = format!("{} ms", entry.duration_ms());
+                self.on_changed_argument(
+                    &JournalEntry {
+                        argument,
+                        ..entry.clone()
+                    },
+                    false,
+                );
+            }
+            return None;
+        };
+        match self.signals.get_mut(&event).and_then(VecDeque::pop_front) {
+            Some(signal) => self.receive(id, entry.time_ms, signal),
+            None => {
+                self.waiters.insert((event, id));
+                None
+            }
+        }
+    }
+
+    /// Checks a note against what this replay has derived.
+    fn on_note(&mut self, entry: &JournalEntry) {
+        let is_same = |note: &JournalEntry| {
+            (note.kind, &note.name, note.link) == (entry.kind, &entry.name, entry.link)
+        };
+        let found = self.notes.iter().position(is_same);
+        self.lacks_patch |=
+            entry.kind() == JournalKind::Patched && self.unasked_patches.contains(&entry.name);
+        // The code may drop a patch once it has only the new branch.
+        if found.and_then(|at| self.notes.remove(at)).is_none()
+            && entry.kind() != JournalKind::Patched
+        {
+            self.mismatch(entry, &format!("another end of {:?}", entry.name));
+        }
+    }
+
+    fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
+        // The cure for a step that never succeeds may be to replace it.
+        let is_mere_attempt = entry.kind() == JournalKind::StepRetry && !entry.has_returned;
+        if is_mere_attempt && !self.by_name.contains_key(&entry.name) {
+            return None;
+        }
+        let id = self.recorded_op(&entry)?;
+        let attempts = self.policy.attempts;
+        let Some(step) = self.step_mut(id) else {
+            self.mismatch(&entry, &format!("the step {:?}", entry.name));
+            return None;
+        };
+        step.must_run = false;
+        let is_changed = ![0, step.fingerprint].contains(&entry.fingerprint)
+            && step.fingerprint != 0
+            && !step.is_undo;
+        let has_undo = step.spec.has_undo;
+        match entry.kind() {
+            JournalKind::Called => {
+                step.stage = Stage::Called;
+                step.was_called = true;
+            }
+            JournalKind::StepRetry => {
+                step.postponements += u32::from(entry.attempt == step.failures);
+                step.has_returned |= entry.has_returned;
+                step.failures = entry.attempt;
+                let count = step.failures.saturating_sub(step.forgiven);
+                let may_park = step.spec.attempts.is_none() || entry.has_returned;
+                step.stage = match may_park {
+                    true if count >= attempts => Stage::Stuck(format!(
+                        "{} failed {count} times: {}",
+                        entry.name, entry.error
+                    )),
+                    _ => Stage::Backoff {
+                        until_ms: entry.time_ms.saturating_add(entry.duration_ms()),
+                        error: failure::split(&entry.error).0.into(),
+                    },
+                };
+            }
+            _ => {}
+        }
+        if is_changed && !is_mere_attempt && entry.number > self.ignores_before {
+            self.on_changed_argument(&entry, has_undo);
+        }
+        match entry.kind() {
+            _ if self.broken.is_some() => None,
+            JournalKind::Called | JournalKind::StepRetry => None,
+            _ => self.end_step(id, entry),
+        }
+    }
+
+    /// A single step may get another argument. If its name repeats, though, the journal's results
+    /// may belong to other occurrences, and an undo would get an argument that the step never had.
+    /// After a patch that the code lacks, it shows that the code takes the old branch.
+    fn on_changed_argument(&mut self, entry: &JournalEntry, has_undo: bool) {
+        let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
+        let problem = self.advise(
+            entry,
+            &format!("{:?} with another argument", entry.name),
+            "Restore the code, or use resume with --ignore-arguments",
+        );
+        let problem = failure::join(
+            &problem,
+            &format!("{problem}\nThe recorded argument: {}", entry.argument),
+        );
+        match has_undo || self.lacks_patch || self.occurrences.get(base) > Some(&1) {
+            true => self.broken = Some(problem),
+            false => drop(self.changed_arguments.insert(base.into(), problem)),
+        }
+    }
+
+    fn on_outcome(&mut self, entry: JournalEntry) -> Option<Event> {
+        // It may be a repeat, or belong to a step from before a restart.
+        let id = *self.by_name.get(&entry.name)?;
+        let step = self.step_mut(id).filter(|step| step.id == entry.id)?;
+        // A result may overtake, or follow, the report that its message is missing.
+        let is_late_result = entry.kind() == JournalKind::Returned
+            && step.was_called
+            && step.stage != Stage::Running;
+        if !step.is_published() && !is_late_result {
+            return None;
+        }
+        let is_early = step.stage != Stage::Called;
+        if entry.kind() == JournalKind::Missing {
+            step.stage = Stage::Stuck(format!(
+                "the message of {} is missing: it was purged or skipped, or its queue or subscription is gone",
+                entry.name
+            ));
+            return None;
+        }
+        if is_early {
+            self.closed_early.insert(entry.name.clone());
+        }
+        self.end_step(id, entry)
+    }
+
+    fn end_step(&mut self, id: OpId, entry: JournalEntry) -> Option<Event> {
+        let step = self.step_mut(id)?;
+        let has_succeeded = matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
+        let resolution = match entry.kind() {
+            JournalKind::StepDone | JournalKind::Returned if entry.error.is_empty() => {
+                json(entry.value)
+            }
+            JournalKind::StepCancelled => Resolution::Cancelled,
+            _ if step.is_undo => {
+                step.failures = step.failures.max(entry.attempt);
+                // The failed child keeps its id, so the next one needs another.
+                if let Some(child) = step.spec.call.as_mut().filter(|call| call.is_child) {
+                    child.message.meta.id = format!("{}-{}", step.id, entry.number);
+                }
+                step.stage = Stage::Stuck(format!("{} failed: {}", entry.name, entry.error));
+                return None;
+            }
+            _ => Resolution::Failed {
+                step: entry.name.clone(),
+                error: failure::split(&entry.error).0.into(),
+            },
+        };
+        let has_undo = step.spec.has_undo && !step.is_undo;
+        if has_undo && has_succeeded {
+            self.to_undo.push((id, entry.name.clone()));
+        }
+        self.close(id);
+        // A child that is cancelled with this run reports a failure.
+        let resolution = match resolution {
+            Resolution::Failed { .. } if self.is_cancelled => Resolution::Cancelled,
+            other => other,
+        };
+        self.resolve(id, entry.name, entry.time_ms, resolution)
+    }
+
+    /// Gives the open steps a fresh start. An entry after `Parked` means that the run was resumed
+    /// in some way, so that entry already does it.
+    fn on_resume(&mut self, entry: &JournalEntry) {
+        for step in self.steps_mut() {
+            step.forgiven = step.failures;
+            match step.stage {
+                Stage::Backoff { .. } | Stage::Stuck(_) => step.stage = Stage::New,
+                Stage::Called if entry.republishes && step.spec.call.is_some() => {
+                    step.stage = Stage::Recall
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn on_compensating(&mut self, entry: &JournalEntry) {
+        let has_failed = match self.ending {
+            Some(Ending::Fail(_) | Ending::Cancelled) => true,
+            Some(Ending::Bug(_)) => self.is_cancelled,
+            _ => false,
+        };
+        match has_failed && self.ops.is_empty() {
+            true => self.is_compensating = true,
+            false => self.mismatch(entry, "a failure and its undo"),
+        }
+    }
+
+    fn mismatch(&mut self, entry: &JournalEntry, recorded: &str) {
+        let code = match (&self.ending, self.ops.values().next()) {
+            (Some(Ending::Bug(bug)), _) => return self.broken = Some(bug.clone()),
+            (_, Some(op)) => format!("waits for {:?}", op.name),
+            (Some(Ending::Fail(error)), _) => format!("fails ({})", failure::split(error).0),
+            (Some(_), _) => "has ended".into(),
+            (None, None) => "waits for something that is not an operation".into(),
+        };
+        let problem = self.advise(
+            entry,
+            &format!("{recorded}, but the code {code}"),
+            "Restore the code or use run.patched(), then",
+        );
+        // The reason may be cut, so the stack trace has all of it.
+        self.broken = Some(failure::join(&problem, &problem));
+    }
+
+    fn advise(&self, entry: &JournalEntry, problem: &str, advice: &str) -> String {
+        let Identity { workflow, id, .. } = &self.identity;
+        let short_id = shorten(id, LABEL_ID_BYTES);
+        let number = entry.number;
+        format!(
+            "{workflow} {short_id}, entry {number}{MISMATCH}{problem}. {advice}: quorate workflow resume {workflow} {id}"
+        )
+    }
+
+    pub(super) fn fail_execution(&mut self, problem: String) {
+        self.broken.get_or_insert(problem);
+    }
+}
+
+/// A message that is acknowledged without a result returns `null`, and so does an empty signal.
+fn json(value: Bytes) -> Resolution {
+    Resolution::Value(if value.is_empty() { NULL } else { value })
+}

@@ -1,0 +1,295 @@
+//! The state of one execution of a run.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use quorate_proto::v1::{JournalEntry, JournalKind};
+use quorate_terms::workflows::ENTRY_OVERHEAD_BYTES;
+
+use super::identity::Identity;
+use super::operation::{Ending, OpId, StepSpec};
+use crate::transaction::Transaction;
+
+/// The workflow's settings that the engine applies.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Policy {
+    /// The failures of a step after which the run parks.
+    pub(super) attempts: u32,
+    pub(super) backoff_ms: (u64, u64),
+    pub(super) jitter_percent: u32,
+    pub(super) journal_entries: u64,
+    pub(super) journal_bytes: u64,
+}
+
+/// An operation that the code has issued, and that has no result yet.
+pub(super) struct Op {
+    /// With its occurrence.
+    pub(super) name: String,
+    pub(super) kind: OpKind,
+}
+
+pub(super) enum OpKind {
+    Step(Box<Step>),
+    Wait(Wait),
+}
+
+pub(super) struct Step {
+    pub(super) spec: StepSpec,
+    pub(super) id: String,
+    pub(super) fingerprint: u64,
+    pub(super) stage: Stage,
+    pub(super) is_undo: bool,
+    pub(super) failures: u32,
+    /// The failures before the run was last parked. They no longer count.
+    pub(super) forgiven: u32,
+    /// An attempt may have taken effect without a record, so it runs even if the run is ending.
+    pub(super) must_run: bool,
+    /// Its function has or may have returned without a record. If it has an undo, it is therefore
+    /// never abandoned.
+    pub(super) has_returned: bool,
+    /// How often it was repeated without counting an attempt.
+    pub(super) postponements: u32,
+    /// Whether its message was ever published.
+    pub(super) was_called: bool,
+    pub(super) is_cancel_sent: bool,
+    /// The number of conflicts in a row, and the last one.
+    pub(super) conflicts: (u32, String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// It can be started or published.
+    New,
+    /// The host executes it, or its result is being recorded.
+    Running,
+    /// It is `New` again at this time.
+    Backoff { until_ms: u64, error: String },
+    /// Its message is published.
+    Called,
+    /// Its message is published again, in case it was lost.
+    Recall,
+    /// It needs an operator, for this reason.
+    Stuck(String),
+}
+
+pub(super) struct Wait {
+    /// `None` for a sleep.
+    pub(super) event: Option<String>,
+    pub(super) duration_ms: Option<u64>,
+    /// The end of a sleep until a time; otherwise 0. Its entry has this as the fingerprint.
+    pub(super) until_ms: u64,
+    /// Whether its `Waiting` entry was applied. Only then does it count.
+    pub(super) is_recorded: bool,
+    pub(super) deadline_ms: Option<u64>,
+}
+
+/// The result of a local step that is not recorded yet.
+pub(super) struct Completion {
+    pub(super) op: OpId,
+    pub(super) entry: JournalEntry,
+    pub(super) transaction: Option<Box<Transaction>>,
+}
+
+/// A journal that is being replayed, and the operations of the code.
+pub(super) struct Replay {
+    pub(super) identity: Identity,
+    pub(super) policy: Policy,
+    pub(super) input: Bytes,
+
+    /// Entries that are loaded but not applied.
+    pub(super) pending: VecDeque<JournalEntry>,
+
+    /// All entries before this time are loaded.
+    pub(super) clock_ms: u64,
+    /// The applied entries and their size, without unread signals.
+    pub(super) used: (u64, u64),
+    /// The number and size of the unread signals.
+    pub(super) unread: (u64, u64),
+    /// Changed arguments are accepted in entries with a lower number.
+    pub(super) ignores_before: u64,
+    /// The patches that the journal has, or that the code has asked about.
+    pub(super) patches: BTreeMap<String, bool>,
+    /// The journal's patches that the code has not asked about.
+    pub(super) unasked_patches: BTreeSet<String>,
+    /// The code has passed one of those, so it may be older than the run.
+    pub(super) lacks_patch: bool,
+
+    pub(super) ops: BTreeMap<OpId, Op>,
+    pub(super) last_op: OpId,
+    pub(super) by_name: BTreeMap<String, OpId>,
+    pub(super) occurrences: BTreeMap<String, u64>,
+    /// Operations that ended while one of their entries may have been on its way.
+    pub(super) closed_early: BTreeSet<String>,
+    /// By step name, the mismatch to report if that name repeats.
+    pub(super) changed_arguments: BTreeMap<String, String>,
+    pub(super) deadlines: BTreeSet<(u64, OpId)>,
+    /// The recorded waits, by event.
+    pub(super) waiters: BTreeSet<(String, OpId)>,
+    /// The unread signals, by event.
+    pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
+    /// Entries that only confirm what the journal implies. They go with the next record.
+    pub(super) notes: VecDeque<JournalEntry>,
+
+    /// The time of the last result, and the name of its operation.
+    pub(super) now_ms: u64,
+    pub(super) last_result: String,
+    /// How many numbers and UUIDs the code has drawn since then.
+    pub(super) draws: [u64; 2],
+
+    pub(super) is_cancelled: bool,
+    /// The operations that were refused because of the cancellation.
+    pub(super) rejections: u64,
+    /// Whether a wait may still have to learn of the cancellation.
+    pub(super) cancels_waits: bool,
+    pub(super) ending: Option<Ending>,
+    /// The successful steps that have an undo, in the order of their results.
+    pub(super) to_undo: Vec<(OpId, String)>,
+    pub(super) is_compensating: bool,
+    /// The name of the undo that the host is about to issue.
+    pub(super) next_undo: Option<String>,
+    /// A mismatch or a bug. Only the results of running steps are still recorded.
+    pub(super) broken: Option<String>,
+    pub(super) is_stopped: bool,
+
+    /// Whether an earlier worker may have been interrupted in a step.
+    pub(super) was_interrupted: bool,
+    /// Whether the end of the journal has been reached.
+    pub(super) is_live: bool,
+    pub(super) running: usize,
+    pub(super) completions: VecDeque<Completion>,
+    pub(super) park_request: Option<String>,
+    /// Queues that have pushed back, with the time of the next try and the reason.
+    pub(super) full_queues: BTreeMap<String, (u64, String)>,
+    /// Halved after each refusal, to find the message that causes it.
+    pub(super) calls_per_record: usize,
+}
+
+impl Replay {
+    pub(super) fn steps(&self) -> impl Iterator<Item = (OpId, &str, &Step)> {
+        self.ops.iter().filter_map(|(id, op)| match &op.kind {
+            OpKind::Step(step) => Some((*id, op.name.as_str(), &**step)),
+            OpKind::Wait(_) => None,
+        })
+    }
+
+    pub(super) fn steps_mut(&mut self) -> impl Iterator<Item = &mut Step> {
+        self.ops.values_mut().filter_map(Op::step_mut)
+    }
+
+    pub(super) fn step(&self, id: OpId) -> Option<(&str, &Step)> {
+        let op = self.ops.get(&id)?;
+        match &op.kind {
+            OpKind::Step(step) => Some((&op.name, step)),
+            OpKind::Wait(_) => None,
+        }
+    }
+
+    pub(super) fn step_mut(&mut self, id: OpId) -> Option<&mut Step> {
+        self.ops.get_mut(&id)?.step_mut()
+    }
+
+    pub(super) fn waits(&self) -> impl Iterator<Item = (OpId, &str, &Wait)> {
+        self.ops.iter().filter_map(|(id, op)| match &op.kind {
+            OpKind::Wait(wait) => Some((*id, op.name.as_str(), wait)),
+            OpKind::Step(_) => None,
+        })
+    }
+
+    /// Removes an open operation.
+    pub(super) fn close(&mut self, id: OpId) -> Option<Op> {
+        let op = self.ops.remove(&id)?;
+        self.by_name.remove(&op.name);
+        if let OpKind::Wait(wait) = &op.kind {
+            if let Some(deadline_ms) = wait.deadline_ms {
+                self.deadlines.remove(&(deadline_ms, id));
+            }
+            if let Some(event) = &wait.event {
+                self.waiters.remove(&(event.clone(), id));
+            }
+        }
+        Some(op)
+    }
+
+    /// Whether the run has failed or is cancelled.
+    pub(super) fn is_failing(&self) -> bool {
+        let has_failed = matches!(
+            self.ending,
+            Some(Ending::Fail(_) | Ending::Cancelled | Ending::Bug(_))
+        );
+        has_failed || self.is_cancelled && self.ending.is_none()
+    }
+
+    /// Whether a step is no longer started or retried.
+    pub(super) fn abandons(&self, step: &Step) -> bool {
+        let is_unwanted =
+            self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
+        let must_finish = step.is_undo || step.must_run || step.has_returned && step.spec.has_undo;
+        is_unwanted && !must_finish
+    }
+}
+
+impl Op {
+    fn step_mut(&mut self) -> Option<&mut Step> {
+        match &mut self.kind {
+            OpKind::Step(step) => Some(step),
+            OpKind::Wait(_) => None,
+        }
+    }
+}
+
+impl Step {
+    /// Whether its next attempt is due.
+    pub(super) fn is_ready(&self, clock_ms: u64) -> bool {
+        match self.stage {
+            Stage::New | Stage::Recall => true,
+            Stage::Backoff { until_ms, .. } => until_ms <= clock_ms,
+            Stage::Running | Stage::Called | Stage::Stuck(_) => false,
+        }
+    }
+
+    /// Whether a queue may have its message.
+    pub(super) fn is_published(&self) -> bool {
+        matches!(self.stage, Stage::Called | Stage::Recall)
+    }
+}
+
+pub(super) fn new_entry(kind: JournalKind, name: &str) -> JournalEntry {
+    JournalEntry {
+        kind: kind.into(),
+        name: name.into(),
+        ..JournalEntry::default()
+    }
+}
+
+/// What an entry counts against the limits, as in the server.
+pub(super) fn size(entry: &JournalEntry) -> u64 {
+    let texts = [
+        &entry.name,
+        &entry.error,
+        &entry.id,
+        &entry.queue,
+        &entry.argument,
+    ];
+    let bytes = entry.value.len() + texts.into_iter().map(String::len).sum::<usize>();
+    bytes as u64 + ENTRY_OVERHEAD_BYTES
+}
+
+/// Cuts text to at most `bytes`, and marks the cut.
+pub(super) fn shorten(text: &str, bytes: usize) -> String {
+    match text.len() <= bytes {
+        true => text.into(),
+        false => format!(
+            "{}…",
+            &text[..text.floor_char_boundary(bytes - '…'.len_utf8())]
+        ),
+    }
+}
+
+/// Cuts the reason and the stack trace of an error to their limits.
+pub(super) fn bounded_error(error: &str) -> String {
+    let (reason, stack) = quorate_terms::failure::split(error);
+    quorate_terms::failure::join(
+        &shorten(reason, quorate_terms::limits::REASON_BYTES_MAX),
+        stack,
+    )
+}

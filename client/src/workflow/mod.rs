@@ -1,0 +1,17 @@
+//! Durable workflows: functions that survive crashes, and may wait for days. Guarantee P16.
+
+mod builder;
+pub mod engine;
+mod error;
+mod executor;
+mod handle;
+mod run;
+mod step;
+mod worker;
+
+pub use builder::{Local, LocalStep, QueueStep, Queued, StepBuilder};
+pub use error::{Fail, RunError};
+pub use handle::{Signal, Started, Workflow};
+pub use run::Run;
+pub use step::Step;
+pub use worker::{Mismatch, WorkflowWorker};

@@ -1,0 +1,288 @@
+//! The steps that queues serve, and their outcomes.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Address, AddressKind, Cargo, Entry, EntryKind, StepOutcome};
+use quorate_machine::message::Message;
+use quorate_machine::reply::{PositionRun, Refusal};
+use quorate_machine::tables::EventKind;
+use quorate_machine::work::{Kind, number_of_key};
+use quorate_terms::failure::cut_reason;
+use quorate_terms::partitions::bind;
+
+use crate::naive::{At, Naive, Row, take_step};
+use crate::namespaces::path;
+use crate::partitions::{Parcel, Source, Way, partition};
+
+/// A message whose outcome a run waits for.
+#[derive(Clone, Debug)]
+pub struct Call {
+    /// The id of its queue.
+    pub queue: u64,
+    /// The id of the subscription that serves it.
+    pub sub: u32,
+    /// Its position.
+    pub position: u64,
+    /// The entry has a kind once the worker has reported.
+    pub outcome: StepOutcome,
+}
+
+fn outcome_of(step: &Address, source: u32, namespace: u32) -> StepOutcome {
+    StepOutcome {
+        caller: step.caller.clone().unwrap_or_default(),
+        entry: Entry {
+            name: step.name.clone(),
+            id: step.id.clone(),
+            ..Entry::default()
+        },
+        source,
+        namespace,
+    }
+}
+
+fn missing(mut outcome: StepOutcome) -> StepOutcome {
+    outcome.entry.set_kind(EntryKind::Missing);
+    outcome
+}
+
+fn reported(outcome: &StepOutcome, report: Result<Bytes, String>) -> StepOutcome {
+    let (kind, value, error) = match report {
+        Ok(value) => (EntryKind::Returned, value, String::new()),
+        Err(error) => (EntryKind::Rejected, Bytes::new(), error),
+    };
+    let entry = Entry {
+        kind: kind.into(),
+        value,
+        error,
+        ..outcome.entry.clone()
+    };
+    StepOutcome {
+        entry,
+        ..outcome.clone()
+    }
+}
+
+fn rejected(outcome: &StepOutcome, error: &str) -> StepOutcome {
+    reported(outcome, Err(cut_reason(error).into()))
+}
+
+/// What the last entry of a child run tells its parent.
+pub(super) fn report_of(last: &Entry) -> Result<Bytes, String> {
+    match last.kind() {
+        EntryKind::Completed => Ok(last.value.clone()),
+        _ => Err(last.error.clone()),
+    }
+}
+
+impl Call {
+    fn finished(&self, row: &Row) -> StepOutcome {
+        let what = match row.outcome {
+            Some(EventKind::Acknowledged) if self.outcome.entry.kind != 0 => {
+                return self.outcome.clone();
+            }
+            Some(EventKind::Acknowledged) => return reported(&self.outcome, Ok(Bytes::new())),
+            Some(EventKind::Cancelled) => "was cancelled",
+            Some(EventKind::Expired) => "expired",
+            Some(EventKind::Discarded) => "was discarded",
+            Some(_) => "was dropped",
+            None => "was skipped by its subscription",
+        };
+        let failure = row
+            .failures
+            .last()
+            .map(|it| format!(" after this failure: {}", it.reason));
+        rejected(
+            &self.outcome,
+            &format!("its message {what}{}", failure.unwrap_or_default()),
+        )
+    }
+}
+
+impl Naive {
+    /// Publishes a step's message, and makes its run wait for it.
+    pub(super) fn publish_step(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        messages: &[Bytes],
+        step: &Address,
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        let is_relayed = self.transit.source != Source::Client;
+        let queue = self.whole_queue(namespace, name)?;
+        let outcome = outcome_of(step, partition(namespace), queue.namespace);
+        let (queue, sub) = match queue.sub(&step.subscription) {
+            Err(_) if is_relayed => {
+                self.outcomes.push(missing(outcome));
+                return Ok(Vec::new());
+            }
+            found => found?.ids(),
+        };
+        let positions = self.place(namespace, name, messages)?;
+        let Some(stored) = positions.iter().find(|it| it.first_position != 0) else {
+            return Ok(positions);
+        };
+        self.collect_finished();
+        let position = stored.first_position;
+        let known = self
+            .call_at(queue, sub, position)
+            .map(|call| call.outcome.clone());
+        let is_done = self.sub_of(queue, sub).row(position).at == At::Done;
+        let has_own_id = Message::decode(messages[0].clone()).is_ok_and(|it| it.id == step.id);
+        let child = self.whole_queue(namespace, name)?.runs.get_mut(&position);
+        let at_once = match child {
+            _ if !stored.duplicate && is_done => rejected(
+                &outcome,
+                "its subscription has skipped or finished the message",
+            ),
+            child if !stored.duplicate => {
+                if let Some(child) = child {
+                    child.called_by = Some((outcome.caller.clone(), step.id.clone()));
+                }
+                self.calls.push(Call {
+                    queue,
+                    sub,
+                    position,
+                    outcome,
+                });
+                return Ok(positions);
+            }
+            _ if known.as_ref() == Some(&outcome) => return Ok(positions),
+            None if known.is_none() && has_own_id => {
+                self.transit.allows_duplicates = true;
+                let again = self.publish_step(namespace, name, messages, step);
+                self.transit.allows_duplicates = false;
+                return again;
+            }
+            Some(ref child)
+                if child.called_by == Some((outcome.caller.clone(), step.id.clone()))
+                    && let Some(last) = child.ending() =>
+            {
+                reported(&outcome, report_of(last))
+            }
+            _ => rejected(&outcome, "its id is in use by another message or run"),
+        };
+        self.outcomes.push(at_once);
+        Ok(positions)
+    }
+
+    /// Tells a run that its step was dropped in transit, with its queue.
+    pub(crate) fn lose_step(&mut self, parcel: &Parcel) {
+        let here = bind(&parcel.way.namespace, parcel.way.source);
+        if let Some(step) = parcel
+            .address
+            .as_ref()
+            .filter(|it| it.kind() == AddressKind::Step)
+        {
+            let namespace = self.space(&here).map_or(0, |space| space.id);
+            self.outcomes
+                .push(missing(outcome_of(step, parcel.way.source, namespace)));
+        }
+    }
+
+    /// After a seek, the steps from `start` on belong to the subscription's new id.
+    pub(crate) fn keep_calls_from(&mut self, queue: u64, before: u32, after: u32, start: u64) {
+        for call in &mut self.calls {
+            if (call.queue, call.sub) == (queue, before) && call.position >= start {
+                call.sub = after;
+            }
+        }
+    }
+
+    pub(crate) fn call_at(&mut self, queue: u64, sub: u32, position: u64) -> Option<&mut Call> {
+        let mut calls = self.calls.iter_mut();
+        calls.find(|call| (call.queue, call.sub, call.position) == (queue, sub, position))
+    }
+
+    /// Stores what a worker reports with its acknowledgement, if the message is a step.
+    pub(crate) fn report_step(
+        &mut self,
+        queue: u64,
+        sub: u32,
+        position: u64,
+        report: Result<Bytes, String>,
+    ) {
+        if let Some(call) = self.call_at(queue, sub, position) {
+            call.outcome = reported(&call.outcome, report);
+        }
+    }
+
+    /// After a purge, only leased steps belong to the subscription's new id.
+    pub(crate) fn keep_leased_calls(&mut self, queue: u64, before: u32, after: u32) {
+        let mut calls = std::mem::take(&mut self.calls);
+        for call in calls
+            .iter_mut()
+            .filter(|it| (it.queue, it.sub) == (queue, before))
+        {
+            if self.sub_of(queue, after).row(call.position).at != At::Done {
+                call.sub = after;
+            }
+        }
+        self.calls = calls;
+    }
+
+    pub(super) fn collect_outcomes(&mut self) {
+        for call in std::mem::take(&mut self.calls) {
+            let mut subs = self.queues.values().flat_map(|queue| queue.subs.values());
+            let sub = subs.find(|sub| sub.ids() == (call.queue, call.sub));
+            match sub.map(|sub| sub.row(call.position)) {
+                Some(row) if row.at != At::Done => self.calls.push(call),
+                Some(row) => self.outcomes.push(call.finished(row)),
+                None => self.outcomes.push(missing(call.outcome)),
+            }
+        }
+    }
+
+    /// Sends the outcomes that the machine reports, or all without a report.
+    pub(super) fn send_outcomes(&mut self) {
+        if self.told.is_none() {
+            for outcome in std::mem::take(&mut self.outcomes) {
+                self.send_outcome(outcome);
+            }
+        }
+        while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Outcome) {
+            let is_it = |StepOutcome { caller, entry, .. }: &StepOutcome| {
+                number_of_key(entry.id.as_bytes()) == step.queue
+                    && (partition(&caller.namespace), caller.position) == (step.sub, step.first)
+                    && entry.kind as u64 == step.end
+            };
+            match self.outcomes.iter().position(is_it) {
+                Some(index) => {
+                    let outcome = self.outcomes.remove(index);
+                    self.send_outcome(outcome);
+                }
+                None => self.record_mismatch(format!("{step:?} is not among {:?}", self.outcomes)),
+            }
+        }
+    }
+
+    fn send_outcome(&mut self, outcome: StepOutcome) {
+        let target = partition(&outcome.caller.namespace);
+        let here = bind(&outcome.caller.namespace, outcome.source);
+        if target == outcome.source {
+            self.receive_outcome(outcome);
+        } else if self
+            .space(&here)
+            .is_ok_and(|space| space.id == outcome.namespace)
+        {
+            let way = Way {
+                target,
+                ..Way::to_first(&here, Cargo::Outcomes, "")
+            };
+            self.send_parcel(Parcel::new(way, vec![outcome.encode_to_vec().into()]));
+        }
+    }
+
+    /// Appends an outcome to its run's journal, unless the run has ended.
+    pub(crate) fn receive_outcome(&mut self, StepOutcome { caller, entry, .. }: StepOutcome) {
+        if let Some(queue) = self
+            .queues
+            .get_mut(&path(&caller.namespace, &caller.workflow))
+            && queue
+                .runs
+                .get(&caller.position)
+                .is_some_and(|run| run.ended_ms.is_none())
+        {
+            queue.deliver_entry(caller.position, entry, self.now_ms);
+        }
+    }
+}

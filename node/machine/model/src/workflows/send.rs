@@ -1,0 +1,236 @@
+//! Steps, signals, cancels and resumes in the reference model.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Address, AddressKind, Cancel, Entry, EntryKind};
+use quorate_machine::message::Message;
+use quorate_machine::reply::{PositionRun, Refusal};
+use quorate_terms::workflows::RunState;
+
+use super::compare::finished_state;
+use super::{Retention, Run, journal_limits};
+use crate::fields::require;
+use crate::naive::{At, Naive, Queue};
+use crate::partitions::{Source, partition};
+
+fn body(message: &Bytes) -> Bytes {
+    Message::decode(message.clone()).unwrap_or_default().body
+}
+
+fn check_unfinished(run: &Run) -> Result<(), Refusal> {
+    let id = run.id.clone();
+    finished_state(run).map_or(Ok(()), |state| Err(Refusal::RunFinished { id, state }))
+}
+
+impl Naive {
+    /// Runs `work`, which publishes one message, with this address on it.
+    pub(crate) fn with_address<T>(
+        &mut self,
+        address: Option<Address>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        self.transit.address = address;
+        let result = work(self);
+        self.transit.address = None;
+        result
+    }
+
+    /// Publishes the message that has the current address.
+    pub(crate) fn publish_addressed(
+        &mut self,
+        namespace: &str,
+        name: &str,
+        messages: &[Bytes],
+        attributes: u32,
+        address: &Address,
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        let is_relayed = self.transit.source != Source::Client;
+        let queue = self.whole_queue(namespace, name)?;
+        match address.kind() {
+            AddressKind::Step => {
+                queue.check_messages(messages, attributes)?;
+                self.publish_step(namespace, name, messages, address)
+            }
+            // A queue that has replaced the workflow keeps its confirmed signals as messages.
+            AddressKind::Signal if is_relayed && !queue.settings.workflow() => {
+                self.with_address(None, |own| own.place(namespace, name, messages))
+            }
+            _ if is_relayed && !queue.settings.workflow() => Ok(Vec::new()),
+            _ => {
+                require(queue.settings.workflow(), "workflow")?;
+                require(is_relayed || body(&messages[0]).len() <= 1 << 20, "value")?;
+                self.place(namespace, name, messages)
+            }
+        }
+    }
+
+    /// Handles a message that has reached the partition of its run.
+    pub(crate) fn send_to_run(
+        &mut self,
+        namespace: &str,
+        workflow: &str,
+        message: &Bytes,
+        address: &Address,
+    ) -> Result<Vec<PositionRun>, Refusal> {
+        self.collect_finished();
+        let now_ms = self.now_ms;
+        let can_refuse =
+            self.transit.source == Source::Client && address.kind() != AddressKind::CancelChild;
+        let queue = self.whole_queue(namespace, workflow)?;
+        let position = queue.find_run(&address.run);
+        let signal = Entry {
+            name: address.name.clone(),
+            id: address.id.clone(),
+            value: body(message),
+            ..Entry::of(EntryKind::Signal)
+        };
+        let is_new = match (position, address.kind()) {
+            (None, _) if can_refuse => {
+                let workflow = workflow.into();
+                let id = address.run.clone();
+                return Err(Refusal::UnknownRun { workflow, id });
+            }
+            (None, AddressKind::Signal) => {
+                let argument = address.run.clone();
+                queue.keep_stray(partition(namespace), Entry { argument, ..signal }, now_ms)?;
+                true
+            }
+            (None, _) => false,
+            (Some(position), AddressKind::Signal) => {
+                queue.signal(position, signal, can_refuse, now_ms)?
+            }
+            (Some(position), _) => {
+                self.command_run(namespace, workflow, position, address, can_refuse)?
+            }
+        };
+        Ok(vec![PositionRun {
+            first_position: position.unwrap_or(0),
+            count: 1,
+            duplicate: !is_new,
+        }])
+    }
+
+    /// Cancels or resumes a run. Returns false if that changes nothing.
+    fn command_run(
+        &mut self,
+        namespace: &str,
+        workflow: &str,
+        position: u64,
+        address: &Address,
+        can_refuse: bool,
+    ) -> Result<bool, Refusal> {
+        let now_ms = self.now_ms;
+        let kind = address.kind();
+        let (queue, sub) = self.whole_queue(namespace, workflow)?.runs_sub().ids();
+        let parent = self
+            .call_at(queue, sub, position)
+            .map(|call| call.outcome.caller.clone());
+        let queue = self.whole_queue(namespace, workflow)?;
+        let run = &queue.runs[&position];
+        if let Some(state) = finished_state(run) {
+            let is_repeat = state == RunState::Cancelled && kind != AddressKind::Resume;
+            return if can_refuse && !is_repeat {
+                check_unfinished(run).map(|()| false)
+            } else {
+                Ok(false)
+            };
+        }
+        let row = queue.subs["default"].row(position);
+        let has_begun = run.records > 0 || row.leases > 0;
+        match kind {
+            AddressKind::CancelChild if parent != address.caller => return Ok(false),
+            AddressKind::Resume => {
+                let entry = Entry {
+                    ignores_arguments: address.ignores_arguments,
+                    republishes: address.republishes,
+                    ..Entry::of(EntryKind::Resume)
+                };
+                let was_resumed = run
+                    .entries
+                    .last()
+                    .is_some_and(|it| it.kind() == EntryKind::Resume);
+                match was_resumed && !entry.ignores_arguments && !entry.republishes {
+                    true => queue.wake(position, true),
+                    false => queue.deliver_entry(position, entry, now_ms),
+                }
+            }
+            _ if kind == AddressKind::ForceCancel || !has_begun && row.at != At::Unseen => {
+                let cancel = Cancel {
+                    queue: workflow.into(),
+                    position,
+                    ..Cancel::default()
+                };
+                let bound = quorate_terms::partitions::bind(namespace, partition(namespace));
+                self.cancel_in_any_state(&bound, &cancel)?;
+            }
+            _ if run.has(EntryKind::Cancel) => {
+                queue.wake(position, true);
+                return Ok(false);
+            }
+            _ => queue.deliver_entry(position, Entry::of(EntryKind::Cancel), now_ms),
+        }
+        Ok(true)
+    }
+}
+
+impl Queue {
+    /// Returns false if the run already has a signal with this id.
+    fn signal(
+        &mut self,
+        position: u64,
+        signal: Entry,
+        can_refuse: bool,
+        now_ms: u64,
+    ) -> Result<bool, Refusal> {
+        let (entries, bytes) = journal_limits(&self.settings);
+        let expires_ms = now_ms + self.keep_ms();
+        let run = self.run_mut(position);
+        let start = run
+            .entries
+            .iter()
+            .rposition(|it| it.kind() == EntryKind::Started)
+            .unwrap_or(0) as u64;
+        if run
+            .signal_ids
+            .get(&signal.id)
+            .is_some_and(|(number, until_ms)| *number >= start || *until_ms > now_ms)
+        {
+            return Ok(false);
+        }
+        if can_refuse {
+            check_unfinished(run)?;
+            run.check_capacity(|_| true, entries, bytes)?;
+        }
+        if !signal.id.is_empty() {
+            run.signal_ids
+                .insert(signal.id.clone(), (run.entries.len() as u64, expires_ms));
+        }
+        match run.ended_ms {
+            Some(_) => run.push(signal, now_ms),
+            None => self.deliver_entry(position, signal, now_ms),
+        }
+        Ok(true)
+    }
+
+    /// Keeps a relayed signal for an unknown run, in a failed run at position 0.
+    fn keep_stray(&mut self, partition: u32, signal: Entry, now_ms: u64) -> Result<(), Refusal> {
+        match self.runs.get_mut(&0) {
+            Some(run) if run.retention == Retention::Expiring => return Err(Refusal::Postponed),
+            Some(run) if run.retention == Retention::Kept => {
+                run.push(signal, now_ms);
+                run.ended_ms = Some(now_ms);
+            }
+            _ => {
+                let mut run = Run::new(format!("@{partition}.0"), &Message::default(), now_ms);
+                run.push(signal, now_ms);
+                let last = Entry {
+                    error: "signals arrived for runs that do not exist".into(),
+                    ..Entry::of(EntryKind::Failed)
+                };
+                run.end(last, now_ms);
+                self.runs.insert(0, run);
+            }
+        }
+        Ok(())
+    }
+}

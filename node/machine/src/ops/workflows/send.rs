@@ -1,0 +1,315 @@
+//! Handles a message with an [`Address`]: a workflow's step, or a signal, cancel or resume for a
+//! run.
+//!
+//! Such a message takes the same way between partitions as any other for its queue. A signal
+//! therefore cannot overtake the start of its run.
+
+use prost::Message as _;
+use quorate_terms::partitions::split as split_namespace;
+use quorate_terms::workflows::{RunState, VALUE_BYTES_MAX, implicit_id};
+
+use super::require_workflow;
+use crate::command::{Address, AddressKind, Entry, EntryKind};
+use crate::error::Stop;
+use crate::limits::STEPS_RESERVE_BYTES;
+use crate::message::Message;
+use crate::ops::consume::cancel;
+use crate::ops::partitioned::split;
+use crate::ops::produce::append;
+use crate::ops::produce::messages::Messages;
+use crate::reply::{PositionRun, Refusal};
+use crate::store::{Store, StoreError};
+use crate::subs::runs;
+use crate::tables::row::{self, Journal, ReturnAddress};
+use crate::tables::{QueueId, RunId, key};
+use crate::tx::Tx;
+use crate::workflows::journal::{self, OpenJournal, STRAY_POSITION};
+use crate::workflows::settings::Limits;
+use crate::workflows::{cleanup, end, outcomes, state, sub_of};
+use crate::{lookup, quotas};
+
+/// By how much the steps of runs may exceed the byte quota. Journals do not count for them, because
+/// only finishing their runs lets them expire.
+pub(in crate::ops) fn allowance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+) -> Result<u64, StoreError> {
+    let counts = tx.namespace(namespace)?;
+    let beyond = STEPS_RESERVE_BYTES + counts.journal_bytes;
+    Ok(counts.quotas().bytes.saturating_add(beyond))
+}
+
+/// Publishes a batch of one message that has an address. `queue` has the name `name`.
+pub(in crate::ops) fn publish<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    name: &str,
+    messages: Messages<'_>,
+    address: &Address,
+) -> Result<Vec<PositionRun>, Stop> {
+    if address.kind() == AddressKind::Step {
+        return publish_step(tx, queue, messages, address);
+    }
+    if messages.is_copy && tx.queue(queue)?.workflow.is_none() {
+        // The workflow was replaced by a plain queue. A confirmed signal must still be kept.
+        return match address.kind() {
+            AddressKind::Signal => {
+                let plain = Messages {
+                    address: None,
+                    ..messages
+                };
+                Ok(append::plan(tx, queue, plain)?.execute(tx)?)
+            }
+            _ => Ok(Vec::new()),
+        };
+    }
+    require_workflow(tx, queue, name)?;
+    let value = Message::decode(messages.plain(tx)?)
+        .unwrap_or_default()
+        .body;
+    if !messages.is_copy {
+        Refusal::unless_at_most("value", value.len(), VALUE_BYTES_MAX, "bytes")?;
+    }
+    if let Some(split) = split::plan(tx, queue, messages, false)?
+        && split.local.lengths.is_empty()
+    {
+        return Ok(split.send(tx, queue, &[])?);
+    }
+    let workflow = state(tx, queue)?.clone();
+    let cursor = tx.sub(sub_of(queue))?.cursor;
+    let run = journal::find(&tx.rows, queue, &workflow, cursor, &address.run)?;
+    let can_refuse = !messages.is_copy && address.kind() != AddressKind::CancelChild;
+    if run.is_none() && can_refuse {
+        let workflow = name.into();
+        let id = address.run.clone();
+        return Err(Refusal::UnknownRun { workflow, id }.into());
+    }
+    let signal = Entry {
+        name: address.name.clone(),
+        id: address.id.clone(),
+        value,
+        ..Entry::of(EntryKind::Signal)
+    };
+    let is_new = match (run, address.kind()) {
+        (Some(run), AddressKind::Signal) => send_signal(tx, run, signal, can_refuse)?,
+        (None, AddressKind::Signal) => {
+            keep_stray(tx, queue, signal, &address.run).map(|()| true)?
+        }
+        (Some(run), _) => send_command(tx, run, name, address, can_refuse)?,
+        (None, _) => false,
+    };
+    Ok(vec![PositionRun {
+        first_position: run.map_or(0, |run| run.position),
+        count: 1,
+        duplicate: !is_new,
+    }])
+}
+
+fn publish_step<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    messages: Messages<'_>,
+    step: &Address,
+) -> Result<Vec<PositionRun>, Stop> {
+    let partitioning = tx.queue(queue)?.partitioning.as_ref();
+    let address = outcomes::address_of(step, partitioning.map_or(0, |it| it.own), queue.namespace);
+    messages.check_attributes(tx, queue)?;
+    let sub = match lookup::sub(&tx.rows, queue, &step.subscription) {
+        Err(Stop::Refused(_)) if messages.is_copy => {
+            outcomes::on_loss(tx, address)?;
+            return Ok(Vec::new());
+        }
+        found => found?,
+    };
+    let positions = append::plan(tx, queue, messages)?.execute(tx)?;
+    // The position is 0 if the message has gone to another partition.
+    let Some(stored) = positions.first().filter(|it| it.first_position != 0) else {
+        return Ok(positions);
+    };
+    if !stored.duplicate {
+        outcomes::expect(tx, sub, stored.first_position, address)?;
+        return Ok(positions);
+    }
+    let has_own_id = messages.heads().all(|message| message.id == step.id);
+    if !outcomes::on_duplicate(tx, sub, stored.first_position, address, has_own_id)? {
+        return Ok(positions);
+    }
+    let again = Messages {
+        allows_duplicates: true,
+        ..messages
+    };
+    publish_step(tx, queue, again, step)
+}
+
+fn finished(header: &Journal, state: RunState) -> Stop {
+    let id = header.id.clone();
+    Refusal::RunFinished { id, state }.into()
+}
+
+fn check_quota<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    signal: &Entry,
+    is_relayed: bool,
+) -> Result<(), Stop> {
+    let mut counts = *tx.namespace(queue.namespace)?;
+    if is_relayed {
+        counts.pinned_bytes = 0; // they may include this signal
+    }
+    Ok(quotas::check_bytes_beyond(
+        &counts,
+        signal.size(),
+        tx.quota_allowance,
+    )?)
+}
+
+/// Returns false if the run already has a signal with this id.
+fn send_signal<S: Store>(
+    tx: &mut Tx<'_, S>,
+    run: RunId,
+    signal: Entry,
+    can_refuse: bool,
+) -> Result<bool, Stop> {
+    if journal::has_signal(tx, run, &signal.id)? {
+        return Ok(false);
+    }
+    let header = journal::header(&tx.rows, run)?;
+    if let Some(header) = header.as_ref().filter(|_| can_refuse) {
+        header
+            .finished()
+            .map_or(Ok(()), |state| Err(finished(header, state)))?;
+        header.check_capacity(
+            header.entries,
+            header.bytes,
+            Limits::of(&tx.queue(run.queue)?.settings),
+        )?;
+    }
+    // Waiting runs can fill the quota, and each may need a signal to finish.
+    let may_be_awaited =
+        header.is_some_and(|it| it.records > 0 && it.unread == 0 && it.finished().is_none());
+    if !may_be_awaited {
+        check_quota(tx, run.queue, &signal, !can_refuse)?;
+    }
+    let mut journal = OpenJournal::of(tx, run)?;
+    journal.remember_signal(tx, &signal.id)?;
+    match journal.header.finished() {
+        Some(_) => keep_late(tx, journal, signal)?,
+        None => journal.deliver(tx, signal)?,
+    }
+    Ok(true)
+}
+
+/// Keeps a relayed signal that arrived after its run had ended, as an unread one.
+fn keep_late<S: Store>(
+    tx: &mut Tx<'_, S>,
+    mut journal: OpenJournal,
+    signal: Entry,
+) -> Result<(), StoreError> {
+    let number = journal.append(tx, signal)?;
+    state(tx, journal.id.queue)?.unread_signals += 1;
+    cleanup::schedule(tx, journal.id, number)?;
+    journal.save(tx)
+}
+
+/// Keeps a relayed signal for an unknown run. Such signals share the journal of a run that fails at
+/// once, so that they are listed, forwarded and expired like other unread ones.
+fn keep_stray<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    signal: Entry,
+    run: &str,
+) -> Result<(), Stop> {
+    let signal = Entry {
+        argument: run.into(),
+        ..signal
+    };
+    check_quota(tx, queue, &signal, true)?;
+    let id = RunId {
+        queue,
+        position: STRAY_POSITION,
+    };
+    match OpenJournal::stored(&tx.rows, id)? {
+        // Its expired predecessor is deleted within a few ticks, and the relay is then retried.
+        Some(journal) if journal.header.is_expired => Err(Refusal::Postponed.into()),
+        Some(mut journal) => {
+            end::renew(tx, &mut journal)?;
+            Ok(keep_late(tx, journal, signal)?)
+        }
+        None => {
+            let partition = split_namespace(&state(tx, queue)?.namespace).1.unwrap_or(0);
+            let header = Journal {
+                id: implicit_id(partition, STRAY_POSITION),
+                started_ms: tx.now_ms,
+                ..Journal::default()
+            };
+            let started = Entry {
+                time_ms: tx.now_ms,
+                ..Entry::of(EntryKind::Started)
+            };
+            let mut journal = OpenJournal::create(tx, id, header, started)?;
+            journal.append(tx, signal)?;
+            let last = Entry {
+                error: "signals arrived for runs that do not exist".into(),
+                ..Entry::of(EntryKind::Failed)
+            };
+            Ok(end::end(tx, journal, last)?)
+        }
+    }
+}
+
+/// Cancels or resumes a run. Returns false if that changes nothing.
+fn send_command<S: Store>(
+    tx: &mut Tx<'_, S>,
+    run: RunId,
+    workflow: &str,
+    address: &Address,
+    can_refuse: bool,
+) -> Result<bool, Stop> {
+    let kind = address.kind();
+    let header = journal::header(&tx.rows, run)?.unwrap_or_default();
+    match header.finished() {
+        Some(RunState::Cancelled) if kind != AddressKind::Resume => return Ok(false),
+        Some(state) if can_refuse => return Err(finished(&header, state)),
+        Some(_) => return Ok(false),
+        None => {}
+    }
+    let sub = sub_of(run.queue);
+    if kind == AddressKind::CancelChild {
+        let parent = row::get::<ReturnAddress>(&tx.rows, &key::return_address(sub, run.position))?;
+        if parent.map(|it| it.caller) != address.caller {
+            return Ok(false);
+        }
+    }
+    let message = runs::at(&tx.rows, sub, run.position)?;
+
+    let has_begun = header.records > 0 || message.is_some_and(|it| it.leases > 0);
+    let is_scanned = run.position < tx.sub(sub)?.seen_end(u64::MAX);
+    if kind == AddressKind::ForceCancel || kind != AddressKind::Resume && !has_begun && is_scanned {
+        cancel::cancel_unfinished(tx, run.queue, workflow, run.position)?;
+        return Ok(true);
+    }
+    if kind != AddressKind::Resume && header.is_cancelled {
+        journal::wake(tx, run, true)?;
+        return Ok(false);
+    }
+    let mut journal = OpenJournal::of(tx, run)?;
+    let entry = match kind {
+        AddressKind::Resume => Entry {
+            ignores_arguments: address.ignores_arguments,
+            republishes: address.republishes,
+            ..Entry::of(EntryKind::Resume)
+        },
+        _ => {
+            journal.header.is_cancelled = true;
+            Entry::of(EntryKind::Cancel)
+        }
+    };
+    let is_plain_resume = entry == Entry::of(EntryKind::Resume);
+    // Repeated resumes must not fill the journal.
+    let last = row::get::<Entry>(&tx.rows, &key::journal_entry(run, journal.header.next - 1))?;
+    match is_plain_resume && last.is_some_and(|it| it.kind() == EntryKind::Resume) {
+        true => journal::wake(tx, run, true)?,
+        false => journal.deliver(tx, entry)?,
+    }
+    Ok(true)
+}

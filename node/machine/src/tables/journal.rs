@@ -1,0 +1,134 @@
+//! Row types for workflows.
+
+use crate::command::{EntryKind, StepOutcome};
+
+/// The state of a workflow's queue in one partition.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Workflow {
+    /// The partition, as `namespace@partition`.
+    #[prost(string, tag = "1")]
+    pub namespace: String,
+    #[prost(string, tag = "2")]
+    pub name: String,
+    /// The sum of `stored_bytes` over its journals.
+    #[prost(uint64, tag = "3")]
+    pub stored_bytes: u64,
+    /// The time of its timer for the oldest finished run; 0 if it has none.
+    #[prost(uint64, tag = "4")]
+    pub expiry_ms: u64,
+    /// The finished runs that are still kept.
+    #[prost(message, required, tag = "5")]
+    pub kept: Endings,
+    /// All runs that have ever finished.
+    #[prost(message, required, tag = "6")]
+    pub total: Endings,
+    /// All signals that their runs never consumed.
+    #[prost(uint64, tag = "7")]
+    pub unread_signals: u64,
+}
+
+/// Counts of finished runs.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub struct Endings {
+    /// Runs that returned a result.
+    #[prost(uint64, tag = "1")]
+    pub completed: u64,
+    /// Runs that ended with an error.
+    #[prost(uint64, tag = "2")]
+    pub failed: u64,
+    /// Runs that were cancelled.
+    #[prost(uint64, tag = "3")]
+    pub cancelled: u64,
+}
+
+impl Endings {
+    pub(crate) fn of(&mut self, ending: EntryKind) -> &mut u64 {
+        match ending {
+            EntryKind::Completed => &mut self.completed,
+            EntryKind::Failed => &mut self.failed,
+            _ => &mut self.cancelled,
+        }
+    }
+}
+
+/// See [`super::Table::Journal`].
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Journal {
+    #[prost(string, tag = "1")]
+    pub id: String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub started_ms: u64,
+    /// The number of the latest [`EntryKind::Started`].
+    #[prost(uint64, tag = "4")]
+    pub first: u64,
+    /// The number of the next entry.
+    #[prost(uint64, tag = "5")]
+    pub next: u64,
+    /// How many records workers have made.
+    #[prost(uint64, tag = "6")]
+    pub records: u64,
+    /// The entries that replay needs: those from `first` on, and the signals that were unread then.
+    #[prost(uint64, tag = "7")]
+    pub entries: u64,
+    /// The size of those entries.
+    #[prost(uint64, tag = "8")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "9")]
+    pub unread: u64,
+    #[prost(uint64, tag = "10")]
+    pub unread_bytes: u64,
+    /// What the journal counts against the byte quota.
+    #[prost(uint64, tag = "11")]
+    pub stored_bytes: u64,
+    /// It has an [`EntryKind::Cancel`].
+    #[prost(bool, tag = "12")]
+    pub is_cancelled: bool,
+    /// What the run waited for when it last suspended.
+    #[prost(string, tag = "13")]
+    pub waiting_for: String,
+    /// The kind of the entry that ended the run; unspecified while it is unfinished.
+    #[prost(enumeration = "EntryKind", tag = "14")]
+    pub ending: i32,
+    /// The number of that entry.
+    #[prost(uint64, tag = "15")]
+    pub last: u64,
+    #[prost(uint64, tag = "16")]
+    pub ended_ms: u64,
+    /// The reason in that entry, without a stack trace.
+    #[prost(string, tag = "17")]
+    pub error: String,
+    /// The run is no longer kept, and its rows are being deleted.
+    #[prost(bool, tag = "18")]
+    pub is_expired: bool,
+    /// The number of the latest [`EntryKind::Cancel`] or [`EntryKind::Resume`]; 0 if there is none.
+    #[prost(uint64, tag = "19")]
+    pub last_command: u64,
+    /// See [`crate::command::Record::until_ms`], of the last suspension.
+    #[prost(uint64, tag = "20")]
+    pub until_ms: u64,
+    /// Once it has ended: a hash of the step that started it as a child; 0 if there was none.
+    #[prost(fixed64, tag = "21")]
+    pub called_by: u64,
+    /// The number and size of the entries that workers have written since the latest start.
+    #[prost(uint64, tag = "22")]
+    pub recorded_entries: u64,
+    #[prost(uint64, tag = "23")]
+    pub recorded_bytes: u64,
+}
+
+/// What a journal keeps about the id of a signal.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct SignalId {
+    /// The number of the signal's entry.
+    #[prost(uint64, tag = "1")]
+    pub number: u64,
+    /// From then on, the id no longer deduplicates if the run has restarted since.
+    #[prost(uint64, tag = "2")]
+    pub expires_ms: u64,
+}
+
+/// See [`super::Table::ReturnAddress`]. The entry has the name and id of the step, and the worker's
+/// result or failure once that is known.
+pub(crate) type ReturnAddress = StepOutcome;

@@ -1,0 +1,54 @@
+//! Durable workflows (guarantee P16). Since version 7.
+//!
+//! A workflow is a queue with order `key`. A run is one of its messages, plus a [`journal`]. The
+//! lease is the right to execute the run, and a suspended run is a retrying message, which holds
+//! its key but no worker. Workers replay the journal; nothing here knows a workflow's code.
+//!
+//! `ops/workflows/` applies the parts of transactions.
+
+pub(crate) mod cleanup;
+pub(crate) mod end;
+pub(crate) mod journal;
+pub(crate) mod outcomes;
+pub(crate) mod settings;
+
+use crate::limits::WORKFLOW_ROWS_MIN;
+use crate::store::{Store, StoreError};
+use crate::tables::row::Workflow;
+use crate::tables::{QueueId, SubId, key};
+use crate::tx::Tx;
+
+/// The workflow state of a queue that is known to be a workflow.
+pub(crate) fn state<'t, S: Store>(
+    tx: &'t mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<&'t mut Workflow, StoreError> {
+    let found = tx.queue(id)?.workflow.as_deref_mut();
+    found.ok_or_else(|| StoreError(format!("{id:?} is not a workflow")))
+}
+
+/// A workflow's only subscription. It cannot be moved or replaced, so it keeps its first id.
+pub(crate) fn sub_of(queue: QueueId) -> SubId {
+    SubId { queue, sub: 1 }
+}
+
+/// Makes a tick continue the work that earlier entries left. The lookup is not charged to the work
+/// budget, so that ticks cost the same without workflows.
+pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    let from = key::all_undelivered_outcomes();
+    let to = key::all_garbage_journals().end();
+    tx.has_workflow_work |= tx.rows.uncounted().first(&from, &to)?.is_some();
+    Ok(())
+}
+
+/// Delivers outcomes and cleans up journals, after an entry's commands. Ticks continue what exceeds
+/// the work budget.
+pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    if !tx.has_workflow_work {
+        return Ok(());
+    }
+    // Deliver afterwards, because an outcome changes a subscription that the operation which caused
+    // it may be iterating over.
+    outcomes::deliver(tx, tx.until_at_least(WORKFLOW_ROWS_MIN))?;
+    cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
+}

@@ -1,0 +1,335 @@
+//! Returns the outcomes of steps that queues serve.
+//!
+//! A step's message has a return address. When its subscription has finished with it, the outcome
+//! waits in a row until the end of the entry. It is then appended to the run's journal, or relayed
+//! to the run's partition. Outcomes have their own outbox and need no quota, because a full queue
+//! must not block what drains it.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_simpoint::{Bug, planted};
+use quorate_terms::failure::cut_reason;
+use quorate_terms::partitions::split;
+
+use super::journal::{self, OpenJournal};
+use crate::command::{Address, Cargo, Entry, EntryKind, Parcel, RunRef, StepOutcome};
+use crate::error::Stop;
+use crate::lookup;
+use crate::store::{Read, Store, StoreError};
+use crate::subs::complete::Why;
+use crate::subs::runs::{self, Run};
+use crate::tables::hash::id_of;
+use crate::tables::row::{self, ReturnAddress, StoredParcel, Transit};
+use crate::tables::{Failures, Key, RunId, SubId, key};
+use crate::transit;
+use crate::tx::Tx;
+use crate::work::{Kind, Step, number_of_key};
+
+/// The return address of a step in a partition, which the namespace with this id stores.
+pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnAddress {
+    ReturnAddress {
+        caller: step.caller.clone().unwrap_or_default(),
+        entry: Entry {
+            name: step.name.clone(),
+            id: step.id.clone(),
+            ..Entry::default()
+        },
+        source,
+        namespace,
+    }
+}
+
+/// Identifies a step for good. It is never 0.
+fn hash_of(address: &ReturnAddress) -> u64 {
+    let RunRef {
+        namespace,
+        workflow,
+        position,
+    } = &address.caller;
+    let step = &address.entry.id;
+    (id_of(&format!("{namespace}/{workflow}/{position}/{step}")) as u64).max(1)
+}
+
+/// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
+pub(super) fn caller_of<S: Store>(tx: &mut Tx<'_, S>, run: RunId) -> Result<u64, StoreError> {
+    let sub = super::sub_of(run.queue);
+    if tx.sub(sub)?.return_addresses == 0 {
+        return Ok(0);
+    }
+    let address = row::get(&tx.rows, &key::return_address(sub, run.position))?;
+    Ok(address.as_ref().map_or(0, hash_of))
+}
+
+/// Gives a return address to a step's message, which was just published.
+pub(crate) fn expect<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+    address: ReturnAddress,
+) -> Result<(), StoreError> {
+    if position < tx.sub(sub)?.cursor && runs::at(&tx.rows, sub, position)?.is_none() {
+        return reject(
+            tx,
+            address,
+            "its subscription has skipped or finished the message",
+        );
+    }
+    tx.sub(sub)?.return_addresses += 1;
+    tx.put_message(&key::return_address(sub, position), &address)
+}
+
+/// Handles a step whose message has the id of the one at `position`. A step never takes over
+/// another's message or run, whose result it may have no permission to read.
+///
+/// Returns true if the step needs a new message all the same. That is so if the id is the step's
+/// own, and only remains because of another subscription or a seek.
+pub(crate) fn on_duplicate<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+    address: ReturnAddress,
+    has_own_id: bool,
+) -> Result<bool, StoreError> {
+    let is_workflow = tx.sub(sub)?.is_workflow;
+    match row::get::<ReturnAddress>(&tx.rows, &key::return_address(sub, position))? {
+        Some(known) if known == address => return Ok(false),
+        None if has_own_id && !is_workflow => return Ok(true),
+        _ => {}
+    }
+    let id = RunId {
+        queue: sub.queue,
+        position,
+    };
+    match journal::header(&tx.rows, id)?.filter(|it| it.called_by == hash_of(&address)) {
+        Some(child) => {
+            let last = row::get(&tx.rows, &key::journal_entry(id, child.last))?;
+            let report = Report::of_run(&last.unwrap_or_default());
+            enqueue(tx, with_report(address, report))?;
+        }
+        None => reject(tx, address, "its id is in use by another message or run")?,
+    }
+    Ok(false)
+}
+
+/// What a worker reports when it acknowledges a step's message.
+pub(crate) enum Report {
+    Result(Bytes),
+    Failure(String),
+}
+
+impl Report {
+    /// What the last entry of a child run reports to its parent.
+    pub(crate) fn of_run(last: &Entry) -> Self {
+        match last.kind() {
+            EntryKind::Completed => Self::Result(last.value.clone()),
+            _ => Self::Failure(last.error.clone()),
+        }
+    }
+}
+
+fn with_report(mut address: ReturnAddress, report: Report) -> StepOutcome {
+    let entry = &mut address.entry;
+    match report {
+        Report::Result(value) => {
+            entry.set_kind(EntryKind::Returned);
+            entry.value = value;
+        }
+        Report::Failure(error) => {
+            entry.set_kind(EntryKind::Rejected);
+            entry.error = error;
+        }
+    }
+    address
+}
+
+/// Stores the report of a message that is about to be acknowledged. Returns false unless it is a
+/// step.
+pub(crate) fn report<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+    report: impl FnOnce() -> Report,
+) -> Result<bool, StoreError> {
+    let place = key::return_address(sub, position);
+    if tx.sub(sub)?.return_addresses > 0
+        && let Some(address) = row::get(&tx.rows, &place)?
+    {
+        tx.put_message(&place, &with_report(address, report()))?;
+        return Ok(true);
+    }
+    Ok(false)
+}
+
+/// Sends the outcomes of completed messages that have a return address. Their failures must still
+/// be stored.
+pub(crate) fn on_completion<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    messages: &Run,
+    why: Why,
+) -> Result<(), StoreError> {
+    let from = key::return_address(sub, messages.first);
+    let to = key::return_address(sub, messages.end());
+    while let Some((place, value)) = tx.rows.first(&from, &to)? {
+        tx.rows.remove(&Key::read(&place)?, &value)?;
+        tx.sub(sub)?.return_addresses -= 1;
+        let address: ReturnAddress = row::decode(&place, value)?;
+        let what = match why {
+            Why::Acknowledged if address.entry.kind() != EntryKind::Unspecified => {
+                enqueue(tx, address)?;
+                continue;
+            }
+            Why::Acknowledged => {
+                enqueue(tx, with_report(address, Report::Result(Bytes::new())))?;
+                continue;
+            }
+            Why::Skipped => "was skipped by its subscription",
+            Why::Cancelled => "was cancelled",
+            Why::Expired => "expired",
+            Why::Discarded => "was discarded",
+            Why::Dropped => "was dropped",
+        };
+        let failures = key::failures(sub, key::last_u64(&place)?);
+        let Failures { failures, .. } = row::get(&tx.rows, &failures)?.unwrap_or_default();
+        let error = match failures.last() {
+            Some(last) => format!("its message {what} after this failure: {}", last.reason),
+            None => format!("its message {what}"),
+        };
+        reject(tx, address, &error)?;
+    }
+    Ok(())
+}
+
+/// Tells a run that its step's message, or the subscription for it, is gone.
+pub(crate) fn on_loss<S: Store>(
+    tx: &mut Tx<'_, S>,
+    mut address: ReturnAddress,
+) -> Result<(), StoreError> {
+    address.entry.set_kind(EntryKind::Missing);
+    enqueue(tx, address)
+}
+
+/// Moves the return addresses of `from..to` to a subscription's new internal id.
+pub(crate) fn migrate<S: Store>(
+    tx: &mut Tx<'_, S>,
+    old: SubId,
+    new: SubId,
+    messages: &Run,
+) -> Result<(), StoreError> {
+    let from = key::return_address(old, messages.first);
+    let to = key::return_address(old, messages.end());
+    // Not charged to the work budget, so that a purge without steps costs the same as before.
+    while let Some((place, value)) = tx.rows.uncounted().first(&from, &to)? {
+        tx.rows.remove(&Key::read(&place)?, &value)?;
+        tx.rows
+            .insert(&key::return_address(new, key::last_u64(&place)?), value)?;
+        tx.sub(new)?.return_addresses += 1;
+    }
+    Ok(())
+}
+
+fn reject<S: Store>(
+    tx: &mut Tx<'_, S>,
+    address: ReturnAddress,
+    error: &str,
+) -> Result<(), StoreError> {
+    enqueue(
+        tx,
+        with_report(address, Report::Failure(cut_reason(error).into())),
+    )
+}
+
+fn enqueue<S: Store>(tx: &mut Tx<'_, S>, outcome: StepOutcome) -> Result<(), StoreError> {
+    let all = key::all_undelivered_outcomes();
+    let last = tx.rows.last(&all, &all.end())?;
+    let number = last.map_or(Ok(0), |(place, _)| key::last_u64(&place))? + 1;
+    tx.has_workflow_work = true;
+    tx.rows.insert(
+        &key::undelivered_outcome(number),
+        outcome.encode_to_vec().into(),
+    )
+}
+
+/// Sends the waiting outcomes to their runs: at least one, and more until the entry has touched
+/// `until` rows.
+pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
+    let all = key::all_undelivered_outcomes();
+    while let Some((place, value)) = tx.rows.first(&all, &all.end())? {
+        tx.rows.remove(&Key::read(&place)?, &value)?;
+        let outcome: StepOutcome = row::decode(&place, value.clone())?;
+        let (namespace, target) = split(&outcome.caller.namespace);
+        let target = target.unwrap_or(0);
+        tx.steps.push(Step {
+            time_ms: tx.now_ms,
+            kind: Kind::Outcome,
+            queue: number_of_key(outcome.entry.id.as_bytes()),
+            sub: target,
+            first: outcome.caller.position,
+            end: outcome.entry.kind as u64,
+        });
+        if target == outcome.source {
+            receive(tx, outcome)?;
+        } else if exists(tx, &outcome)? {
+            let outbox = Transit {
+                namespace: namespace.into(),
+                source: outcome.source,
+                target,
+                cargo: Cargo::Outcomes.into(),
+                ..Transit::default()
+            };
+            let parcel = Parcel {
+                lengths: vec![value.len() as u32],
+                messages: value,
+                ..Parcel::default()
+            };
+            let stored = StoredParcel {
+                parcel,
+                ..StoredParcel::default()
+            };
+            transit::push(tx, outcome.namespace, outbox, stored)?;
+        }
+        if tx.rows.touched() >= until {
+            break;
+        }
+    }
+    Ok(())
+}
+
+/// Whether the outcome's namespace still exists. It may have been deleted before a sweep found the
+/// return address, and then the run is gone too.
+fn exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
+    let here = quorate_terms::partitions::bind(&outcome.caller.namespace, outcome.source);
+    match lookup::namespace(&tx.rows, &here) {
+        Ok(id) => Ok(id == outcome.namespace),
+        Err(Stop::Refused(_)) => Ok(false),
+        Err(Stop::Store(error)) => Err(error),
+    }
+}
+
+/// Appends an outcome to its run's journal. A run that has ended, or was deleted with its workflow,
+/// no longer needs it.
+pub(crate) fn receive<S: Store>(
+    tx: &mut Tx<'_, S>,
+    outcome: StepOutcome,
+) -> Result<(), StoreError> {
+    let StepOutcome { caller, entry, .. } = outcome;
+    let queue = match lookup::queue(&tx.rows, &caller.namespace, &caller.workflow) {
+        Ok(queue) => queue,
+        Err(Stop::Refused(_)) => return Ok(()),
+        Err(Stop::Store(error)) => return Err(error),
+    };
+    let mut id = RunId {
+        queue,
+        position: caller.position,
+    };
+    if planted(Bug::OutcomeReachesLaterRun)
+        && journal::header(&tx.rows, id)?.is_none_or(|it| it.finished().is_some())
+    {
+        let latest = runs::before(&tx.rows, super::sub_of(queue), u64::MAX)?;
+        id.position = latest.map_or(0, |run| run.first);
+    }
+    match OpenJournal::stored(&tx.rows, id)? {
+        Some(journal) if journal.header.finished().is_none() => journal.deliver(tx, entry),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,353 @@
+//! Steps that queues serve, and child runs.
+
+use quorate_machine::command::EntryKind::{self, Missing, Rejected, Returned};
+use quorate_machine::command::{
+    Address, AddressKind, Attach, CreateSub, Entry, Op, Outcome, Purge, PutNamespace, Quotas,
+    Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
+};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, State};
+use quorate_machine::reply::Refusal;
+use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
+
+use super::super::{Cluster, attach, partition_namespace, partitioned, plain, publish, transact};
+use super::{
+    FLOW, address, in_partition, input, recording, with_message, with_step, worker, workflow,
+};
+use crate::outbox::delete;
+
+/// Acknowledges a leased message with a result or a failure.
+pub(super) fn answer(
+    at: u32,
+    queue: &str,
+    position: u64,
+    token: u64,
+    report: Result<&str, &str>,
+) -> Transact {
+    let range = SettleRange {
+        first_position: position,
+        count: 1,
+        first_token: token,
+        outcome: Outcome::Ack.into(),
+        ..SettleRange::default()
+    };
+    let (Ok(value) | Err(value)) = report;
+    Transact {
+        settle: vec![SettleLease {
+            queue: queue.into(),
+            subscription: String::new(),
+            range,
+        }],
+        reports: vec![Report {
+            nth: 0,
+            value: value.to_owned().into(),
+        }],
+        failures: report.err().map(|_| 0).into_iter().collect(),
+        ..in_partition(at)
+    }
+}
+
+/// The run `a` waits for a step in the partition `at` of the queue `bank`.
+fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
+    let mut cluster =
+        Cluster::with_workflow(workflow(FLOW)).defining([partitioned(plain("bank"), 4)]);
+    cluster.start("a", "");
+    let message = Message {
+        partition: Some(at),
+        ttl_ms,
+        ..input("step", "")
+    };
+    let suspend = recording(0, cluster.record("a", Then::Suspend));
+    cluster.define(with_step(suspend, "bank", message));
+    assert_eq!(cluster.state("a"), RunState::Waiting);
+    cluster
+}
+
+fn serve(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
+    cluster.ok(at, attach(&partition_namespace(at), "bank", 1));
+    let lease = cluster.leased(at, "bank").remove(0);
+    cluster.ok(at, answer(at, "bank", lease.position, lease.token, report));
+    cluster.drain();
+}
+
+/// The last entry of a run that is running again: its kind, and its value or error.
+#[track_caller]
+fn outcome(cluster: &Cluster, id: &str) -> (EntryKind, String) {
+    let mut details = cluster.details(0, FLOW, id);
+    assert_eq!(details.run.state, RunState::Running);
+    let (_, last) = details.entries.pop().expect("it has entries");
+    (
+        last.kind(),
+        String::from_utf8_lossy(&last.value).into_owned() + &last.error,
+    )
+}
+
+#[test]
+fn result_or_failure_of_a_step_wakes_its_run_from_any_partition() {
+    for at in 0..3 {
+        for (report, kind) in [(Ok("7"), Returned), (Err("7"), Rejected)] {
+            let mut cluster = waiting_for_step(at, 0);
+            serve(&mut cluster, at, report);
+            assert_eq!(outcome(&cluster, "a"), (kind, "7".into()));
+        }
+    }
+}
+
+#[test]
+fn run_learns_that_its_step_has_expired_or_is_gone() {
+    for at in 0..2 {
+        let mut cluster = waiting_for_step(at, 500);
+        cluster.wait(500);
+        cluster.drain();
+        assert_eq!(
+            outcome(&cluster, "a"),
+            (Rejected, "its message expired".into())
+        );
+        let purge = Purge {
+            namespace: partition_namespace(at),
+            name: "bank".into(),
+        };
+        for (at, op) in [(at, Op::from(purge)), (0, delete("bank"))] {
+            let mut cluster = waiting_for_step(if op.defines().is_some() { 1 } else { at }, 0);
+            cluster.ok(at, op);
+            cluster.drain();
+            cluster.wait(0);
+            cluster.drain();
+            assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
+        }
+    }
+}
+
+#[test]
+fn purge_spares_a_leased_step() {
+    let mut cluster = waiting_for_step(0, 0);
+    cluster.ok(0, attach(&partition_namespace(0), "bank", 1));
+    cluster.ok(
+        0,
+        Purge {
+            namespace: partition_namespace(0),
+            name: "bank".into(),
+        },
+    );
+    cluster.wait(0);
+    serve(&mut cluster, 0, Ok("7"));
+    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+}
+
+#[test]
+fn outcome_does_not_reach_a_later_run_with_the_same_id() {
+    let mut cluster = waiting_for_step(1, 0);
+    cluster
+        .send(AddressKind::ForceCancel, "a")
+        .expect("it exists");
+    cluster.wait(KEEP_RUNS_MS_DEFAULT);
+    assert!(cluster.start("a", ""));
+    serve(&mut cluster, 1, Ok("7"));
+    assert_eq!(cluster.kinds("a"), [EntryKind::Started]);
+}
+
+#[test]
+fn only_its_parent_cancels_a_child_and_gets_its_ending() {
+    let mut cluster = Cluster::with_workflow(workflow(FLOW))
+        .defining([workflow("ship").into(), worker(0, "ship", 1).into()]);
+    cluster.start("parent", "");
+    cluster.start("stranger", "");
+    let record = recording(0, cluster.record("parent", Then::Continue));
+    cluster.ok(0, with_step(record, "ship", input("child", "")));
+    for (id, is_cancelled) in [("stranger", false), ("parent", true)] {
+        let record = recording(0, cluster.record(id, Then::Suspend));
+        let cancel = address(AddressKind::CancelChild, "child");
+        cluster.ok(0, with_message(record, "ship", Message::default(), cancel));
+        assert_eq!(
+            cluster.details(0, "ship", "child").run.is_cancelled,
+            is_cancelled
+        );
+    }
+    let last = Record {
+        text: "undone".into(),
+        ..cluster.record_of(0, "ship", "child", Then::Cancel)
+    };
+    cluster.ok(0, recording(0, last));
+    assert_eq!(outcome(&cluster, "parent"), (Rejected, "undone".into()));
+    assert_eq!(cluster.state("stranger"), RunState::Waiting);
+}
+
+fn call(cluster: &mut Cluster, run: &str, queue: &str, id: &str) {
+    let record = recording(0, cluster.record(run, Then::Suspend));
+    cluster.define(with_step(record, queue, input(id, "")));
+}
+
+fn with_two_subscriptions() -> Cluster {
+    let ledger = CreateSub {
+        queue: "bank".into(),
+        name: "ledger".into(),
+        ..CreateSub::default()
+    };
+    let mut cluster =
+        Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into(), ledger.into()]);
+    cluster.start("a", "");
+    call(&mut cluster, "a", "bank", "step");
+    cluster
+}
+
+#[test]
+fn step_does_not_take_over_a_run_that_it_did_not_start() {
+    for has_ended in [false, true] {
+        let mut cluster = Cluster::with_workflow(workflow(FLOW))
+            .defining([workflow("pay").into(), worker(0, "pay", 1).into()]);
+        cluster.ok(0, publish("", "pay", &[input("theirs", "")]));
+        if has_ended {
+            cluster.ok(
+                0,
+                recording(0, cluster.record_of(0, "pay", "theirs", Then::Complete)),
+            );
+        }
+        cluster.start("a", "");
+        call(&mut cluster, "a", "pay", "theirs");
+        assert_eq!(
+            outcome(&cluster, "a"),
+            (
+                Rejected,
+                "its id is in use by another message or run".into()
+            )
+        );
+    }
+}
+
+#[test]
+fn repeated_step_gets_the_result_of_its_finished_child() {
+    let mut cluster = Cluster::with_workflow(workflow(FLOW))
+        .defining([workflow("pay").into(), worker(0, "pay", 1).into()]);
+    cluster.start("a", "");
+    call(&mut cluster, "a", "pay", "own");
+    let last = Record {
+        value: "7".into(),
+        ..cluster.record_of(0, "pay", "own", Then::Complete)
+    };
+    cluster.ok(0, recording(0, last));
+    call(&mut cluster, "a", "pay", "own");
+    assert_eq!(cluster.kinds("a")[1..], [Returned, Returned]);
+    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+}
+
+#[test]
+fn step_is_served_again_although_another_subscription_still_has_its_id() {
+    let mut cluster = with_two_subscriptions();
+    serve(&mut cluster, 0, Err("no"));
+    call(&mut cluster, "a", "bank", "step");
+    assert_eq!(cluster.state("a"), RunState::Waiting);
+    assert_eq!(cluster.messages(0, "bank")[0].id, "step");
+}
+
+#[test]
+fn failure_in_a_subscription_that_no_run_waits_for_parks_the_message() {
+    let mut cluster = with_two_subscriptions();
+    cluster.ok(
+        0,
+        Attach {
+            subscription: "ledger".into(),
+            ..attach("", "bank", 1)
+        },
+    );
+    let mut failure = answer(0, "bank", 1, 1, Err("declined"));
+    failure.settle[0].subscription = "ledger".into();
+    cluster.ok(0, failure);
+    let (parked, _) = read::peek(
+        cluster.store(0),
+        "",
+        "bank",
+        "ledger",
+        0,
+        9,
+        Some(State::Parked),
+    )
+    .expect("it exists");
+    assert_eq!(parked[0].failures[0].reason, "declined");
+    assert_eq!(cluster.state("a"), RunState::Waiting);
+}
+
+#[test]
+fn step_survives_a_seek_backwards() {
+    let mut cluster = with_two_subscriptions();
+    cluster.ok(
+        0,
+        Seek {
+            queue: "bank".into(),
+            ..Seek::default()
+        },
+    );
+    cluster.wait(0);
+    assert_eq!(cluster.state("a"), RunState::Waiting);
+    serve(&mut cluster, 0, Ok("7"));
+    assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
+}
+
+#[test]
+fn step_for_an_unknown_subscription_is_not_published() {
+    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+    cluster.start("a", "");
+    let step = Address {
+        subscription: "defualt".into(),
+        ..Address::default()
+    };
+    let record = recording(0, cluster.record("a", Then::Suspend));
+    let refusal = cluster.run(0, with_message(record, "bank", input("step", ""), step));
+    assert!(
+        matches!(refusal, Err(Refusal::UnknownSubscription { .. })),
+        "{refusal:?}"
+    );
+}
+
+#[test]
+fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
+    let mut cluster =
+        Cluster::with_workflow(workflow(FLOW)).defining([partitioned(plain("bank"), 2)]);
+    cluster.start("a", "");
+    let message = Message {
+        partition: Some(1),
+        ..input("step", "")
+    };
+    let record = recording(0, cluster.record("a", Then::Suspend));
+    cluster.ok(0, with_step(record, "bank", message));
+    cluster.define(delete("bank"));
+    assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
+}
+
+#[test]
+fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
+    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+    cluster.start("a", "");
+    let revision = read::namespaces(cluster.store(0), "", 1)
+        .expect("memory works")
+        .0[0]
+        .revision;
+    let quotas = Some(Quotas {
+        bytes: 10_000,
+        ..Quotas::default()
+    });
+    cluster.ok(
+        0,
+        PutNamespace {
+            name: "default".into(),
+            revision,
+            quotas,
+        },
+    );
+    let large = Entry {
+        value: vec![1; 1 << 20].into(),
+        ..Entry::of(EntryKind::StepDone)
+    };
+    for _ in 0..3 {
+        let record = Record {
+            entries: vec![large.clone(); 6],
+            ..cluster.record("a", Then::Continue)
+        };
+        cluster.ok(0, recording(0, record));
+    }
+    cluster.ok(
+        1,
+        transact(&partition_namespace(1), "bank", &[input("relayed", "")]),
+    );
+    call(&mut cluster, "a", "bank", "step");
+    assert_eq!(cluster.messages(0, "bank").len(), 2);
+}

@@ -1,0 +1,69 @@
+//! Skips the time in which a cluster only waits.
+
+use std::io;
+use std::time::Duration;
+
+use quorate_machine::limits::DELAY_MS_MAX;
+use quorate_machine::read;
+use tokio::time::{Instant, sleep};
+
+use crate::nodes::{Nodes, leases};
+
+const POLL: Duration = Duration::from_millis(5);
+/// How long the workers of a test get to take a message, before time is skipped.
+const IDLE: Duration = Duration::from_millis(100);
+/// A run that waits without a timeout is due after the longest possible delay.
+const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
+
+impl Nodes {
+    /// When the next waiting run or retry is due, unless a message is leased or in transit.
+    fn idle_until_ms(&self) -> Option<u64> {
+        let mut next_ms = None;
+        for (_, shard) in self.leaders() {
+            let state = shard.state().read();
+            let is_relaying = read::outboxes(&state, None)
+                .ok()?
+                .iter()
+                .any(|outbox| outbox.messages > 0);
+            if is_relaying || !leases(&state).is_empty() {
+                return None;
+            }
+            next_ms = next_ms
+                .into_iter()
+                .chain(read::next_retry(&state).ok()?)
+                .min();
+        }
+        next_ms.filter(|next_ms| next_ms.saturating_sub(self.now_ms()) < SKIP_MS_MAX)
+    }
+
+    /// Waits until no worker has held a message for `idle`, while `may_skip` held. Returns the time
+    /// until the next waiting run or retry is then due.
+    pub async fn await_idle(&self, idle: Duration, may_skip: impl Fn() -> bool) -> Duration {
+        let mut seen = (None, Instant::now());
+        loop {
+            sleep(POLL).await;
+            match self
+                .idle_until_ms()
+                .filter(|until_ms| *until_ms > self.now_ms() && may_skip())
+            {
+                until_ms if until_ms != seen.0 => seen = (until_ms, Instant::now()),
+                Some(until_ms) if seen.1.elapsed() >= idle => {
+                    return Duration::from_millis(until_ms.saturating_sub(self.now_ms()));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Skips each wait while `work` runs. A skip that has begun is completed.
+    pub async fn skipping_time<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
+        let mut work = std::pin::pin!(work);
+        loop {
+            tokio::select! {
+                biased;
+                done = &mut work => return Ok(done),
+                wait = self.await_idle(IDLE, || true) => self.advance(wait).await?,
+            }
+        }
+    }
+}

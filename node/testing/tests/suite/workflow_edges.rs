@@ -1,0 +1,323 @@
+//! Workflows in Rust: refused commits, cancellations, limits and changed code.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, SystemTime};
+
+use quorate_client::{
+    Client, Error, Fail, Message, QueueSpec, Run, RunError, RunState, Step, Workflow,
+};
+use quorate_testing::TestCluster;
+
+use crate::workflows::{Calls, DAY, await_suspension, parks_at_once, same};
+
+async fn error_of<I, O: serde::de::DeserializeOwned>(
+    workflow: &Workflow<I, O>,
+    id: &str,
+) -> String {
+    workflow
+        .result(id)
+        .await
+        .err()
+        .expect("an error")
+        .to_string()
+}
+
+/// Starts the run `a`, and stops the worker once it is suspended.
+async fn suspend<O>(workflow: &Workflow<(), O>) -> Result<(), Error> {
+    let worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    await_suspension(workflow, "a").await?;
+    worker.stop().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_step_whose_transaction_is_pushed_back_commits_before_it_is_undone() -> Result<(), Error>
+{
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    client
+        .queues()
+        .create_from("sales", &QueueSpec::new().max_length(1))
+        .await?;
+    let sales = client.queue::<u32>("sales");
+    client.transaction().publish(&sales, 0).commit().await?;
+    let charge = move |cents: u32| {
+        Step::current()
+            .expect("a step")
+            .on_commit(|all| all.publish(&sales, cents));
+        same(cents)
+    };
+    let calls = Calls::default();
+    let own = calls.clone();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", charge, 5)
+            .undo(own.step("refund"))
+            .await?;
+        run.sleep(DAY).await
+    });
+    suspend(&workflow).await?;
+    workflow.cancel("a").await?;
+    client.queues().purge("sales").await?;
+    let _worker = workflow.worker().start();
+    assert!(cluster.skipping_time(workflow.result("a")).await.is_err());
+    assert_eq!(calls.all(), ["refund 5"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_result_that_cannot_be_stored_parks_the_run_and_its_step_can_be_undone()
+-> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let calls = Calls::default();
+    let own = calls.clone();
+    let large = |_: u32| async { Ok::<_, Fail>("x".repeat(2 << 20)) };
+    let workflow = cluster
+        .client()
+        .workflow("w", move |run: Run, (): ()| async move {
+            run.step("charge", large, 5)
+                .undo(own.step("refund"))
+                .await
+                .map(drop)
+        });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    assert!(
+        error_of(&workflow, "a")
+            .await
+            .contains("has succeeded, but")
+    );
+    workflow.cancel("a").await?;
+    assert_eq!(
+        workflow.wait("a", DAY).await?.run.state,
+        RunState::Cancelled
+    );
+    assert_eq!(calls.all(), ["refund 5"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_cancelled_run_repeats_only_the_steps_that_may_have_started_until_they_succeed()
+-> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let started = Arc::new(AtomicU32::new(0));
+    let count = started.clone();
+    let work = move |number: u32| {
+        let nth = count.fetch_add(1, Ordering::Relaxed);
+        async move {
+            match nth {
+                ..64 => std::future::pending().await,
+                64 => Err("a transient error"),
+                _ => Ok(number),
+            }
+        }
+    };
+    let calls = Calls::default();
+    let own = calls.clone();
+    let workflow = cluster
+        .client()
+        .workflow("w", move |run: Run, (): ()| async move {
+            run.all((0..200).map(|number| {
+                run.step("work", work.clone(), number)
+                    .undo(own.step("undo"))
+            }))
+            .await?;
+            run.sleep(DAY).await
+        });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    while started.load(Ordering::Relaxed) < 64 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    workflow.cancel("a").await?;
+    cluster.expire_leases().await;
+    assert!(cluster.skipping_time(workflow.result("a")).await.is_err());
+    assert_eq!(calls.all().len(), 64);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_cancelled_run_does_not_restart() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            let _ = run.sleep(DAY).await;
+            run.restart::<Result<(), RunError>, _>(&()).await
+        });
+    suspend(&workflow).await?;
+    workflow.cancel("a").await?;
+    let _worker = workflow.worker().start();
+    assert_eq!(
+        workflow.wait("a", Duration::from_secs(30)).await?.run.state,
+        RunState::Cancelled
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_run_parks_when_its_journal_refuses_the_signal_that_it_waits_for() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            run.event::<()>("go", None).await
+        });
+    workflow
+        .create(&QueueSpec::new().journal_entries(10))
+        .await?;
+    suspend(&workflow).await?;
+    while workflow.signal("a", "noise", &()).await.is_ok() {}
+    let _worker = workflow.worker().start();
+    assert_eq!(
+        workflow.wait("a", Duration::from_secs(30)).await?.run.state,
+        RunState::Parked
+    );
+    Ok(())
+}
+
+#[tokio::test]
+async fn parallel_branches_of_a_new_run_take_the_new_side_of_a_patch() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            let run = &run;
+            run.all((0..8).map(|number| async move {
+                run.step("first", same, number).await?;
+                Ok(run.patched("new"))
+            }))
+            .await
+        });
+    let _worker = workflow.worker().start();
+    assert_eq!(
+        workflow.result(workflow.start(()).await?.run).await?,
+        [true; 8]
+    );
+    Ok(())
+}
+
+/// The name says what depends on `version`.
+fn changing(client: &Client, name: &'static str, version: u32) -> Workflow<(), ()> {
+    let child = client.workflow_ref::<(), ()>("child");
+    client.workflow(name, move |run: Run, (): ()| async move {
+        match name {
+            "undone" => drop(run.step("charge", same, version).undo(same).await?),
+            "plain" => drop(run.step("charge", same, version).await?),
+            "patch" => {
+                let is_new = version == 0 && run.patched("fee");
+                run.step("charge", same, u32::from(is_new)).await?;
+            }
+            "ids" => drop(
+                run.all([version, 1 - version].map(|id| run.child(&child, ()).id(id.to_string())))
+                    .await?,
+            ),
+            _ => drop(
+                run.all([version, 1 - version].map(|days| run.sleep(DAY * (days + 1))))
+                    .await?,
+            ),
+        }
+        run.event("go", None).await
+    })
+}
+
+#[tokio::test]
+async fn a_change_that_would_mix_up_results_or_undos_is_a_mismatch() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    client
+        .workflow_ref::<(), ()>("child")
+        .create(&QueueSpec::new())
+        .await?;
+    for (name, mismatches) in [
+        ("undone", 1),
+        ("ids", 1),
+        ("sleeps", 1),
+        ("patch", 1),
+        ("plain", 0),
+    ] {
+        suspend(&changing(&client, name, 0)).await?;
+        assert_eq!(changing(&client, name, 0).check().await?, [], "{name}");
+        assert_eq!(
+            changing(&client, name, 1).check().await?.len(),
+            mismatches,
+            "{name}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_that_never_succeeded_can_be_replaced() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let missing = client.queue::<u32>("bnak");
+    let old = client.workflow("w", move |run: Run, (): ()| async move {
+        run.call(&missing, 1).returns::<u32>().await
+    });
+    old.create(&parks_at_once()).await?;
+    let worker = old.worker().start();
+    old.start(Message::new(()).id("a")).await?;
+    assert!(error_of(&old, "a").await.contains("bnak"));
+    worker.stop().await?;
+    let new = client.workflow("w", |run: Run, (): ()| async move {
+        run.step("bank", same, 1).await
+    });
+    let _worker = new.worker().start();
+    new.resume("a").await?;
+    assert_eq!(new.result("a").await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn resume_publishes_an_open_step_again_only_on_request() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    client
+        .queues()
+        .create_from("bank", &QueueSpec::new())
+        .await?;
+    let bank = client.queue::<u32>("bank");
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.call(&bank, 1).await
+    });
+    suspend(&workflow).await?;
+    let _worker = workflow.worker().start();
+    let calls = async || {
+        await_suspension(&workflow, "a").await?;
+        let timeline = workflow.show("a").await?.timeline;
+        Ok::<_, Error>(
+            timeline
+                .iter()
+                .filter(|entry| entry.queue.is_some())
+                .count(),
+        )
+    };
+    workflow.resume("a").await?;
+    assert_eq!(calls().await?, 1);
+    workflow.resume_republishing("a").await?;
+    assert_eq!(calls().await?, 2);
+    assert_eq!(client.queues().stat("bank", "").await?.ready, 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sleep_until_a_time_does_not_add_the_time_that_the_run_was_queued() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            let start = run.now();
+            run.sleep_until(SystemTime::UNIX_EPOCH).await?;
+            run.sleep_until(start + 2 * DAY).await?;
+            Ok::<_, RunError>(run.now().duration_since(start).ok())
+        });
+    let run = workflow.start(()).await?.run;
+    cluster.advance(DAY).await;
+    let _worker = workflow.worker().replay_always().start();
+    assert_eq!(
+        cluster.skipping_time(workflow.result(run)).await?,
+        Some(2 * DAY)
+    );
+    Ok(())
+}
