@@ -44,7 +44,7 @@ lint() {
     local paths=(. "$root/bench/clients" "$root/tests/conformance" "${scripts[@]}")
     "$bin/ruff" check --config pyproject.toml "${paths[@]}"
     "$bin/ruff" format --config pyproject.toml --check "${paths[@]}"
-    "$bin/mypy" --strict src "${scripts[@]}"
+    "$bin/mypy" --strict src tests/typed_workflows.py "${scripts[@]}"
 }
 
 # Installs $2 in the new directory $1, and runs the guide there.

@@ -135,7 +135,11 @@ def test_settings_are_read_in_the_form_that_sets_them(client, queue):
     (first := client.queue("first")).create(**given)
     found = first.settings()
     assert found == {**found, **given, "max_bytes": None, "keep_status": None}
-    assert found.keys() == options.QueueOptions.__annotations__.keys()
+    of_runs = {"workflow": True, "keep_runs": minute, "journal_entries": 100, "journal_bytes": 1 << 20}
+    assert found.keys() == options.QueueOptions.__annotations__.keys() - of_runs.keys()
+    (flow := client.queue("flow")).create(**of_runs)
+    flow.update(**flow.settings())
+    assert of_runs.items() <= flow.settings().items()
     queue.update(**found)
     assert queue.settings() == found
     (audit := queue.subscription("audit")).create(**first.subscription().settings())

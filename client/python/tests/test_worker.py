@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 from support import PATIENCE, until
 
-from quorate import Job, Park, Retry, Snooze, _run, errors
+from quorate import Job, Park, Retry, Snooze, _dispatcher, errors
 
 
 @dataclass
@@ -130,7 +130,7 @@ def test_a_lost_lease_cancels_the_job(client, queue):
 
 
 def test_stuck_handlers_are_replaced_up_to_a_bound(queue, monkeypatch):
-    monkeypatch.setattr(_run, "STUCK_MAX", 1)
+    monkeypatch.setattr(_dispatcher, "STUCK_MAX", 1)
     go = threading.Event()
     queue.publish(1)
     with pytest.raises(errors.LimitReachedError, match="cancelled handlers"):

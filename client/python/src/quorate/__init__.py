@@ -13,11 +13,18 @@ from ._sync.producer import Pending, Producer
 from ._sync.queue import Queue, Subscription
 from ._sync.schedules import Schedules
 from ._sync.worker import Job, Jobs, Transaction, Worker
+from ._sync.workflow import Workflow
+from ._workflow.attempt import Step, StepTransaction, current_step
+from ._workflow.failures import Cancelled, EventTimeout, Fail, StepFailed
+from ._workflow.results import Mismatch, RunDetails, RunInfo, Started, TimelineEntry
+from ._workflow.run import Run
+from ._workflow.scheduler import Operation
 from .errors import QuorateError
 
 __all__ = [
     "KV",
     "Batch",
+    "Cancelled",
     "Client",
     "Codec",
     "Committed",
@@ -25,10 +32,14 @@ __all__ = [
     "Delivery",
     "Discarded",
     "Entry",
+    "EventTimeout",
+    "Fail",
     "Failure",
     "Job",
     "Jobs",
     "Message",
+    "Mismatch",
+    "Operation",
     "Park",
     "Parked",
     "Pending",
@@ -38,16 +49,26 @@ __all__ = [
     "Receipt",
     "Redriven",
     "Retry",
+    "Run",
+    "RunDetails",
+    "RunInfo",
     "Schedule",
     "Schedules",
     "Snooze",
+    "Started",
     "Stats",
     "Status",
+    "Step",
+    "StepFailed",
+    "StepTransaction",
     "Stored",
     "Subscription",
+    "TimelineEntry",
     "Transaction",
     "Worker",
+    "Workflow",
     "aio",
+    "current_step",
     "errors",
     "options",
     "partition_of",

@@ -121,6 +121,16 @@ async def _through_async(layer: Any, inner: Any, job: Any) -> Handled:
     return await layer(job, inner)
 
 
+def resolve(hint: str, function: Any, advice: str) -> Any:
+    """Evaluates one annotation. `get_type_hints` would also need the names in the others."""
+    function = inspect.unwrap(getattr(function, "func", function))
+    scope = getattr(function if inspect.isroutine(function) else function.__call__, "__globals__", {})
+    try:
+        return eval(hint, scope)
+    except (NameError, AttributeError) as error:
+        raise ConfigError(f"cannot resolve {hint!r}: {error}; {advice}") from None
+
+
 def handler_codec(handler: Callable[..., object], codec: Codec[Any]) -> Codec[Any]:
     """The queue's codec; for an untyped queue, that of the handler's annotation `Job[...]`."""
     if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
@@ -136,13 +146,7 @@ def handler_codec(handler: Callable[..., object], codec: Codec[Any]) -> Codec[An
         return codec
     hint = signature.parameters[name].annotation
     if isinstance(hint, str):
-        # `get_type_hints` would also need the names in the other annotations.
-        function = inspect.unwrap(getattr(handler, "func", handler))
-        scope = getattr(function if inspect.isroutine(function) else function.__call__, "__globals__", {})
-        try:
-            hint = eval(hint, scope)
-        except (NameError, AttributeError) as error:
-            raise ConfigError(f"cannot resolve {hint!r}: {error}; pass the type to client.queue()") from None
+        hint = resolve(hint, handler, "pass the type to client.queue()")
     kinds = get_args(hint)
     if kinds and isinstance(inner := get_origin(kinds[0]) or kinds[0], type) and issubclass(inner, BaseJob):
         kinds = get_args(kinds[0])  # such as `Sequence[Job[Order]]`

@@ -32,7 +32,10 @@ class Json:
 
     def encode(self, value: Any) -> bytes:
         if isinstance(value, BINARY):
-            raise TypeError("bytes are not JSON; for a queue of bytes, use client.queue(name, bytes)")
+            raise TypeError(
+                "bytes are not JSON; convert them to text, such as base64, "
+                "or for a queue of bytes, use client.queue(name, bytes)"
+            )
         return self._checked(value)
 
     def _checked(self, value: Any) -> bytes:

@@ -20,6 +20,7 @@ import msgspec
 from . import _gevent, _native
 from ._codec import T
 from ._wire import dump, seconds
+from ._workflow.guards import refuse_client_call
 from .errors import ConfigError, ForkedError, _from_wire
 from .options import Duration
 
@@ -27,7 +28,7 @@ log = logging.getLogger("quorate")
 next_id = itertools.count(1).__next__
 
 # Other calls go on when their caller is interrupted, and end within the client's timeout.
-CANCELLABLE = {"consumer.flush", "inspect", "kv", "request", "worker.wait"}
+CANCELLABLE = {"consumer.flush", "inspect", "kv", "request", "run.next", "worker.wait", "workflow"}
 STEPS_PER_TURN = 64
 
 # By process, because a fork may copy a lock that is held.
@@ -136,6 +137,7 @@ class Link:
             raise _forked() from None
 
     def start(self, op: str, arguments: object, data: bytes | bytearray = b"") -> Op:
+        refuse_client_call()
         self.renew()
         return self.post(op, dump(arguments), bytes(data), self._watched_inbox())
 

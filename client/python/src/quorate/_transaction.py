@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any, Generic
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ._codec import ANY, BINARY, Codec, Raw, T, encode, json_text
 from ._link import Link
 from ._message import Message, Received, outgoing
 from ._results import Committed, Entry, Receipt
-from ._wire import integer, millis, seconds, span, text
+from ._wire import blob, integer, millis, seconds, span, text
+from ._workflow import results
 from .errors import ConfigError, QuorateError
 from .options import Duration, MessageOptions, WaiterOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
+
+R = TypeVar("R")
 
 RESULT_BYTES_MAX = 64 * 1024
 EVENT_BYTES_MAX = 4096
@@ -32,6 +35,39 @@ class BaseQueue(Generic[T]):
 
     def __repr__(self) -> str:
         return f"<Queue {self._name!r}>"
+
+
+class BaseWorkflow(BaseQueue[T], Generic[T, R]):
+    """Any publish to a workflow starts a run."""
+
+    def __init__(self, name: str, input: Codec[T], result: Codec[R], partition: int | None) -> None:
+        super().__init__(name, input, partition)
+        self._result_codec = result
+
+    def __repr__(self) -> str:
+        return f"<Workflow {self._name!r}>"
+
+
+def named_run(run: str | results.Started, key: str | bytes | None, data: bytearray) -> object:
+    if isinstance(run, results.Started):
+        return run.id, blob("key", run.key, data)
+    return text("a run's id", run), None if key is None else blob("key", key, data)
+
+
+def run_signal(
+    run: str | results.Started,
+    event: str,
+    value: object,
+    key: str | bytes | None,
+    signal_id: str | None,
+    data: bytearray,
+) -> object:
+    return {
+        "run": named_run(run, key, data),
+        "event": text("event", event),
+        "id": None if signal_id is None else text("signal_id", signal_id),
+        "json": encode(ANY, value).decode(),
+    }
 
 
 def queue_name(queue: BaseQueue[Any]) -> str:
@@ -169,6 +205,20 @@ class BaseTransaction:
         """
         event = json_text(value, "the event", EVENT_BYTES_MAX)
         return self._add(signal={"name": text("name", name), "json": event})
+
+    def signal_run(
+        self,
+        workflow: BaseWorkflow[Any, Any],
+        run: str | results.Started,
+        event: str,
+        value: object = None,
+        *,
+        key: str | bytes | None = None,
+        signal_id: str | None = None,
+    ) -> Self:
+        """Signals an event to a workflow's run. This fails if the run is unknown or has ended."""
+        signal = run_signal(run, event, value, key, signal_id, self._data)
+        return self._add(signal_run={"workflow": queue_name(workflow), "signal": signal})
 
     def put(self, key: str, value: object, *, ttl: Duration | None = None) -> Self:
         """Writes a key of the KV: bytes as they are, anything else as JSON."""

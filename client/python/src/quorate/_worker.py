@@ -6,10 +6,10 @@ from contextlib import suppress
 from typing import Any
 
 from . import _signals
+from ._dispatcher import Dispatcher, current, threaded
 from ._job import BaseJob, BaseJobs, Handled, handler_codec, wrap
 from ._link import Link, block
 from ._resource import close_all
-from ._run import Run, current, threaded
 from ._transaction import BaseQueue
 from ._wire import convert, integer, seconds
 from .errors import ConfigError, QuorateError
@@ -41,7 +41,7 @@ class BaseWorker:
         self._options = {"queue": queue.name, "concurrency": CONCURRENCY, **wire}
         self._link, self._handler, self._codec = link, handler, handler_codec(handler, queue._codec)
         self._wrapped = wrap(handler, options.get("middleware") or ())
-        self._run: Run | None = None
+        self._dispatcher: Dispatcher | None = None
 
     @property
     def handler(self) -> Callable[[Any], Handled]:
@@ -50,49 +50,53 @@ class BaseWorker:
 
     @property
     def running(self) -> bool:
-        return self._run is not None and not self._run._is_inherited() and not self._run.op.done()
+        return (
+            self._dispatcher is not None
+            and not self._dispatcher._is_inherited()
+            and not self._dispatcher.op.done()
+        )
 
     def start(self) -> None:
         """Runs in the background, unless it does already. A failure is logged, and raised by `stop`."""
         self._start()
 
-    def _start(self) -> Run:
-        if self._run is None or not self.running:
-            self._link.resources.discard(self._run)
+    def _start(self) -> Dispatcher:
+        if self._dispatcher is None or not self.running:
+            self._link.resources.discard(self._dispatcher)
             kinds = self._job, self._jobs
-            self._run = Run(
+            self._dispatcher = Dispatcher(
                 self._link, self._options, self._codec, kinds, self._wrapped, self._on_undecodable
             )
-        return self._run
+        return self._dispatcher
 
     async def _stop(self, cause: BaseException | None = None) -> None:
         if (own := current.get()) and own.options is self._options:
             own.stop()  # a handler cannot wait for itself
-        elif self._run:
-            await close_all([self._run], cause)
+        elif self._dispatcher:
+            await close_all([self._dispatcher], cause)
 
 
 async def run_all(workers: Sequence[BaseWorker]) -> None:
     if not workers or not all(isinstance(worker, BaseWorker) for worker in workers):
         raise ConfigError("expected one or more functions decorated with @queue.worker()")
-    runs: list[Run] = []
+    dispatchers: list[Dispatcher] = []
 
     def stop() -> None:
-        for run in runs:
-            run.stop()
+        for dispatcher in dispatchers:
+            dispatcher.stop()
 
     with _signals.listen(stop) as listener:
         try:
             for worker in workers:
-                runs.append(run := worker._start())
-                run.peers = runs
-            if not listener.is_signalled and not any(run.op.done() for run in runs):
-                await runs[0]._link.wait(runs[0].op)
-            await close_all(runs)
+                dispatchers.append(dispatcher := worker._start())
+                dispatcher.peers = dispatchers
+            if not listener.is_signalled and not any(dispatcher.op.done() for dispatcher in dispatchers):
+                await dispatchers[0]._link.wait(dispatchers[0].op)
+            await close_all(dispatchers)
         except BaseException as error:
-            for run in runs:
-                run.abort()
-            await close_all(runs, error)
+            for dispatcher in dispatchers:
+                dispatcher.abort()
+            await close_all(dispatchers, error)
             raise
 
 
@@ -100,4 +104,4 @@ async def run_all(workers: Sequence[BaseWorker]) -> None:
 def _stop_at_exit() -> None:
     """A WSGI server has no shutdown event, and ends its process by exiting."""
     with suppress(QuorateError):  # the worker has logged it
-        block(close_all([run for run in list(threaded) if not run._is_aborted]))
+        block(close_all([dispatcher for dispatcher in list(threaded) if not dispatcher._is_aborted]))

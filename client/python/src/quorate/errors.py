@@ -140,6 +140,18 @@ class InTransitError(OutcomeUnknownError, QuorateError):
     """The request is committed, but has not reached another partition yet. Do not repeat it."""
 
 
+class RunFailedError(QuorateError):
+    """The workflow run has failed, and its steps are undone."""
+
+
+class RunCancelledError(QuorateError):
+    """The workflow run was cancelled."""
+
+
+class RunParkedError(QuorateError):
+    """The workflow run is parked until it is resumed or cancelled."""
+
+
 # generated: python-reasons
 class NotLeaderError(QuorateError):
     """The node is not the leader; another node is, or an election is in progress."""
@@ -339,6 +351,18 @@ class CrossPartitionError(QuorateError):
 
 class TooFewPartitionsError(QuorateError):
     """The namespace has fewer partitions than the queue needs."""
+
+
+class UnknownRunError(QuorateError):
+    """The workflow has no run with that id. It was never started, or is no longer kept."""
+
+
+class RunFinishedError(QuorateError):
+    """The workflow run has already ended."""
+
+
+class JournalFullError(QuorateError):
+    """The journal of the workflow run is at its limit."""
 
 
 # end generated

@@ -81,6 +81,46 @@ class WorkerOptions(ConsumerOptions, total=False):
     """Functions `(job, call_next)` around the handler, outermost first. They are async if it is."""
 
 
+class WorkflowWorkerOptions(TypedDict, total=False):
+    concurrency: int | None
+    """How many runs it executes at once. Waiting runs do not count. Default 64."""
+    prefetch: int | None
+    grace: Duration | None
+    """How long running steps may go on once the worker is stopped. Default 15 s."""
+    session_timeout: Duration | None
+    name: str | None
+    replay_always: bool | None
+    """For tests: replays each run after every record, which exposes code that is not deterministic."""
+
+
+class StepOptions(TypedDict, total=False):
+    name: str | None
+    """By which replays find its result. Default: that of the function or queue."""
+    returns: Any
+    """The type of its result. Default: the function's annotation."""
+    timeout: Duration | None
+    """For a function, cancels each attempt after this time, and waits for it to end. For a queue, the
+    message's time to live."""
+
+
+class LocalStepOptions(StepOptions, total=False):
+    attempts: int | None
+    """The step raises `StepFailed` after this many. By default, the workflow's limit parks the run."""
+    backoff: tuple[Duration, Duration] | None
+    """The first and the longest delay between attempts. Default: the workflow's."""
+
+
+class QueueStepOptions(StepOptions, total=False):
+    id: str | None
+    """Of the message or the child. Default: the step's id."""
+    key: str | bytes | None
+    subject: str | None
+    headers: Mapping[str, str | bytes] | None
+    priority: int | None
+    subscription: str | None
+    """The one whose acknowledgement ends the step. Default "default"."""
+
+
 class Filter(TypedDict, total=False):
     """Selects the messages of a subscription."""
 
@@ -180,6 +220,15 @@ class QueueOptions(SubscriptionOptions, total=False):
     compression: Literal["none", "lz4", "zstd"] | None
     """How new batches of 4 KiB or more are stored and replicated. Limits count uncompressed bytes.
     Default: lz4."""
+    workflow: bool | None
+    """Whether each message starts a run of a workflow. Fixed when the queue is created."""
+    keep_runs: Duration | None
+    """How long a `workflow` keeps a finished run, whose id cannot start another until then. Default: 7
+    days."""
+    journal_entries: int | None
+    """A run of a `workflow` parks once its journal has this many entries. Default: 25,000."""
+    journal_bytes: int | None
+    """A run of a `workflow` parks once its journal has this size. Default: 64 MiB."""
     # end generated
     retain: Retain | None
     routes: Sequence[str] | None

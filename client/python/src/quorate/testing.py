@@ -9,7 +9,7 @@ import threading
 import time
 import uuid
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -22,7 +22,14 @@ from .options import ClientOptions, Duration
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-__all__ = ["Cluster", "quorate_chaos_cluster", "quorate_client", "quorate_cluster", "quorate_namespace"]
+__all__ = [
+    "Cluster",
+    "quorate_chaos_cluster",
+    "quorate_client",
+    "quorate_cluster",
+    "quorate_namespace",
+    "quorate_own_cluster",
+]
 
 _TIMEOUT = 120
 
@@ -110,6 +117,18 @@ class Cluster:
         """
         self._call(f"advance {round(seconds('the duration', by) * 1000)}ms")
 
+    @contextmanager
+    def skipping_time(self) -> Iterator[None]:
+        """Whenever no worker holds a message, jumps to the end of the next sleep, timeout or backoff.
+
+        Send the signals that a run needs before entering it, or the run times out.
+        """
+        self._call("skip-time on")
+        try:
+            yield
+        finally:
+            self._call("skip-time off")
+
     def _call(self, command: str) -> dict[str, Any]:
         deadline = time.monotonic() + _TIMEOUT
         with self._lock:  # whoever holds it has a deadline too
@@ -177,4 +196,11 @@ def quorate_client(quorate_cluster: Cluster, quorate_namespace: str) -> Iterator
 def quorate_chaos_cluster() -> Iterator[Cluster]:
     """A cluster of three nodes for this test alone, because faults and the clock affect all namespaces."""
     with Cluster(nodes=3) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def quorate_own_cluster() -> Iterator[Cluster]:
+    """A cluster of one node for this test alone, which can therefore skip time."""
+    with Cluster() as cluster:
         yield cluster

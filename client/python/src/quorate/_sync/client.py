@@ -10,6 +10,7 @@ from .. import aio
 from .._codec import Codec, T
 from .._link import Link, block
 from .._results import Entry
+from .._transaction import R
 from .._worker import run_all
 from ..options import (
     ClientOptions,
@@ -18,6 +19,7 @@ from ..options import (
 from .queue import Queue
 from .schedules import Schedules
 from .worker import Transaction, Worker
+from .workflow import Workflow
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -63,6 +65,14 @@ class Client:
     def queue(self, name: str, type: Any = Any) -> Queue[Any]:
         """Refers to a queue, without creating it. Types other than `bytes` and `str` are sent as JSON."""
         return Queue(self._core.queue(name, type))
+
+    @overload
+    def workflow(self, name: str, input: type[T], result: type[R]) -> Workflow[T, R]: ...
+    @overload
+    def workflow(self, name: str, input: Any = ..., result: Any = ...) -> Workflow[Any, Any]: ...
+    def workflow(self, name: str, input: Any = Any, result: Any = Any) -> Workflow[Any, Any]:
+        """Refers to a workflow. As a decorator, it gives the workflow an `async def` function as its code."""
+        return Workflow(self._core.workflow(name, input, result))
 
     def list_queues(self) -> list[str]:
         """Returns the names of the namespace's queues."""

@@ -7,6 +7,7 @@ from ._producer import Pending, Producer
 from ._queue import Queue, Subscription
 from ._schedules import Schedules
 from ._worker import Job, Jobs, Transaction, Worker
+from ._workflow import Workflow
 
 __all__ = [
     "KV",
@@ -23,4 +24,5 @@ __all__ = [
     "Subscription",
     "Transaction",
     "Worker",
+    "Workflow",
 ]

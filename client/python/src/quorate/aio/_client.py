@@ -8,11 +8,11 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .. import _native
-from .._codec import Codec, T, codec_for
+from .._codec import Codec, T, codec_for, json_codec
+from .._dispatcher import Dispatcher
 from .._link import BoundLink, Link, LoopLink
 from .._resource import close_all
-from .._run import Run
-from .._transaction import BaseTransaction, Started
+from .._transaction import BaseTransaction, R, Started
 from .._wire import PARTITIONS_MAX, convert, dump, integer
 from .._worker import run_all
 from ..errors import _from_wire
@@ -22,6 +22,7 @@ from ._queue import Queue
 from ._schedules import Schedules
 from ._shared import SharedProducers
 from ._worker import Transaction, Worker
+from ._workflow import Workflow
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -86,6 +87,14 @@ class Client:
         """Refers to a queue, without creating it. Types other than `bytes` and `str` are sent as JSON."""
         return Queue(self._link, self._shared, name, codec_for(type))
 
+    @overload
+    def workflow(self, name: str, input: type[T], result: type[R]) -> Workflow[T, R]: ...
+    @overload
+    def workflow(self, name: str, input: Any = ..., result: Any = ...) -> Workflow[Any, Any]: ...
+    def workflow(self, name: str, input: Any = Any, result: Any = Any) -> Workflow[Any, Any]:
+        """Refers to a workflow. As a decorator, it gives the workflow an `async def` function as its code."""
+        return Workflow(Queue(self._link, self._shared, name, json_codec(input)), json_codec(result))
+
     async def list_queues(self) -> list[str]:
         """Returns the names of the namespace's queues."""
         return list((await self._link.call("admin", ("", "", "list_queues")))[0])
@@ -121,7 +130,7 @@ class Client:
             return
         try:
             # Workers first, because their handlers may still publish.
-            await close_all([one for one in list(self._link.resources) if isinstance(one, Run)], error)
+            await close_all([one for one in list(self._link.resources) if isinstance(one, Dispatcher)], error)
         except BaseException as failure:
             error = failure
             raise

@@ -1,4 +1,4 @@
-"""One run of a worker. The native worker keeps leases and order; this passes its jobs to the handler."""
+"""A running worker. The native worker keeps leases and order; this passes its jobs to the handler."""
 
 import asyncio
 import contextvars
@@ -21,14 +21,14 @@ from ._wire import dump
 # So many cancelled handlers, plus the concurrency, may still be running before the worker fails.
 STUCK_MAX = 64
 
-current: contextvars.ContextVar["Run | None"] = contextvars.ContextVar("quorate_run", default=None)
-# The runs of blocking clients that have not ended.
-threaded: "set[Run]" = set()
+current: contextvars.ContextVar["Dispatcher | None"] = contextvars.ContextVar("quorate_run", default=None)
+# The dispatchers of blocking clients that have not ended.
+threaded: "set[Dispatcher]" = set()
 
 NO_LOOP = "async handlers cannot run under gevent; use a plain function"
 
 
-class Run(Resource):
+class Dispatcher(Resource):
     def __init__(
         self,
         link: Link,
@@ -56,7 +56,7 @@ class Run(Resource):
         self._is_aborted = False
         self._failure: Exception | None = None
         self.options = options
-        self.peers: Sequence[Run] = ()  # they stop when this one ends
+        self.peers: Sequence[Dispatcher] = ()  # they stop when this one ends
         self.op = link.start("worker.run", {"id": self._id, **options})
         if self.op.call is None:
             self.op.value()
@@ -122,6 +122,7 @@ class Run(Resource):
             loop.close()
 
     async def _serve(self, link: Link) -> None:
+        self.serving_link = link
         self._loop = asyncio.get_running_loop() if isinstance(link, LoopLink) else None
         current.set(self)
         try:

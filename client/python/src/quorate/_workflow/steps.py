@@ -1,0 +1,224 @@
+"""Turns the arguments of `run.step` into a request for the engine."""
+
+import copy
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import cache, partial
+from typing import Any
+
+import msgspec
+
+from .._codec import ANY, Codec, json_codec
+from .._equal import fields, is_model
+from .._link import log
+from .._message import outgoing
+from .._transaction import BaseQueue, BaseWorkflow
+from .._wire import convert, integer, seconds, span, text
+from .._worker import BaseWorker
+from ..errors import ConfigError
+from ..options import Duration, LocalStepOptions, QueueStepOptions
+from .signatures import bound_keywords, check_undo, result_codec, unfilled, unwrapped
+
+IMMUTABLE = {str, int, float, bool, bytes, type(None)}
+ATTEMPTS_MAX = 2**32 - 1
+# An undo keeps the order, the limits and the filters of its step.
+INHERITED = ("key", "headers", "subject")
+
+
+@dataclass(slots=True)
+class Body:
+    """What a local step calls."""
+
+    function: Callable[..., Any]
+    # Each argument, with its JSON if it is data of which every attempt gets its own copy.
+    arguments: list[tuple[Any, bytes | None]]
+    # `None` if the result is discarded.
+    codec: Codec[Any] | None
+    timeout: float | None = None
+
+    def copies(self) -> list[Any]:
+        return [copy.deepcopy(it) if json else it for it, json in self.arguments]
+
+    def warn_of_lost_changes(self, copies: list[Any], result: object) -> None:
+        """A store that holds nothing but data looks like data. Other steps may well change their copy."""
+        for used, (_, json) in zip(copies, self.arguments, strict=True):
+            if json and used is not result and _stable_json(used) != json:
+                _warn_once(getattr(unwrapped(self.function), "__qualname__", ""), type(used).__name__)
+
+
+@cache
+def _warn_once(function: str, kind: str) -> None:
+    advice = "return what the run needs, and reach a store through a method or a closure"
+    log.warning("the step %s changed its copy of a %s, and the change is lost; %s", function, kind, advice)
+
+
+@dataclass(slots=True)
+class Prepared:
+    name: str
+    codec: Codec[Any]
+    wire: dict[str, Any]
+    data: bytearray = field(default_factory=bytearray)
+    body: Body | None = None
+
+
+def _dump_model(value: Any) -> Any:
+    if not is_model(type(value)):  # a mock has every attribute
+        raise TypeError
+    return value.model_dump()  # sets stay sets, so that they are sorted
+
+
+_stable = msgspec.json.Encoder(order="deterministic", enc_hook=_dump_model).encode
+
+
+def _stable_json(value: object) -> bytes | None:
+    """JSON that is the same in each process, or `None` for an object that is not data."""
+    try:
+        return _stable(value)
+    except Exception:  # a model's serializer can raise anything
+        return None
+
+
+def _is_service(value: object) -> bool:
+    """Whether an object with fields has an identity, or also holds something such as a connection."""
+    if (declared := fields(value)) is None:
+        return False
+    others = [it for name, it in getattr(value, "__dict__", {}).items() if name not in declared]
+    return type(value).__eq__ is object.__eq__ or _stable_json(others) is None
+
+
+def _argument_json(value: Any) -> bytes | None:
+    if inspect.isasyncgen(value) or (isinstance(value, Iterator) and iter(value) is value):
+        kind = type(value).__name__
+        raise ConfigError(f"a step cannot take an iterator ({kind}), which one attempt uses up; pass a list")
+    json = _stable_json(value)
+    return None if json is None or _is_service(value) else json
+
+
+def time_left(name: str, duration: Duration) -> float:
+    """In seconds. A deadline that has passed is no mistake, and each replay would compute it again."""
+    number = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    return 0.0 if isinstance(number, int | float) and number < 0 else seconds(name, duration)
+
+
+def _fingerprint(parts: list[bytes | None], data: bytearray) -> tuple[int, int] | None:
+    known = [part or b'"?"' for part in parts]
+    if not known:
+        return None
+    return span(known[0] if len(known) == 1 else b"[%b]" % b",".join(known), data)
+
+
+def prepare(target: object, arguments: tuple[Any, ...], options: Mapping[str, Any]) -> Prepared:
+    if isinstance(target, BaseQueue | str):
+        return _on_queue(target, arguments, options)
+    return _local(_function(target), arguments, options)
+
+
+def prepare_undo(
+    target: object, arguments: tuple[Any, ...], options: Mapping[str, Any], step: Prepared
+) -> Prepared:
+    if isinstance(target, BaseQueue | str):
+        return _on_queue(target, arguments, {name: options[name] for name in INHERITED if name in options})
+    function = _function(target)
+    if step.body and (bound := bound_keywords(step.body.function)):
+        wanted = unfilled(function, arguments)
+        function = partial(function, **{name: value for name, value in bound.items() if name in wanted})
+    check_undo(function, arguments)
+    kept = step.body.arguments if step.body else _snapshot(arguments)[0]
+    return Prepared("undo", ANY, {}, body=Body(function, kept, None))
+
+
+def _function(target: object) -> Callable[..., Any]:
+    if isinstance(target, BaseWorker):
+        raise ConfigError("a step takes the worker's queue, not the worker")
+    if inspect.iscoroutine(target):
+        target.close()
+    if not callable(target):
+        raise ConfigError(f"expected a function, a queue or its name, not {target!r}; pass it uncalled")
+    if inspect.isgeneratorfunction(target) or inspect.isasyncgenfunction(target):
+        raise ConfigError("a step must not yield: its body would never run")
+    return target
+
+
+def _snapshot(arguments: tuple[Any, ...]) -> tuple[list[tuple[Any, bytes | None]], list[bytes | None]]:
+    """Copies data, because a replay would not repeat the changes that a step makes to it."""
+    parts = [_argument_json(argument) for argument in arguments]
+    kept: list[tuple[Any, bytes | None]] = [
+        (copy.deepcopy(argument), json) if json and type(argument) not in IMMUTABLE else (argument, None)
+        for argument, json in zip(arguments, parts, strict=True)
+    ]
+    return kept, parts
+
+
+def _name_of(function: Callable[..., Any]) -> str:
+    inner = unwrapped(function)
+    name = str(getattr(inner, "__name__", "<lambda>"))
+    if name == "<lambda>":
+        raise ConfigError("a lambda needs a `name`, by which replays find its result")
+    return type(inner.__self__).__name__ if name == "__call__" else name
+
+
+def _check_options(options: Mapping[str, Any], schema: type, other: type, advice: str) -> None:
+    for name in options:
+        if name not in schema.__annotations__:
+            if name in other.__annotations__:
+                raise ConfigError(f"{name} {advice}")
+            advice = "pass the function's keyword arguments with functools.partial"
+            raise ConfigError(f"unknown option {name!r} of a step; {advice}")
+
+
+def _local(function: Callable[..., Any], arguments: tuple[Any, ...], options: Mapping[str, Any]) -> Prepared:
+    _check_options(options, LocalStepOptions, QueueStepOptions, "applies only to a step that a queue serves")
+    if options and (both := unfilled(function, arguments) & options.keys()):
+        raise ConfigError(
+            f"{min(both)} is an option of the step, but also a parameter of its function; "
+            "give the function its value by position, or with functools.partial"
+        )
+    name = text("name", options.get("name") or _name_of(function))
+    if (kind := options.get("returns")) is None:
+        codec = result_codec(function, "pass the type as `returns`")
+    else:
+        codec = json_codec(kind)
+    kept, parts = _snapshot(arguments)
+    if isinstance(function, partial):
+        parts[:0] = map(_argument_json, function.args)
+        parts += (
+            _argument_json(it) and _stable_json({name: it}) for name, it in sorted(function.keywords.items())
+        )
+    step = Prepared(name, codec, {}, body=(body := Body(function, kept, codec)))
+    step.wire["argument"] = _fingerprint(parts, step.data)
+    if (attempts := options.get("attempts")) is not None:
+        step.wire["attempts"] = integer("attempts", attempts, 1, ATTEMPTS_MAX)
+    if (backoff := options.get("backoff")) is not None:
+        step.wire |= convert({"backoff": backoff}, LocalStepOptions, step.data)
+    if (timeout := options.get("timeout")) is not None:
+        body.timeout = time_left("timeout", timeout)
+    return step
+
+
+def _on_queue(
+    target: BaseQueue[Any] | str, arguments: tuple[Any, ...], options: Mapping[str, Any]
+) -> Prepared:
+    queue = BaseQueue(target, ANY, None) if isinstance(target, str) else target
+    _check_options(options, QueueStepOptions, LocalStepOptions, f"is a setting of the queue {queue.name!r}")
+    if len(arguments) > 1:
+        raise ConfigError(f"a step on the queue {queue.name!r} takes one value, not {len(arguments)}")
+    value = arguments[0] if arguments else None
+    own = dict(options)
+    name, kind, subscription = (own.pop(name, None) for name in ("name", "returns", "subscription"))
+    timeout = own.pop("timeout", None)
+    own["ttl"] = None if timeout is None else time_left("timeout", timeout)
+    is_child = isinstance(queue, BaseWorkflow)
+    codec = queue._result_codec if isinstance(queue, BaseWorkflow) else ANY
+    step = Prepared(text("name", name or queue.name), codec if kind is None else json_codec(kind), {})
+    message = outgoing(queue._codec, value, own, step.data)
+    step.wire["argument"] = _fingerprint([_stable_json(value)], step.data)
+    step.wire["call"] = {
+        "queue": queue.name,
+        "subscription": subscription and text("subscription", subscription),
+        "content_type": queue._codec.content_type,
+        "message": message,
+        "is_child": is_child,
+    }
+    return step

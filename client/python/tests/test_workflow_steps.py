@@ -1,0 +1,234 @@
+"""What a step gets, how its attempts end, and what its undo gets."""
+
+import asyncio
+import threading
+import time
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import timedelta
+from functools import partial
+
+import pytest
+from support import PATIENCE, until
+from test_workflows import FAST, outcome, same, serving
+
+from quorate import Fail, current_step, errors
+
+UNSTORABLE = pytest.mark.parametrize("result", [object(), "x" * 2**20], ids=["object", "large"])
+
+
+@UNSTORABLE
+def test_a_result_that_cannot_be_stored_parks_the_run_until_it_is_fixed(client, queue, result):
+    results = [result]
+
+    def produce():
+        current_step().transaction.publish(queue, 1)
+        return results[-1]
+
+    @client.workflow("w")
+    async def flow(run):
+        return await run.step(produce, attempts=1)
+
+    with serving(flow):
+        with pytest.raises(errors.RunParkedError, match=r"encoded|bytes"):
+            flow.result(started := flow.start(), timeout=PATIENCE)
+        results.append("fixed")
+        flow.resume(started)
+        assert flow.result(started, timeout=PATIENCE) == "fixed"
+    assert queue.stats().length == 1
+
+
+@UNSTORABLE
+def test_cancelling_undoes_a_step_whose_result_cannot_be_stored(client, queue, result):
+    undone = []
+
+    def produce(value):
+        current_step().transaction.publish(queue, value)
+        return result
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(produce, "charged", undo=undone.append)
+
+    with serving(flow):
+        with pytest.raises(errors.RunParkedError):
+            flow.result(started := flow.start(), timeout=PATIENCE)
+        flow.cancel(started)
+        until(lambda: flow.show(started).state == "cancelled")
+    assert undone == ["charged"]
+    with queue.consumer() as consumer:
+        assert (consumer.receive(PATIENCE).value, queue.stats().length) == ("charged", 1)
+
+
+@UNSTORABLE
+def test_a_handler_whose_result_cannot_be_stored_parks_its_message(client, queue, result):
+    results = [result]
+
+    @client.workflow("w")
+    async def flow(run):
+        return await run.step(queue, 1)
+
+    with queue.worker()(lambda job: results[-1]), serving(flow):
+        started = flow.start()
+        until(lambda: queue.stats().parked or flow.show(started).state == "failed")
+        (parked,) = queue.subscription().parked()
+        assert parked.reason.startswith("EncodeError")
+        results.append("fixed")
+        queue.subscription().redrive()
+        assert flow.result(started, timeout=PATIENCE) == "fixed"
+
+
+def test_discarding_an_undecodable_message_fails_its_step(client, queue):
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(queue, "not a number")
+
+    worker = client.queue(queue.name, int).worker(on_undecodable="discard")(lambda job: None)
+    with worker, pytest.raises(errors.RunFailedError, match="cannot be decoded"):
+        outcome(flow)
+
+
+def test_a_step_that_returns_after_its_timeout_succeeds_and_is_undone(client):
+    calls = []
+
+    def charge(value):
+        time.sleep(0.3)
+        calls.append("charge")
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(charge, "refund", timeout=0.01, attempts=1, undo=calls.append)
+        raise Fail("later")
+
+    with pytest.raises(errors.RunFailedError, match="later"):
+        outcome(flow)
+    assert calls == ["charge", "refund"]
+
+
+@pytest.mark.parametrize("kind", ["polls", "waits", "raises", "coroutine"])
+def test_an_attempt_that_times_out_ends_before_the_next_begins(client, kind):
+    calls = []
+
+    def plain():
+        calls.append("begin")
+        if kind == "polls":
+            until(lambda: current_step().cancelled)
+        elif kind == "waits":
+            current_step().wait_cancelled()
+        time.sleep(0.5)
+        calls.append("end")
+        if kind == "raises":
+            raise OSError
+
+    async def coroutine():
+        calls.append("begin")
+        try:
+            await asyncio.Event().wait()
+        finally:
+            await asyncio.sleep(0.5)
+            calls.append("end")
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(coroutine if kind == "coroutine" else plain, timeout=0.2, attempts=2, **FAST)
+
+    with pytest.raises(errors.RunFailedError, match=r"longer than 0\.2 s"):
+        outcome(flow)
+    assert calls == ["begin", "end"] * 2
+
+
+@dataclass
+class Store:
+    rows: list[int] = field(default_factory=list)
+
+
+@dataclass(eq=False)
+class StoreWithIdentity:
+    rows: list[int] = field(default_factory=list)
+
+
+class LockedStore(Store):
+    def __init__(self):
+        self.rows, self.lock = [], threading.Lock()
+
+
+@pytest.mark.parametrize("kind", [Store, StoreWithIdentity, LockedStore])
+def test_a_write_to_an_argument_is_kept_or_reported(client, caplog, kind):
+    store = kind()
+
+    def put(store, row):
+        store.rows.append(row)
+
+    @client.workflow("w")
+    async def flow(run):
+        for row in range(3):
+            await run.step(put, store, row)
+
+    outcome(flow)
+    warnings = caplog.text.count("put changed its copy of a Store")
+    assert (store.rows, warnings) == (([], 1) if kind is Store else ([0, 1, 2], 0))
+
+
+def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):
+    seen, bank = [], client.queue("bank")
+    bank.create(priorities=True)
+    options = {"key": "anna", "headers": {"tenant": "a"}, "subject": "x.y", "priority": 3}
+
+    @bank.worker()
+    def pay(job):
+        seen.append((job.key, job.headers.get("tenant"), job.subject, job.priority))
+
+    @client.workflow("refund")
+    async def refund(run):
+        await run.step(seen.append, run.key)
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(bank, 1, id="own", undo=refund, **options)
+        await run.step(bank, 2, id="other", undo=bank, **options)
+        raise Fail("later")
+
+    refund.create()
+    with pay, refund.worker(), pytest.raises(errors.RunFailedError, match="later"):
+        outcome(flow)
+    assert seen == [(b"anna", b"a", "x.y", priority) for priority in (3, 3, 0)] + [b"anna"]
+
+
+def test_an_undo_gets_the_bound_keywords_that_it_has_parameters_for(client):
+    undone = []
+
+    def charge(order, cents, note):
+        pass
+
+    def refund(order, cents=0):
+        undone.append((order, cents))
+
+    @client.workflow("w")
+    async def flow(run):
+        bound = partial(charge, cents=500, note="")
+        await run.step(bound, "inherits", undo=refund)
+        await run.step(bound, "overrides", undo=partial(refund, cents=1))
+        await run.step(partial(same), "none", undo=refund)
+        raise Fail("later")
+
+    with pytest.raises(errors.RunFailedError, match="later"):
+        outcome(flow)
+    assert undone == [("none", 0), ("overrides", 1), ("inherits", 500)]
+
+
+def test_a_sleep_until_a_time_and_a_cancel_that_passes_except_exception(client):
+    undone = []
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.sleep_until(run.now() - timedelta(days=1))
+        await run.step(same, 1, undo=undone.append)
+        with suppress(Exception):
+            await run.sleep_until(run.now() + timedelta(days=1))
+
+    with flow.worker():
+        flow.start(id="a")
+        until(lambda: flow.show("a").waiting_for == "sleep")
+        flow.cancel("a")
+        until(lambda: flow.show("a").state == "cancelled")
+    assert undone == [1]
