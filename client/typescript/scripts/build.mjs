@@ -33,7 +33,8 @@ const steps = {
     ifChanged('node_modules/.stamp', ['package-lock.json'], () => execSync(command, { stdio }));
   },
   compile() {
-    const sources = fs.readdirSync('src').map((name) => `src/${name}`);
+    const names = fs.readdirSync('src', { recursive: true }).filter((name) => name.endsWith('.ts'));
+    const sources = names.map((name) => `src/${name}`);
     ifChanged('dist/.stamp', ['package-lock.json', 'tsconfig.json', ...sources], () => {
       fs.rmSync('dist', { recursive: true, force: true });
       execFileSync(process.execPath, ['node_modules/typescript/bin/tsc'], { stdio });

@@ -6,7 +6,7 @@ import type { Packer } from './packer';
 
 export type Check<T = unknown> = (value: unknown, name: string, packer?: Packer) => T;
 
-const MILLIS_MAX = 1000 * 365 * 86_400_000;
+export const MILLIS_MAX = 1000 * 365 * 86_400_000;
 
 /** Does not show the value, which may be a secret. */
 export function expected(name: string, what: string): never {

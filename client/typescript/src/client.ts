@@ -9,6 +9,8 @@ import { SharedProducers } from './shared-producers';
 import { checkApi, Tracing } from './tracing';
 import { Transaction } from './transaction';
 import { abortable, type CallOptions } from './waiting';
+import type { Run } from './workflow/run';
+import { Workflow, type WorkflowOptions } from './workflow/workflow';
 
 export interface ClientOptions {
   /**
@@ -51,6 +53,8 @@ const clientOptions = check.shape<ClientOptions>({
   onWarning: check.callback,
   openTelemetry: checkApi,
 });
+
+const workflowOptions = check.shape<WorkflowOptions<unknown>>({ validate: check.callback });
 
 function warnOnConsole(message: string, error?: unknown): void {
   if (error === undefined) console.warn('quorate:', message);
@@ -107,6 +111,22 @@ export class Client implements AsyncDisposable {
   queue<T = unknown>(name: string, codec: Codec<T> = json()): Queue<T> {
     checkCodec(codec, 'codec');
     return new Queue(this.#producers, check.nonEmpty(name, 'the queue name'), codec);
+  }
+
+  /** Refers to a workflow. With `code`, it can also serve its runs. */
+  workflow<I = void, O = unknown>(
+    name: string,
+    code: (run: Run, input: I) => O | PromiseLike<O>,
+    options?: WorkflowOptions<I>,
+  ): Workflow<I, O>;
+  workflow<I = unknown, O = unknown>(name: string): Workflow<I, O>;
+  workflow<I, O>(
+    name: string,
+    code?: (run: Run, input: I) => unknown,
+    options?: WorkflowOptions<I>,
+  ): Workflow<I, O> {
+    workflowOptions(options);
+    return new Workflow(this.queue(name, json(options?.validate)), code);
   }
 
   listQueues(options?: CallOptions): Promise<string[]> {

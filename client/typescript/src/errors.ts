@@ -96,6 +96,22 @@ export class ProtocolError extends QuorateError {
   declare readonly reason: 'PROTOCOL';
 }
 
+/** The workflow run has failed, and its steps are undone. */
+export class RunFailedError extends QuorateError {
+  static override readonly reason = 'RUN_FAILED';
+  declare readonly reason: 'RUN_FAILED';
+}
+/** The workflow run was cancelled. */
+export class RunCancelledError extends QuorateError {
+  static override readonly reason = 'RUN_CANCELLED';
+  declare readonly reason: 'RUN_CANCELLED';
+}
+/** The workflow run is parked until it is resumed or cancelled. */
+export class RunParkedError extends QuorateError {
+  static override readonly reason = 'RUN_PARKED';
+  declare readonly reason: 'RUN_PARKED';
+}
+
 // generated: typescript-reasons
 /** The node is not the leader; another node is, or an election is in progress. */
 export class NotLeaderError extends QuorateError {
@@ -356,6 +372,21 @@ export class TooFewPartitionsError extends QuorateError {
 export class InTransitError extends QuorateError {
   static override readonly reason = 'IN_TRANSIT';
   declare readonly reason: 'IN_TRANSIT';
+}
+/** The workflow has no run with that id. It was never started, or is no longer kept. */
+export class UnknownRunError extends QuorateError {
+  static override readonly reason = 'UNKNOWN_RUN';
+  declare readonly reason: 'UNKNOWN_RUN';
+}
+/** The workflow run has already ended. */
+export class RunFinishedError extends QuorateError {
+  static override readonly reason = 'RUN_FINISHED';
+  declare readonly reason: 'RUN_FINISHED';
+}
+/** The journal of the workflow run is at its limit. */
+export class JournalFullError extends QuorateError {
+  static override readonly reason = 'JOURNAL_FULL';
+  declare readonly reason: 'JOURNAL_FULL';
 }
 // end generated
 

@@ -67,3 +67,29 @@ export type {
 } from './transaction';
 export type { CallOptions } from './waiting';
 export type { BatchWorkerOptions, Worker, WorkerOptions } from './worker';
+export { Cancelled, EventTimeout, Fail, StepFailed } from './workflow/failures';
+export type { Operation } from './workflow/operation';
+export type {
+  Mismatch,
+  RunDetails,
+  RunId,
+  RunInfo,
+  RunState,
+  Started,
+  TimelineEntry,
+} from './workflow/results';
+export type { EventOptions, Recorded, Run } from './workflow/run';
+export type { SignalOptions } from './workflow/signals';
+export { currentStep, type Step } from './workflow/step';
+export type { LocalStepOptions, QueueStepOptions, Undo } from './workflow/steps';
+export type {
+  CancelRunOptions,
+  CreateWorkflowOptions,
+  ResultOptions,
+  ResumeOptions,
+  RunsOptions,
+  StartOptions,
+  Workflow,
+  WorkflowOptions,
+  WorkflowWorkerOptions,
+} from './workflow/workflow';

@@ -52,8 +52,8 @@ export class Job<T = unknown> extends Message<T> {
    * and is not returned, committed or abandoned, the message fails. Its `commit` requires the lease.
    */
   transaction(): Transaction {
-    const transaction = new Transaction(this.#engine);
-    this.#track(transaction);
+    const transaction = this.#fenced(new Transaction(this.#engine));
+    (this.#transactions ??= []).push(transaction);
     return transaction;
   }
 
@@ -62,9 +62,19 @@ export class Job<T = unknown> extends Message<T> {
    * transactions follow the rules of `transaction`.
    */
   local(): Client {
+    return this.localWith((transaction) => (this.#transactions ??= []).push(transaction));
+  }
+
+  /** @internal Like `local`, but passes its transactions to `started`. */
+  localWith(started: (transaction: Transaction) => void): Client {
     const { connection, partition } = this.#engine;
-    const started = (it: object) => this.#track(it as Transaction);
-    return connection.localClient(new Engine(connection, this.partition ?? partition), started) as Client;
+    const track = (it: object) => started(this.#fenced(it as Transaction));
+    return connection.localClient(new Engine(connection, this.partition ?? partition), track) as Client;
+  }
+
+  /** @internal */
+  get ids(): readonly [worker: number, job: number] {
+    return this.#ids;
   }
 
   /** A transaction that answers `Queue.request`, for the handler to return. */
@@ -117,9 +127,9 @@ export class Job<T = unknown> extends Message<T> {
     return [this.#engine, { job: this.#place() }];
   }
 
-  #track(transaction: Transaction): void {
+  #fenced(transaction: Transaction): Transaction {
     transaction.startedBy([...this.#ids, String(this.position)]);
-    (this.#transactions ??= []).push(transaction);
+    return transaction;
   }
 
   #place(): unknown[] {

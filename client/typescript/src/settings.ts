@@ -27,6 +27,17 @@ export interface QueueSettings {
    * Default: lz4.
    */
   compression?: 'none' | 'lz4' | 'zstd';
+  /** Whether each message starts a run of a workflow. Fixed when the queue is created. */
+  workflow?: boolean;
+  /**
+   * How long a `workflow` keeps a finished run, whose id cannot start another until then. Default: 7
+   * days.
+   */
+  keepRuns?: number;
+  /** A run of a `workflow` parks once its journal has this many entries. Default: 25,000. */
+  journalEntries?: number;
+  /** A run of a `workflow` parks once its journal has this size. Default: 64 MiB. */
+  journalBytes?: number;
   // end generated
   /** Default: keep a message until every subscription is done with it. */
   retain?: Retain;
@@ -182,6 +193,10 @@ const queueChecks = {
   onFull: oneOf('reject', 'drop_oldest'),
   traceBytes: count,
   compression: oneOf('none', 'lz4', 'zstd'),
+  workflow: boolean,
+  keepRuns: millis,
+  journalEntries: count,
+  journalBytes: count,
   // end generated
   retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
   routes: check.strings,

@@ -158,6 +158,20 @@ export class TestCluster implements AsyncDisposable {
     await this.#call(`advance ${Math.round(check.millis(milliseconds, 'the duration'))}ms`, options);
   }
 
+  /**
+   * Runs `work`, such as a workflow's `result`. Meanwhile, whenever no worker holds a message, the clock jumps
+   * to the end of the next sleep, timeout or backoff. Send the signals that a run needs first, or it times out.
+   */
+  async skippingTime<T>(work: () => Promise<T>): Promise<T> {
+    check.callback(work, 'work');
+    await this.#call('skip-time on');
+    try {
+      return await work();
+    } finally {
+      await this.#call('skip-time off');
+    }
+  }
+
   /** Stops the cluster, which deletes its data. */
   close(): Promise<void> {
     return (this.#closing ??= this.#stop());

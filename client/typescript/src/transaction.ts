@@ -9,6 +9,8 @@ import { printable } from './printable';
 import type { Queue } from './queue';
 import type { Receipt } from './receipt';
 import type { CallOptions } from './waiting';
+import type { RunId } from './workflow/results';
+import { signalOf, type SignalOptions } from './workflow/signals';
 
 export interface CodecOptions<T> {
   /** Default: `json()`. */
@@ -64,6 +66,7 @@ interface CommitReply {
 const putOptions = check.shape<PutOptions<unknown>>({ ttl: check.millis, codec: checkCodec });
 const routeOptions = check.shape<RouteOptions<unknown>>({ ...messageChecks, codec: checkCodec });
 const cancelOptions = check.shape<CancelOptions>({ ifDelayed: check.boolean });
+const signalOptions = check.shape<SignalOptions>({ signalId: check.string });
 const inSubscription = check.shape<LengthOptions>({ subscription: check.string });
 
 const CHILDREN_MAX = 100_000;
@@ -168,6 +171,23 @@ export class Transaction {
   signal(name: string, value: unknown): this {
     check.nonEmpty(name, 'name');
     return this.#add({ signal: { name, json: encodeJson(value, 'the event', EVENT_BYTES_MAX) } });
+  }
+
+  /** Signals an event to a workflow's run. If the run is unknown or has ended, the commit fails. */
+  signalRun<I>(
+    workflow: { readonly queue: Queue<I> },
+    run: RunId,
+    event: string,
+    value?: unknown,
+    options?: SignalOptions,
+  ): this {
+    const signal = signalOf(run, event, value, signalOptions(options).signal_id, this.#packer);
+    return this.#add({ signal_run: { workflow: this.#name(workflow?.queue), signal } });
+  }
+
+  /** @internal Fails a workflow's step, or parks any other message. */
+  fail(message: Message, error: string, stack: string): this {
+    return this.#add({ fail: { of: this.#held(message), error, stack } }, message);
   }
 
   /** Publishes to every queue with a route that matches the subject. */
@@ -291,6 +311,13 @@ export class Transaction {
     this.#checkOpen();
     this.#state = 'sent';
     return [{ commit: [this.#steps, this.#engine.partition ?? null] }, this.#packer.data];
+  }
+
+  /** @internal The steps that a workflow's step commits with its journal entry. */
+  takeSteps(): [steps: object[], data: Buffer | undefined] {
+    if (this.#state !== 'open') return [[], undefined];
+    this.#state = 'sent';
+    return [this.#steps, this.#packer.data];
   }
 
   #checkOpen(): void {

@@ -7,15 +7,20 @@ import { invalid, isError } from './failure';
 import type { Job } from './job';
 import { isOutcome, Park, Retry, settlement } from './outcome';
 import { Transaction } from './transaction';
+import { Fail, report } from './workflow/failures';
 
 export interface Verdict {
-  finished: object;
+  finished: unknown;
   data?: Buffer;
   /** Set if the handler failed. */
   reason?: string;
 }
 
 const ACK: Verdict = { finished: { settle: 'ack' } };
+const STEP_HEADER = 'quorate-step';
+
+/** What the handler of a workflow returns. The engine knows how to settle the run. */
+export const EXECUTED = Symbol('executed');
 
 /** The addon then hands over the messages of the batch one by one, so that only the faulty ones fail. */
 function split(reason: string): Verdict {
@@ -32,6 +37,19 @@ function ofTransaction(engine: Engine, transaction: Transaction): Verdict {
   return { finished, data };
 }
 
+function ofFail(engine: Engine, job: Job, fail: Fail): Verdict {
+  const [reason, stack] = report(fail);
+  return { ...ofTransaction(engine, new Transaction(engine).fail(job, reason, stack)), reason };
+}
+
+/** What to do after an error that is not the handler's fault, if it is one. */
+export function transient(thrown: unknown, reason: string): object | undefined {
+  if (!(thrown instanceof QuorateError)) return undefined;
+  if (thrown.backpressure) return { backpressure: reason };
+  if (thrown.unmet?.kind === 'requirement') return { conflict: thrown.message };
+  return thrown instanceof NoLeaderError ? { again: reason } : undefined;
+}
+
 export function ifUndecodable(engine: Engine, jobs: Job[], policy = 'park'): Verdict | undefined {
   try {
     for (const job of jobs) void job.value;
@@ -40,6 +58,9 @@ export function ifUndecodable(engine: Engine, jobs: Job[], policy = 'park'): Ver
     const { reason, stack } = diagnose(error);
     if (jobs.length > 1) return split(reason);
     engine.warn(`${reason}; ${policy}ing message ${jobs[0]!.position}`);
+    // An acknowledgement would tell the run that its step has succeeded.
+    if (policy === 'discard' && STEP_HEADER in jobs[0]!.headers)
+      return ofFail(engine, jobs[0]!, new Fail(reason));
     return { finished: { settle: policy === 'discard' ? 'ack' : { [policy]: { reason, stack } } }, reason };
   }
 }
@@ -59,6 +80,7 @@ function checkItems(items: unknown[]): void {
 
 /** Throws if the result is a failure. */
 export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatch: boolean): Verdict {
+  if (result === EXECUTED) return { finished: 'executed' };
   // Acknowledging after `return error` or `return Retry` would lose the message.
   if (isError(result)) throw result;
   if (typeof result === 'function') check.expected("a handler's result", 'an instance, not a class');
@@ -72,6 +94,8 @@ export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatc
     return ofTransaction(engine, job.result(result));
   } catch (error) {
     if (!(error instanceof EncodeError)) throw error;
+    // A run must not continue with another result, nor take the step for one without effect.
+    if (STEP_HEADER in job.headers) return ofOutcome(new Park(error.message));
     // The work is done, and must not be repeated.
     engine.warn(`acknowledging message ${job.position} without its result: ${error.message}`);
     return ACK;
@@ -81,12 +105,10 @@ export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatc
 export function afterException(engine: Engine, jobs: Job[], thrown: unknown): Verdict {
   if (isOutcome(thrown)) return ofOutcome(thrown);
   const { reason, stack } = diagnose(thrown);
-  if (thrown instanceof QuorateError) {
-    if (thrown.backpressure) return { finished: { backpressure: reason }, reason };
-    if (thrown.unmet?.kind === 'requirement') return { finished: { conflict: thrown.message }, reason };
-    if (thrown instanceof NoLeaderError) return { finished: { again: reason }, reason };
-  }
+  const finished = transient(thrown, reason);
+  if (finished) return { finished, reason };
   if (jobs.length > 1) return split(reason);
+  if (thrown instanceof Fail) return ofFail(engine, jobs[0]!, thrown);
   engine.warn(`the handler failed; retrying message ${jobs[0]!.position}: ${reason}`, thrown);
   return { finished: { settle: { retry: { reason, stack } } }, reason };
 }

@@ -47,7 +47,7 @@ export interface BatchWorkerOptions extends Omit<WorkerOptions, 'concurrency' | 
 
 /** @internal */
 export type Work =
-  | { isBatch: false; handler: (job: Job) => unknown; options: WorkerOptions | undefined }
+  | { isBatch: false; handler: (job: Job) => unknown; options: WorkerOptions | undefined; extra?: object }
   | { isBatch: true; handler: (jobs: Job[]) => unknown; options: BatchWorkerOptions | undefined };
 
 interface Events {
@@ -109,7 +109,7 @@ export class Worker implements AsyncDisposable {
   constructor(engine: Engine, queue: string, codec: Codec<unknown>, work: Work) {
     const { options } = work;
     check.callback(work.handler, 'handler');
-    const args = { id: engine.newId(), queue, ...nativeOptions(work) };
+    const args = { id: engine.newId(), queue, ...nativeOptions(work), ...(!work.isBatch && work.extra) };
     engine.workers.checkOpen();
     this.#engine = engine;
     this.#id = args.id;

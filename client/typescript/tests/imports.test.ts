@@ -10,13 +10,14 @@ function imports(name: string): string[] {
   let source = readFileSync(`${root}/src/${name}.ts`, 'utf8');
   // The public types are recursive: a Queue's handler returns a Transaction, whose methods take a Queue.
   if (name === 'transaction') source = source.replace("import type { Queue } from './queue';", '');
-  // Likewise, a Client's handler gets a Job, whose `local` returns a Client.
-  if (name === 'job') source = source.replace("import type { Client } from './client';", '');
+  // Likewise, a Client's handler gets a Job or a Step, which has a Client.
+  if (name === 'job' || name === 'workflow/step')
+    source = source.replace(/import type { Client } from .*/, '');
   const paths = ts.preProcessFile(source).importedFiles.map((it) => it.fileName);
   return paths.filter((path) => path.startsWith('.')).map((path) => join(dirname(name), path));
 }
 
-test('there are no import cycles, except through the types Queue in Transaction and Client in Job', () => {
+test('there are no import cycles, except through the types Queue in Transaction and Client in handlers', () => {
   const checked = new Set<string>();
   function visit(name: string, importers: string[]) {
     const chain = [...importers, name];

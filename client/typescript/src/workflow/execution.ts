@@ -1,0 +1,197 @@
+// One execution of a run: passes operations to the engine, and its events to the code.
+import { setImmediate } from 'node:timers/promises';
+import { type Codec, decode, encode, json } from '../codec';
+import type { Engine } from '../engine';
+import { ignore, invalid } from '../failure';
+import type { Job } from '../job';
+import type { Span } from '../packer';
+import { Cancelled, Fail, report } from './failures';
+import { currentScope, guardPromises, Scope } from './scope';
+import { type Report, runningStep, Step } from './step';
+import type { Body, Prepared } from './steps';
+
+/** The result of an operation. */
+export type Resolution =
+  | [kind: 'value' | 'timeout' | 'cancelled', op: number]
+  | [kind: 'failed', op: number, step: string, error: string];
+
+type Event =
+  | Resolution
+  | [kind: 'execute', op: number, name: string, id: string, attempt: number]
+  | [kind: 'undo', op: number]
+  | [kind: 'stop', op: number];
+
+export interface Code {
+  start: (execution: Execution, input: unknown) => unknown;
+  input: Codec<unknown>;
+}
+
+const FOREIGN_AWAIT =
+  'the workflow awaits something that is not one of its operations; move that into a step, or use run.sleep';
+
+export class Execution {
+  readonly listeners = new Map<number, (resolution: Resolution, data: Uint8Array) => void>();
+  readonly scope = new Scope();
+  id = '';
+  key: Uint8Array = new Uint8Array();
+  readonly #bodies = new Map<number, Body>();
+  readonly #undos = new Map<number, Prepared>();
+  readonly #attempts = new Map<Step, Promise<void>>();
+  /** Whether the code is reacting to a result. At other times, something else has woken it. */
+  #isTurn = false;
+  #isStopped = false;
+  #returned: { value: unknown } | undefined;
+
+  /** Without a job, the run is only checked. */
+  constructor(
+    readonly engine: Engine,
+    readonly handle: readonly [number, number],
+    readonly code: Code,
+    readonly job?: Job,
+  ) {}
+
+  #post<T>(request: unknown, data?: Buffer): T {
+    return this.engine.callNow<T>('run', [this.handle, request], data).value;
+  }
+
+  /** Makes a request of the running code. Returns `undefined` if the code must not continue. */
+  request<T>(request: unknown, data?: Buffer): T | undefined {
+    if (!this.#mayContinue()) return undefined;
+    const reply = this.#post<T | 'stopped' | 'cancelled'>(request, data);
+    if (reply === 'cancelled') throw new Cancelled();
+    if (reply !== 'stopped') return reply;
+    this.#isStopped = true;
+    return undefined;
+  }
+
+  #mayContinue(): boolean {
+    if (runningStep.getStore()) throw invalid("only the workflow's own code can use `run`; a step cannot");
+    if (!this.#isTurn) this.endWithBug(invalid(FOREIGN_AWAIT));
+    return !this.#isStopped;
+  }
+
+  issue(step: Prepared, undo: Prepared | undefined): number | undefined {
+    const op = this.request<number>({ step: [step.name, { ...step.wire, has_undo: !!undo }] }, step.data);
+    if (op !== undefined && step.body) this.#bodies.set(op, step.body);
+    if (op !== undefined && undo) this.#undos.set(op, undo);
+    return op;
+  }
+
+  endWith(kind: 'return' | 'restart', value: unknown): void {
+    if (!this.#mayContinue()) return;
+    const data = Buffer.from(encode(kind === 'return' ? json() : this.code.input, value ?? null));
+    this.#end({ [kind]: [0, data.length] }, data);
+  }
+
+  endWithBug(thrown: unknown): void {
+    if (this.#isStopped) return;
+    const failure = report(thrown);
+    if (this.job) this.engine.warn(`the code of the run "${this.id}" failed: ${failure[0]}`, thrown);
+    this.#end({ bug: failure });
+  }
+
+  #end(ending: unknown, data?: Buffer): void {
+    this.#isStopped = true;
+    this.#post({ end: ending }, data);
+  }
+
+  /** Returns the mismatch or bug that a check has found. */
+  closeCheck(): string | undefined {
+    const problem = this.#post<string | null>('close');
+    return problem === null || problem === 'stopped' ? undefined : problem;
+  }
+
+  /** Runs the code until the execution stops. */
+  async drive(): Promise<void> {
+    const unguard = guardPromises();
+    try {
+      await this.#turn(() => void currentScope.run(this.scope, () => this.#runCode().catch(ignore)));
+      for (;;) {
+        const next = this.engine.call<Event>('run.next', this.handle, undefined, this.job?.signal);
+        const { value: event, data } = await next;
+        if (event[0] === 'stop') return;
+        if (event[0] === 'execute') this.#execute(event[1], event[2], event[3], event[4]);
+        else if (event[0] === 'undo') this.#undo(event[1]);
+        else await this.#resolve(event, data);
+      }
+    } finally {
+      this.#isStopped = true;
+      unguard();
+      // The worker keeps the run's key blocked until its steps have ended.
+      for (const step of this.#attempts.keys()) step.abort(this.job?.signal.reason);
+      await Promise.all(this.#attempts.values());
+    }
+  }
+
+  /** All promise callbacks run before the next macrotask, so the code is then blocked. */
+  async #turn(wake: () => void): Promise<void> {
+    this.#isTurn = true;
+    wake();
+    await setImmediate();
+    if (this.#returned && !this.#isStopped) this.#return(this.#returned.value);
+    this.#isTurn = false;
+  }
+
+  /** Only at the end of a turn is it known what the code has left behind. */
+  #return(value: unknown): void {
+    try {
+      const problem = this.scope.findLooseEnd();
+      if (problem !== undefined) throw invalid(`the workflow returned, but ${problem}`);
+      this.endWith('return', value);
+    } catch (thrown) {
+      this.endWithBug(thrown);
+    }
+  }
+
+  async #runCode(): Promise<void> {
+    type Described = { id: string; key: Span; input: Span } | 'stopped';
+    const { value: run, data } = this.engine.callNow<Described>('run', [this.handle, 'describe']);
+    if (run === 'stopped') return;
+    this.id = run.id;
+    this.key = data.subarray(...run.key);
+    try {
+      const input = decode(this.code.input, data.subarray(...run.input), 'the input');
+      const value = await this.code.start(this, input);
+      if (this.#mayContinue()) this.#returned = { value };
+    } catch (thrown) {
+      if (!this.#mayContinue()) return;
+      if (thrown instanceof Cancelled) this.#end('cancelled');
+      else if (thrown instanceof Fail) this.#end({ fail: report(thrown) });
+      else this.endWithBug(thrown);
+    }
+  }
+
+  async #resolve(resolution: Resolution, data: Uint8Array): Promise<void> {
+    const op = resolution[1];
+    const listener = this.listeners.get(op);
+    this.listeners.delete(op);
+    this.#bodies.delete(op);
+    if (listener) await this.#turn(() => listener(resolution, data));
+  }
+
+  #undo(of: number): void {
+    const { name, wire, data, body } = this.#undos.get(of)!;
+    this.#undos.delete(of);
+    try {
+      const op = this.#post<number>({ step: [name, { ...wire, has_undo: false }] }, data);
+      if (body) this.#bodies.set(op, body);
+    } catch (error) {
+      this.#end({ bug: report(error) });
+    }
+  }
+
+  #execute(op: number, name: string, id: string, attempt: number): void {
+    const step = new Step(this.job!, this.id, name, id, attempt);
+    const ended = step
+      .execute(this.engine, this.#bodies.get(op)!)
+      .then((outcome) => this.#complete(op, outcome))
+      .catch((error) => this.#complete(op, [{ retry: [report(error), null] }]))
+      .catch(ignore) // the client is closed
+      .finally(() => this.#attempts.delete(step));
+    this.#attempts.set(step, ended);
+  }
+
+  #complete(op: number, [outcome, data]: Report): void {
+    this.#post({ complete: [op, outcome] }, data);
+  }
+}

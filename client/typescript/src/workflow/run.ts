@@ -1,0 +1,255 @@
+// The operations of a workflow's code.
+import * as check from '../check';
+import { type Codec, decode, json } from '../codec';
+import { ignore, invalid } from '../failure';
+import type { Queue } from '../queue';
+import type { Execution, Resolution } from './execution';
+import { Cancelled, EventTimeout, StepFailed } from './failures';
+import { Group, Operation } from './operation';
+import {
+  duration,
+  type LocalStepOptions,
+  prepareCall,
+  type Prepared,
+  prepareLocal,
+  prepareUndo,
+  type QueueStepOptions,
+} from './steps';
+
+/** A value after its round trip through the journal's JSON: `undefined` is `null`, and a `Date` is a string. */
+export type Recorded<T> = unknown extends T ? T : T extends void ? null : Plain<T>;
+type Plain<T> = T extends { toJSON(): infer J } ? J : T extends object ? { [K in keyof T]: Plain<T[K]> } : T;
+
+/** The result of an operation, a promise or a function. */
+type ResultOf<B> = Awaited<B extends () => infer R ? R : B>;
+
+/** What `Run.child` needs of a `Workflow`. */
+interface Child<I, O> {
+  readonly queue: Queue<I>;
+  result(run: string): Promise<O>;
+}
+
+export interface EventOptions<T> {
+  /** Milliseconds after which it rejects with `EventTimeout`. Default: no limit. */
+  timeout?: number;
+  /** Gets the parsed value, and returns it or throws. */
+  validate?: (value: unknown) => T;
+}
+
+const eventOptions = check.shape<EventOptions<unknown>>({ timeout: duration, validate: check.callback });
+
+const PLAIN_BRANCH =
+  'run.any cannot stop a plain promise that loses; pass a function instead: run.any([() => helper(), ...])';
+
+/** For code that must not continue. */
+const never = () => new Promise<never>(ignore);
+
+function resultOf(resolution: Resolution, data: Uint8Array, name: string, codec: Codec<unknown>): unknown {
+  if (resolution[0] === 'failed') throw new StepFailed(resolution[2], resolution[3]);
+  if (resolution[0] === 'timeout') throw new EventTimeout(name);
+  if (resolution[0] === 'cancelled') throw new Cancelled();
+  return decode(codec, data, `the value of ${name}`);
+}
+
+/** A step or a child. It begins at once, and never pauses. */
+class Call extends Operation<unknown> {
+  constructor(execution: Execution, step: Prepared, undo: Prepared | undefined) {
+    super(execution, `the step "${step.name}"`);
+    try {
+      const op = execution.issue(step, undo);
+      if (op === undefined) return;
+      const { name, codec = json() } = step;
+      execution.listeners.set(op, (...result) => this.settle(() => resultOf(...result, name, codec)));
+    } catch (reason) {
+      this.fail(reason);
+    }
+  }
+}
+
+/** A sleep, or with a name the wait for an event. */
+class Wait<T> extends Operation<T> {
+  override hasWait = true;
+  #op: number | undefined;
+  #pausedAt: number | undefined;
+
+  constructor(
+    private readonly execution: Execution,
+    private readonly event: string | undefined,
+    private readonly codec: Codec<unknown>,
+    private left: number | null,
+    private readonly until?: number,
+  ) {
+    super(execution, event === undefined ? 'a sleep' : `the event "${event}"`);
+  }
+
+  protected override begin(): void {
+    const { execution, event, left } = this;
+    try {
+      const paused =
+        this.#pausedAt === undefined ? 0 : (execution.request<number>('now') ?? 0) - this.#pausedAt;
+      const ms = left === null ? null : Math.max(0, left - paused);
+      const sleep = this.until === undefined ? { sleep: ms } : { sleep_until: this.until };
+      this.#op = execution.request<number>(event === undefined ? sleep : { event: [event, ms] });
+    } catch (reason) {
+      return this.fail(reason);
+    }
+    if (this.#op !== undefined) execution.listeners.set(this.#op, (...result) => this.#end(...result));
+  }
+
+  #end(resolution: Resolution, data: Uint8Array): void {
+    this.settle(() => {
+      const value = resultOf(resolution, data, this.event ?? 'a sleep', this.codec);
+      return this.event === undefined ? undefined : value;
+    });
+  }
+
+  protected override pause(): void {
+    if (this.#op === undefined) return;
+    this.execution.listeners.delete(this.#op);
+    this.left = this.execution.request<number | null>({ withdraw: this.#op }) ?? null;
+    this.#pausedAt = this.execution.request<number>('now');
+  }
+}
+
+/**
+ * One run of a workflow, as its code sees it. The code is replayed after every wait or crash, so it must issue
+ * the same operations each time. Keep I/O, clocks and random values in steps, and await nothing but these
+ * operations.
+ */
+export class Run {
+  readonly #execution: Execution;
+
+  /** @internal */
+  constructor(execution: Execution) {
+    this.#execution = execution;
+  }
+
+  get id(): string {
+    return this.#execution.id;
+  }
+
+  /** May be empty. */
+  get key(): Uint8Array {
+    return this.#execution.key;
+  }
+
+  /**
+   * Calls a function of this worker, and records its result as JSON. The function runs at least once, and is
+   * retried unless it throws `Fail`.
+   */
+  step<O>(
+    name: string,
+    call: () => O,
+    argument?: undefined,
+    options?: LocalStepOptions<undefined>,
+  ): Promise<Recorded<Awaited<O>>>;
+  step<A, O>(
+    name: string,
+    call: (argument: A) => O,
+    argument: A,
+    options?: LocalStepOptions<A>,
+  ): Promise<Recorded<Awaited<O>>>;
+  /** Publishes a message, and waits until any consumer of the queue has acknowledged it. */
+  step<T, R = unknown>(queue: Queue<T>, value: NoInfer<T>, options?: QueueStepOptions<T, R>): Promise<R>;
+  step<T, R = unknown>(
+    queue: string,
+    value?: T extends (...args: never) => unknown ? never : T,
+    options?: QueueStepOptions<T, R>,
+  ): Promise<R>;
+  step(target: unknown, ...rest: unknown[]): Promise<unknown> {
+    if (typeof rest[0] !== 'function') {
+      const [value, options] = rest as [unknown, QueueStepOptions<unknown, unknown>?];
+      return this.#issue(prepareCall(this.#execution.engine, target, value, options), value, options);
+    }
+    const [call, argument, options] = rest as [(it: unknown) => unknown, unknown, LocalStepOptions<unknown>?];
+    return this.#issue(prepareLocal(target as string, call, argument, options), argument, options);
+  }
+
+  /** Starts a run of a workflow, and waits for its result. It is cancelled if this run is, or fails. */
+  child<I, O>(workflow: Child<I, O>, input: NoInfer<I>, options?: QueueStepOptions<I, O>): Promise<O>;
+  child<I, R = unknown>(workflow: string, input?: I, options?: QueueStepOptions<I, R>): Promise<R>;
+  child(
+    workflow: Child<unknown, unknown> | string,
+    input: unknown,
+    options?: QueueStepOptions<unknown, unknown>,
+  ) {
+    const target = typeof workflow === 'string' ? workflow : workflow?.queue;
+    return this.#issue(prepareCall(this.#execution.engine, target, input, options, true), input, options);
+  }
+
+  #issue(step: Prepared, argument: unknown, options?: QueueStepOptions<unknown, unknown>): Promise<unknown> {
+    return new Call(this.#execution, step, prepareUndo(this.#execution.engine, argument, options));
+  }
+
+  /** Waits for so many milliseconds, without occupying a worker. A negative number counts as 0. */
+  sleep(milliseconds: number): Operation<void> {
+    return new Wait(this.#execution, undefined, json(), duration(milliseconds, 'the duration'));
+  }
+
+  /** Waits until this time by the cluster's clock. */
+  sleepUntil(time: Date): Operation<void> {
+    return new Wait(this.#execution, undefined, json(), null, check.date(time, 'the time'));
+  }
+
+  /** Waits for the next signal of an event, which may have come earlier. */
+  event<T = unknown>(name: string, options?: EventOptions<T>): Operation<T> {
+    const timeout = eventOptions(options).timeout as number | undefined;
+    const codec = json(options?.validate);
+    return new Wait(this.#execution, check.nonEmpty(name, 'name'), codec, timeout ?? null);
+  }
+
+  /** Returns the results in order. If some branches fail, it rejects like the first, once all have ended. */
+  all<const B extends readonly unknown[]>(
+    branches: B,
+  ): Operation<{ -readonly [K in keyof B]: ResultOf<B[K]> }> {
+    return new Group(this.#execution, listed(branches), false);
+  }
+
+  /**
+   * Returns the result of the first branch to end. A branch is an operation, its `then`, `catch` or `finally`,
+   * or a function to call. The others stop at their current `await` and take no signal, but their steps go on.
+   */
+  any<const B extends readonly unknown[]>(branches: B): Operation<ResultOf<B[number]>> {
+    if (listed(branches).length === 0) check.expected('the branches', 'at least one');
+    const group = new Group<ResultOf<B[number]>>(this.#execution, branches, true);
+    // Not thrown, because the promise would go on after a `catch`.
+    if (group.hasPromise) this.#execution.endWithBug(invalid(PLAIN_BRANCH));
+    return group;
+  }
+
+  /** The time of the last result that the code has received, by the cluster's clock. */
+  now(): Date {
+    return new Date(this.#execution.request<number>('now') ?? 0);
+  }
+
+  /** A number from 0 up to but excluding 1, which is the same in each replay. It is not secret. */
+  random(): number {
+    return this.#execution.request<number>('random') ?? Math.random();
+  }
+
+  /** A random UUID, like `random`. */
+  uuid(): string {
+    return this.#execution.request<string>('uuid') ?? '';
+  }
+
+  /** Whether this run takes a new branch of the code. False if it had already passed this point. */
+  patched(name: string): boolean {
+    return this.#execution.request<boolean>({ patched: check.nonEmpty(name, 'name') }) ?? false;
+  }
+
+  /**
+   * Begins the run again with a new input and an empty journal. It keeps its id, its key and its unread
+   * signals, but no undo. The promise never settles.
+   */
+  restart(input?: unknown): Promise<never> {
+    this.#execution.endWith('restart', input);
+    return never();
+  }
+}
+
+function listed(branches: readonly unknown[]): readonly unknown[] {
+  const isBranch = (it: unknown) =>
+    it instanceof Operation || it instanceof Promise || typeof it === 'function';
+  if (Array.isArray(branches) && branches.every(isBranch)) return branches as unknown[];
+  return check.expected('the branches', 'an array of operations, promises or functions');
+}

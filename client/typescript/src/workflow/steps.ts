@@ -1,0 +1,189 @@
+// Turns the arguments of `Run.step` into a request for the engine.
+import { isDate, isPromise } from 'node:util/types';
+import * as check from '../check';
+import { type Codec, json } from '../codec';
+import type { Engine } from '../engine';
+import { invalid } from '../failure';
+import { stringify } from '../json';
+import { messageChecks, type MessageOptions, outgoing } from '../message';
+import { Packer } from '../packer';
+import { Queue } from '../queue';
+import { Operation } from './operation';
+
+/**
+ * A function, a queue or its name. It gets the step's argument if the step succeeds and the run then fails. On a
+ * queue, it also gets the key, subject and headers of the step's message.
+ */
+export type Undo<A> = ((argument: A) => unknown) | Queue<A> | string;
+
+export interface LocalStepOptions<A> {
+  undo?: Undo<A>;
+  /** The step rejects with `StepFailed` after this many. By default, the workflow's limit parks the run. */
+  attempts?: number;
+  /** The first and the longest delay between attempts, in milliseconds. Default: the workflow's. */
+  backoff?: readonly [first: number, longest: number];
+  /**
+   * Milliseconds after which `Step.signal` aborts. The attempt still lasts until the function ends. It has then
+   * failed, unless the function returns a result without having used the signal.
+   */
+  timeout?: number;
+}
+
+export interface QueueStepOptions<A, R> extends Pick<
+  MessageOptions,
+  'id' | 'key' | 'subject' | 'headers' | 'priority'
+> {
+  undo?: Undo<A>;
+  /** By which replays find its result. Default: that of the queue. */
+  name?: string;
+  /** The one whose acknowledgement ends the step. Default: `default`. */
+  subscription?: string;
+  /** The message's time to live, in milliseconds. The step fails if it expires. */
+  timeout?: number;
+  /** Gets the parsed result, and returns it or throws. */
+  validate?: (value: unknown) => R;
+}
+
+/** @internal What a local step calls. */
+export interface Body {
+  call: () => unknown;
+  keepsResult: boolean;
+  timeout?: number | undefined;
+}
+
+/** @internal */
+export interface Prepared {
+  name: string;
+  wire: object;
+  data?: Buffer | undefined;
+  codec?: Codec<unknown>;
+  body?: Body;
+}
+
+/** @internal The time until a deadline is negative once that has passed. */
+export const duration: check.Check<number> = (value, name) =>
+  check.millis(typeof value === 'number' ? Math.max(0, value) : value, name);
+
+const undo: check.Check<void> = (value, name) => {
+  if (typeof value === 'function' || typeof value === 'string' || value instanceof Queue) return;
+  check.expected(name, 'a function, a queue or its name');
+};
+const localChecks = {
+  undo,
+  attempts: check.integer(1, 2 ** 32 - 1),
+  backoff: check.millisPair,
+  timeout: duration,
+};
+const localOptions = check.shape<LocalStepOptions<unknown>>(localChecks);
+const { id, key, subject, headers, priority } = messageChecks;
+const queueOptions = check.shape<QueueStepOptions<unknown, unknown>>({
+  ...{ id, key, subject, headers, priority },
+  undo,
+  name: check.nonEmpty,
+  subscription: check.string,
+  timeout: duration,
+  validate: check.callback,
+});
+
+/** `undefined` for a value that is not data. Replays then cannot notice that it has changed. */
+function fingerprint(value: unknown): string | undefined {
+  try {
+    return stringify(value);
+  } catch {
+    return undefined;
+  }
+}
+
+function copyOf(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(copyOf);
+  if (isDate(value)) return new Date(+value);
+  if (!value || Object.getPrototypeOf(value) !== Object.prototype) return value;
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyOf(item)]));
+}
+
+/** Each attempt gets its own copy of data, because a replay would not repeat the changes that it makes. */
+function bind(target: (argument: unknown) => unknown, argument: unknown, isData: boolean): () => unknown {
+  const kept = isData ? copyOf(argument) : argument;
+  return () => target(isData ? copyOf(kept) : kept);
+}
+
+/** Data may have the same keys, so it also takes a function as `undo`, or a target without a parameter. */
+function looksLikeOptions(argument: unknown, target: (argument: unknown) => unknown): boolean {
+  if (!argument || Object.getPrototypeOf(argument) !== Object.prototype) return false;
+  const keys = Object.keys(argument);
+  if (keys.length === 0 || !keys.every((it) => Object.hasOwn(localChecks, it))) return false;
+  const { undo } = argument as LocalStepOptions<unknown>;
+  return typeof undo === 'function' || undo instanceof Queue || target.length === 0;
+}
+
+/** @internal */
+export function prepareLocal(
+  name: string,
+  target: (argument: unknown) => unknown,
+  argument: unknown,
+  options: LocalStepOptions<unknown> | undefined,
+): Prepared {
+  if (options === undefined && looksLikeOptions(argument, target)) {
+    throw invalid("a step's options come after its argument: run.step(name, call, undefined, options)");
+  }
+  const { attempts, backoff_ms, timeout } = localOptions(options);
+  const packer = new Packer();
+  const text = fingerprint(argument);
+  const wire = { attempts, backoff_ms, argument: text === undefined ? null : packer.add(text) };
+  const body = {
+    call: bind(target, argument, text !== undefined),
+    keepsResult: true,
+    timeout: timeout as number | undefined,
+  };
+  return { name: check.nonEmpty(name, "a step's name"), wire, data: packer.data, body };
+}
+
+/** @internal */
+export function prepareCall(
+  engine: Engine,
+  target: unknown,
+  value: unknown,
+  options?: QueueStepOptions<unknown, unknown>,
+  isChild = false,
+): Prepared {
+  if (typeof target !== 'string' && !(target instanceof Queue)) {
+    check.expected("a step's first argument", 'its name or a queue');
+  }
+  if (isPromise(value) || value instanceof Operation) {
+    throw invalid(
+      "a step's value is a promise; await it, or pass a function without calling it: run.step(name, call, argument)",
+    );
+  }
+  const queue = check.nonEmpty(typeof target === 'string' ? target : target.name, 'the queue name');
+  const codec = typeof target === 'string' ? json() : (target.codec as Codec<unknown>);
+  const packer = new Packer();
+  const { name, subscription, timeout, ...message } = outgoing(
+    engine,
+    packer,
+    codec,
+    value ?? null,
+    options,
+    queueOptions,
+  );
+  const call = {
+    queue,
+    subscription,
+    content_type: codec.contentType,
+    message: { ...message, ttl_ms: timeout },
+    is_child: isChild,
+  };
+  const wire = { argument: message.body, call };
+  return { name: (name as string) ?? queue, wire, data: packer.data, codec: json(options?.validate) };
+}
+
+/** @internal */
+export function prepareUndo(
+  engine: Engine,
+  argument: unknown,
+  { undo: target, key, subject, headers }: QueueStepOptions<unknown, unknown> = {},
+): Prepared | undefined {
+  if (target === undefined) return undefined;
+  if (typeof target !== 'function') return prepareCall(engine, target, argument, { key, subject, headers });
+  const call = bind(target, argument, fingerprint(argument) !== undefined);
+  return { name: 'undo', wire: {}, body: { call, keepsResult: false } };
+}
