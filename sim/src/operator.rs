@@ -18,6 +18,7 @@ use crate::interpose;
 use crate::plan::{Action, Ending, Layout};
 use crate::seed::Rng;
 use crate::workload::flows::{self, Book, LEDGER};
+use crate::workload::runs;
 use crate::world::World;
 
 /// Some calls wait for other shards.
@@ -354,6 +355,10 @@ impl JobContext {
             })
             .await;
             self.create_ledger(rng).await;
+        }
+        if self.book.open().has_runs {
+            let create = async || runs::create_queues(&self.home(), layout).await;
+            self.retry_until_ok("create the workflow", create).await;
         }
         if let Some(tight) = layout.tight {
             self.set_quotas(tight.quotas, tight.keys).await;

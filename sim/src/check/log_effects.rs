@@ -518,6 +518,9 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::ConsumerFenced { .. } => "CONSUMER_FENCED",
         Refusal::StaleLease => "STALE_LEASE",
         Refusal::NeverLeased => "NEVER_LEASED",
+        Refusal::UnknownRun { .. } => "UNKNOWN_RUN",
+        Refusal::RunFinished { .. } => "RUN_FINISHED",
+        Refusal::JournalFull { .. } => "JOURNAL_FULL",
     }
 }
 

@@ -251,6 +251,7 @@ mod tests {
             queue_id: 1,
         };
         Parcel {
+            address: None,
             way,
             messages: vec!["a".into()],
             is_forwarded: false,

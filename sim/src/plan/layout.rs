@@ -59,6 +59,8 @@ pub(crate) struct Layout {
     pub(crate) tight: Option<Tight>,
     /// Whether clients run [workflows](crate::workload::flows) in the first namespace.
     pub(crate) has_flows: bool,
+    /// Whether they also use [durable ones](crate::workload::runs), if the format has them.
+    pub(crate) has_runs: bool,
     pub(crate) ending: Ending,
 }
 
@@ -72,6 +74,7 @@ impl Default for Layout {
             has_data_nodes: false,
             tight: None,
             has_flows: false,
+            has_runs: false,
             ending: Ending::Calm,
         }
     }
@@ -102,9 +105,12 @@ impl Layout {
             .ending
             .unwrap_or(if draws { ending } else { Ending::Calm });
         layout.has_data_nodes |= layout.ending == Ending::Down;
+        let wants_runs = profile.actors.contains(&Actor::Runs);
         layout.has_flows = profile.actors.contains(&Actor::Flows)
+            || wants_runs
             || layout.ending != Ending::Calm
             || draws && (layout.is_sharded() || rng.percent(30));
+        layout.has_runs = wants_runs || layout.has_flows && !profile.plain;
         layout
     }
 

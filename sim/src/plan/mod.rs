@@ -39,6 +39,8 @@ const EVERY_MS_MAX: u64 = 16_000;
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
+/// The first format version with durable workflows.
+const WORKFLOWS_VERSION: u32 = 7;
 /// The first format version with data shards and all quotas.
 const SHARDS_VERSION: u32 = 6;
 /// The first with fan-ins and events that span partitions.
@@ -351,6 +353,11 @@ impl Plan {
 
     pub(crate) fn joins_span_partitions(&self) -> bool {
         self.first_version() >= JOINS_VERSION
+    }
+
+    /// Whether clients use durable workflows, which an older format lacks.
+    pub(crate) fn has_runs(&self) -> bool {
+        self.layout.has_runs && self.first_version() >= WORKFLOWS_VERSION
     }
 
     /// The format version that the cluster starts with. An upgrade may start from any.

@@ -86,6 +86,7 @@ pub(crate) enum Actor {
     Copy,
     Exchanges,
     Flows,
+    Runs,
 }
 
 impl FromStr for Profile {

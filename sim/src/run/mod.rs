@@ -180,6 +180,8 @@ impl Run {
         let book = workload.book();
         book.open().local_joins =
             (!plan.joins_span_partitions()).then_some(plan.layout.partitions.max(1));
+        book.open().has_runs = plan.has_runs();
+        book.open().runs.has_quotas = plan.layout.tight.is_some();
         let operator = Operator::start(&plan.layout, &book, &mut world, &history);
         Run {
             seed: options.seed,
@@ -363,7 +365,7 @@ impl Run {
         let simulated = self.world.elapsed();
         let data = self.data_hash();
         let mut violations = self.checker.borrow().violations().to_vec();
-        violations.extend_from_slice(self.book.open().violations());
+        violations.extend(self.book.open().violations());
         violations.append(&mut self.late);
         let mut summary = Summary {
             seed: self.seed,

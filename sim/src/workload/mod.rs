@@ -3,7 +3,7 @@
 //! `plan.rs` configures the clients, `actors/` implements their behaviour, and `operations/` wraps
 //! each call. Each simulated process runs several clients, and occasionally crashes and restarts.
 //! `outbox.rs` holds the producer state that survives a crash. `site.rs` spreads the clients over
-//! the layout, and `flows/` has workflows.
+//! the layout, `flows/` has chains of transactions, and `runs/` has durable workflows.
 
 mod actors;
 mod body;
@@ -14,6 +14,7 @@ mod outbox;
 mod peekable_random;
 mod plan;
 mod profile;
+pub(crate) mod runs;
 mod settle;
 mod site;
 mod stats;

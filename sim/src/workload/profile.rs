@@ -32,6 +32,13 @@ impl WorkloadPlan {
         if plan.layout.has_flows {
             plan.add(vec![Role::Flows(Duty::Submit), Role::Flows(Duty::Serve)]);
         }
+        if plan.layout.has_runs {
+            // Each of two processes has a worker, so that runs move between them.
+            plan.add(vec![
+                Role::Flows(Duty::ServeRuns),
+                Role::Flows(Duty::SubmitRuns),
+            ]);
+        }
         // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored
         // rows.
         if plan.layout.limits_bytes() {
@@ -199,7 +206,7 @@ impl WorkloadPlan {
             Actor::Copy => vec![Role::Copying(CopyingPlan { every_ms }); 2],
             Actor::Exchanges => vec![Role::Routing(every_ms); 3],
             // `Layout::has_flows` adds these roles.
-            Actor::Flows => Vec::new(),
+            Actor::Flows | Actor::Runs => Vec::new(),
         }
     }
 }

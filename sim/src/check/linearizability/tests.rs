@@ -261,6 +261,7 @@ fn scenario() -> Scenario {
     scenario.publish(1, 1);
     scenario.publish(2, 2);
     let attach = Attach {
+        executes_runs: false,
         namespace: DEFAULT.into(),
         queue: "q".into(),
         subscription: String::new(),

@@ -24,6 +24,7 @@ use crate::interpose;
 use crate::summary::Counts;
 use crate::violation::{Sort, Violation};
 use crate::workload::context;
+use crate::workload::runs::Ledger;
 
 /// What an item does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -138,6 +139,9 @@ pub(crate) struct Pages {
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
     checked_for_progress: u64,
+    /// Whether clients also use durable workflows.
+    pub(crate) has_runs: bool,
+    pub(crate) runs: Ledger,
 }
 
 /// A shared handle to the workflow records. It has a lock because handlers run in their own tasks.
@@ -346,8 +350,8 @@ impl Pages {
     }
 
     /// The violations found while the items ran.
-    pub(crate) fn violations(&self) -> &[Violation] {
-        &self.violations
+    pub(crate) fn violations(&self) -> Vec<Violation> {
+        [&self.violations, self.runs.violations()].concat()
     }
 
     fn must_finish(&self, item: &Item) -> bool {
@@ -365,6 +369,7 @@ impl Pages {
             .iter()
             .filter(|item| item.began < before && item.output.is_some())
             .count()
+            + self.runs.finished(before)
     }
 
     /// Reports items that began before `before` and must still finish, at most one per check.
@@ -382,7 +387,11 @@ impl Pages {
         }
         let describe =
             |(check, number)| self.violation(Sort::Safety, "P1", check, number, "never finishes");
-        first.into_iter().map(describe).collect()
+        first
+            .into_iter()
+            .map(describe)
+            .chain(self.runs.unfinished(before))
+            .collect()
     }
 
     /// The items of a period that use the ledger and none of these partitions, and were not
@@ -447,16 +456,22 @@ impl Pages {
             .iter_mut()
             .for_each(|item| item.is_void |= item.touches(&partitions));
         self.losing = partitions;
+        self.runs.lose();
     }
 
     pub(crate) fn repaired(&mut self) {
         self.losing.clear();
+        self.runs.repaired();
     }
 
     /// The number of items that each check examined.
     pub(crate) fn by_check(&self) -> Counts {
         let mut counts = Counts::from([("flow-progress".to_owned(), self.checked_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));
+        counts.insert(
+            "run-replay".into(),
+            self.runs.finished(Duration::MAX) as u64,
+        );
         for item in self
             .items
             .iter()

@@ -18,6 +18,7 @@ pub(crate) use book::Book;
 pub(super) use serve::serve;
 
 use super::context::Cx;
+use super::runs;
 use crate::plan::Layout;
 use crate::seed::Rng;
 
@@ -41,6 +42,8 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum Duty {
     Submit,
     Serve,
+    SubmitRuns,
+    ServeRuns,
 }
 
 /// The body of every message.
@@ -59,15 +62,21 @@ impl Note {
 }
 
 pub(super) async fn run(cx: Cx, duty: Duty, rng: Rng) {
+    let has_runs = cx.shared.book.open().has_runs;
     match duty {
         Duty::Submit => submit::run(&cx, rng).await,
-        Duty::Serve => {
-            tokio::select! {
-                biased;
-                () = cx.pause(Duration::MAX) => {}
-                () = serve(&cx) => {}
-            }
-        }
+        Duty::Serve => until_stopped(&cx, serve(&cx)).await,
+        Duty::SubmitRuns if has_runs => runs::submit(&cx, rng).await,
+        Duty::ServeRuns if has_runs => until_stopped(&cx, runs::serve(&cx)).await,
+        Duty::SubmitRuns | Duty::ServeRuns => {}
+    }
+}
+
+async fn until_stopped(cx: &Cx, work: impl Future<Output = ()>) {
+    tokio::select! {
+        biased;
+        () = cx.pause(Duration::MAX) => {}
+        () = work => {}
     }
 }
 

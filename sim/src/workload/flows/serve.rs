@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use quorate_client::{Client, Job, Message, Transaction};
 use tokio::time::{sleep, timeout};
 
 use super::book::{Book, Kind};
 use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS, RESULTS, SESSION_TIMEOUT, submit};
 use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
+use crate::workload::runs;
 
 /// The clients' default.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -51,7 +52,8 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
         }
     });
     let sinks = ledgers.chain([results, journal]).map(Sink::run);
-    futures::join!(join_all(workers), join_all(sinks));
+    let runs = OptionFuture::from(book.open().has_runs.then(|| Box::pin(runs::serve(cx))));
+    futures::join!(join_all(workers), join_all(sinks), runs);
 }
 
 async fn work(client: &Client, book: &Book, queue: &str) {

@@ -1,0 +1,107 @@
+//! Starts, signals and cancels runs. Each has a task of its own, so one that waits does not delay
+//! the next.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_client::{Client, Message, Signal, Workflow};
+use tokio::time::sleep;
+
+use super::WORKFLOW;
+use super::script::{EVENT, Note, Script};
+use crate::seed::Rng;
+use crate::workload::context::Cx;
+use crate::workload::flows::Book;
+
+const TIMEOUT: Duration = Duration::from_secs(8);
+const RUN_EVERY_MS: (u64, u64) = (150, 600);
+const KEYS: u64 = 4;
+/// Signals, cancellations and repeated starts come within this time after the start.
+const FOLLOW_UP_MS: u64 = 1500;
+
+pub(in crate::workload) async fn submit(cx: &Cx, mut rng: Rng) {
+    let client = cx.client.with_timeout(TIMEOUT);
+    while !cx.stopping() {
+        let submitter = Submitter {
+            workflow: client.workflow_ref(WORKFLOW),
+            client: client.clone(),
+            book: cx.shared.book.clone(),
+        };
+        tokio::task::spawn_local(Box::pin(submitter.one_run(rng.fork())));
+        cx.think(&mut rng, RUN_EVERY_MS).await;
+    }
+}
+
+struct Submitter {
+    client: Client,
+    workflow: Workflow<Script, usize>,
+    book: Book,
+}
+
+impl Submitter {
+    async fn one_run(self, mut rng: Rng) {
+        let key = rng.percent(60).then(|| rng.below(KEYS));
+        let number = self.book.open().runs.register(key);
+        let mut register_child = || self.book.open().runs.register(None);
+        let script = Script::draw(&mut rng, number, Some(&mut register_child));
+        self.start(&script).await;
+        let count = rng.below(3) as usize;
+        let signals = Vec::from_iter((0..count).map(|nth| self.signal(number, nth, rng.fork())));
+        let mut delay = |percent| {
+            let ms = rng.below(FOLLOW_UP_MS);
+            rng.percent(percent).then(|| Duration::from_millis(ms))
+        };
+        let cancel_after = delay(35);
+        let repeat_after = delay(30);
+        let cancel = async {
+            sleep(cancel_after?).await;
+            let id = self.book.open().runs.cancelling(number);
+            self.workflow.cancel(id).await.ok()
+        };
+        let repeat = async {
+            sleep(2 * repeat_after?).await;
+            self.start(&script).await;
+            Some(())
+        };
+        futures::join!(join_all(signals), Box::pin(cancel), Box::pin(repeat));
+    }
+
+    async fn start(&self, script: &Script) {
+        let id = self.book.open().runs.id(script.run);
+        let message = Message::new(script.clone()).id(id.id).key(id.key);
+        if let Ok(started) = self.workflow.start(message).await {
+            self.book.open().runs.started(script.run, started.duplicate);
+        }
+    }
+
+    /// Sends it directly, or in a transaction that may have to relay it. Half of the calls lack the
+    /// run's key, and so search the partitions.
+    async fn signal(&self, run: usize, nth: usize, mut rng: Rng) {
+        let within_ms = *rng.pick(&[1, FOLLOW_UP_MS]);
+        sleep(Duration::from_millis(rng.below(within_ms))).await;
+        let mut id = self.book.open().runs.id(run);
+        if rng.percent(50) {
+            id.key.clear();
+        }
+        let event = Signal::from(EVENT).id(nth.to_string());
+        let note = Note::Signal { run, nth };
+        for _ in 0..rng.between(1, 2) {
+            let is_confirmed = match rng.percent(50) {
+                true => self
+                    .workflow
+                    .signal(id.clone(), event.clone(), &note)
+                    .await
+                    .is_ok(),
+                false => {
+                    let transaction = self.client.transaction();
+                    let signal =
+                        transaction.signal_run(&self.workflow, id.clone(), event.clone(), &note);
+                    signal.commit().await.is_ok()
+                }
+            };
+            if is_confirmed {
+                self.book.open().runs.signalled(run, nth);
+            }
+        }
+    }
+}
