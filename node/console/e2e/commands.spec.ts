@@ -1,21 +1,6 @@
 // The commands that the console shows are run by a shell, against the tests' cluster.
-import { execFile } from 'node:child_process';
-import { promisify } from 'node:util';
-import type { Page } from '@playwright/test';
-import { binary } from './support/cluster';
+import { AWKWARD, runShown } from './support/shell';
 import { button, dialog, expect, field, link, row, submit, test } from './support/test';
-
-const AWKWARD = `-it's "$(echo x)" \`echo y\` \\n; * ! я`;
-
-async function runShown(page: Page, kind: 'CLI' | 'curl' = 'CLI') {
-  const line = await page.locator(`[data-code="${kind}"]`).textContent();
-  // Without the address, the command would go to whatever listens on the default port.
-  expect(line).toContain('http://127.0.0.1:');
-  const env = { PATH: process.env.PATH, BIN: binary() };
-  const { stdout } = await promisify(execFile)('bash', ['-c', `quorate() { "$BIN" "$@"; }\n${line}`], { env });
-  await page.keyboard.press('Escape');
-  return stdout;
-}
 
 test('publishing keeps text as text', async ({ page, api, open }) => {
   const body = `${AWKWARD}\n\x1b[2J`;

@@ -2,6 +2,8 @@ import type { Page } from '@playwright/test';
 import { Api } from './support/api';
 import { button, dialog, expect, expectAccessible, field, link, rows, test } from './support/test';
 
+const LONG_ID = 'r'.repeat(120);
+
 /** Each screen, with a text that appears once it has its data. */
 const SCREENS = {
   '': 'order',
@@ -17,6 +19,10 @@ const SCREENS = {
   'queues/orders/settings': '64KiB',
   'queues/orders/options': '–',
   'search?text=order-1042': 'Traceback',
+  workflows: 'checkout',
+  'workflows/checkout': 'o-7',
+  'workflows/checkout/o-7': 'payment',
+  [`workflows/checkout/${LONG_ID}`]: 'o-7',
   exchanges: 'amq.topic',
   'publish?queue=orders': 'quorate publish',
   schedules: 'nightly',
@@ -42,6 +48,8 @@ async function tour(
     { body: 'reminder', delay_ms: 3_600_000 },
   );
   await api.receive('orders');
+  for (const id of ['o-7', LONG_ID]) await api.startRun('checkout', id, { note: 'x'.repeat(500) }, 'k'.repeat(200));
+  await api.call('POST', 'workflows/checkout/runs/o-7/events/payment', { ok: true });
   await api.call('PUT', 'kv/stock', 14);
   await api.call('PUT', 'schedules/nightly', { queue: 'orders', cron: '0 3 1 1 *', message: { body: 'report' } });
   for (const [place, text] of Object.entries(SCREENS)) {

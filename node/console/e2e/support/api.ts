@@ -78,6 +78,11 @@ export class Api {
   setOptions = (queue: string, options: Schemas['SubscriptionOptions']) =>
     this.call('PUT', `queues/${queue}/subscriptions/default/options`, options);
 
+  startRun(workflow: string, id: string, input: unknown = null, key = '') {
+    const [name, run, query] = [workflow, id, key].map(encodeURIComponent);
+    return this.call('PUT', `workflows/${name}/runs/${run}${query && `?key=${query}`}`, input);
+  }
+
   /** The queue `orders`, in which the first of three messages of one key has failed. */
   async stuckOrder(key = 'order-1042') {
     await this.create('orders', { order: 'key', max_attempts: 3, on_exhausted: 'park-key', trace_bytes: 65_536 });

@@ -5,7 +5,7 @@ import { createServer, type AddressInfo } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { expect } from '@playwright/test';
-import { commit } from './steps';
+import { commit } from './grpc';
 
 export function binary(): string {
   if (!process.env.QUORATE_BIN) throw new Error('set QUORATE_BIN to the quorate binary');
@@ -81,10 +81,15 @@ export class Cluster {
     execFileSync(binary(), args, { env });
   }
 
-  /** Commits steps of fan-ins and events. */
-  async commit(namespace: string, ...steps: Buffer[]) {
+  /** Commits steps of fan-ins and events, or the record of a run. */
+  async commit(namespace: string, ...parts: Buffer[]) {
+    await commit(await this.leaderUrl(), namespace, parts);
+  }
+
+  /** For gRPC. */
+  async leaderUrl() {
     const [leader] = await this.roles();
-    await commit(`http://${this.address(leader, 'client')}`, namespace, steps);
+    return `http://${this.address(leader, 'client')}`;
   }
 
   async kill(name: string) {

@@ -1,12 +1,14 @@
 import { path, type Params } from '../lib/query';
 import { route } from '../state/route.svelte';
-import type { Source } from './types';
+import type { RunName, Source } from './types';
 
 export const exchangePath = (exchange: string) => path`exchanges/${exchange}`;
 export const queuePath = (queue: string) => path`queues/${queue}`;
 export const subPath = ({ queue, sub }: Source) => path`queues/${queue}/subscriptions/${sub}`;
 export const messagePath = (queue: string, position: number | string) => path`queues/${queue}/messages/${position}`;
 export const idPath = (queue: string, id: string) => path`queues/${queue}/ids/${id}`;
+export const runsPath = (workflow: string) => path`workflows/${workflow}/runs`;
+export const runPath = ({ workflow, id }: RunName) => path`workflows/${workflow}/runs/${id}`;
 
 export const unlessDefault = (name: string) => (name === 'default' ? undefined : name);
 

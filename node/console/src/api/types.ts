@@ -20,6 +20,8 @@ export type Problem = Schemas['Problem'];
 export type Progress = Schemas['Progress'];
 export type Queue = Schemas['Queue'];
 export type QueueSettings = Schemas['QueueSettings'];
+export type Run = Schemas['Run'];
+export type RunState = Schemas['RunState'];
 export type Schedule = Schemas['Schedule'];
 export type Shard = Schemas['Shard'];
 export type State = Schemas['State'];
@@ -38,6 +40,23 @@ export type Status = Omit<Schemas['MessageStatus'], 'progress' | 'result'> & { p
 
 /** What a search found in one subscription. */
 export type Matches = Omit<Schemas['SubscriptionMatches'], 'status'> & { status?: Status };
+
+/** The value is JSON text, as in a status. */
+export type TimelineEntry = Omit<Schemas['TimelineEntry'], 'value'> & { value?: string };
+
+/** A run with a page of its journal. The result is JSON text. */
+export type RunPage = Omit<Schemas['RunTimeline'], 'result' | 'timeline'> & {
+  result?: string;
+  timeline: TimelineEntry[];
+};
+
+export interface RunName {
+  workflow: string;
+  id: string;
+  key?: string | null;
+  /** Runs with different keys can have the same id in different partitions. */
+  partition?: number | null;
+}
 
 /** Names a subscription. */
 export interface Source {

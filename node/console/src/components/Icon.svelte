@@ -2,6 +2,7 @@
   const PATHS = {
     overview: 'M3 12h4l3-8 4 16 3-8h4',
     queues: 'M4 5h16v4H4zM4 13h16M4 17h16M4 21h10',
+    workflows: 'M3 3h7v7H3zM14 14h7v7h-7zM6.500 10v7.500H14M10 6.500h7.500V14',
     exchanges: 'M3 12h6l5-6h7M9 12l5 6h7M18 3l3 3-3 3M18 15l3 3-3 3',
     publish: 'M21 3 10 14M21 3l-7 18-4-7-7-4z',
     schedules: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2',

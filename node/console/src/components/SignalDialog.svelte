@@ -4,6 +4,7 @@
   import { signal, type EventName } from '../api/commands/events';
   import type { Schemas } from '../api/types';
   import { t } from '../i18n';
+  import { isJson } from '../lib/values';
   import ActionDialog from './ActionDialog.svelte';
   import Dialog from './Dialog.svelte';
   import Field from './Field.svelte';
@@ -18,14 +19,7 @@
   const title = $derived(t('signal.title', { name: event.name }));
   const json = $derived(value.trim() || 'null');
   const command = $derived(signal(event, json));
-  const isJson = $derived.by(() => {
-    try {
-      JSON.parse(json);
-      return true;
-    } catch {
-      return false;
-    }
-  });
+  const isValid = $derived(isJson(json));
 
   async function perform() {
     const answer = await send<Schemas['Signalled']>(command.call);
@@ -44,10 +38,10 @@
     verb={t('signal.verb')}
     {command}
     {perform}
-    disabled={!isJson}
+    disabled={!isValid}
     onclose={() => outcome || onclose()}
   >
     <p>{t('signal.text')}</p>
-    <Field label={t('signal.value')} hint={t(isJson ? 'signal.hint' : 'signal.notJson')} rows={4} bind:value />
+    <Field label={t('signal.value')} hint={t(isValid ? 'signal.hint' : 'signal.notJson')} rows={4} bind:value />
   </ActionDialog>
 {/if}

@@ -6,6 +6,8 @@
   import ExchangeScreen from '../screens/exchanges/ExchangeScreen.svelte';
   import QueueScreen from '../screens/queue/QueueScreen.svelte';
   import Search from '../screens/search/Search.svelte';
+  import RunScreen from '../screens/workflows/RunScreen.svelte';
+  import WorkflowScreen from '../screens/workflows/WorkflowScreen.svelte';
   import { poll } from '../state/poll.svelte';
   import { link, route } from '../state/route.svelte';
   import { session } from '../state/session.svelte';
@@ -23,7 +25,8 @@
   const id = $derived(route.segments[0] || 'overview');
   const screen = $derived(SCREENS.find((it) => it.id === id));
   const name = $derived(route.segments[1]);
-  const place = $derived([route.namespace, id, name].join('/'));
+  const run = $derived(id === 'workflows' ? route.segments[2] : undefined);
+  const place = $derived(JSON.stringify([route.namespace, id, name, run]));
 
   let main: HTMLElement;
   let showsHelp = $state(false);
@@ -47,6 +50,10 @@
         <QueueScreen {name} />
       {:else if name && id === 'exchanges'}
         <ExchangeScreen {name} />
+      {:else if name && run}
+        <RunScreen workflow={name} id={run} />
+      {:else if name && id === 'workflows'}
+        <WorkflowScreen workflow={name} />
       {:else if id === 'search'}
         <Search />
       {:else if screen}

@@ -13,11 +13,13 @@ import Publish from '../screens/publish/Publish.svelte';
 import Queues from '../screens/queues/Queues.svelte';
 import Schedules from '../screens/schedules/Schedules.svelte';
 import Users from '../screens/users/Users.svelte';
+import Workflows from '../screens/workflows/Workflows.svelte';
 
 /** `id` is the path, the icon and the title's key. `letter` follows `g` as the shortcut. */
 export const SCREENS = [
   { id: 'overview', letter: 'o', view: Overview },
   { id: 'queues', letter: 'q', view: Queues },
+  { id: 'workflows', letter: 'w', view: Workflows },
   { id: 'exchanges', letter: 'e', view: Exchanges },
   { id: 'publish', letter: 'p', view: Publish },
   { id: 'schedules', letter: 's', view: Schedules },

@@ -1,7 +1,7 @@
 import { exchangePath, queuePath, unlessDefault } from '../api/paths';
-import type { Source } from '../api/types';
+import type { RunName, Source } from '../api/types';
 import { keyOf, type Keyed } from '../lib/keys';
-import type { Params } from '../lib/query';
+import { path, type Params } from '../lib/query';
 import { link } from './route.svelte';
 
 /** Without a subscription, the screen picks `default`, or else the first. */
@@ -14,6 +14,10 @@ export const queueLink = (
 export const keyLink = (source: Source, keyed: Keyed) => queueLink(source, 'key', keyOf(keyed));
 
 export const exchangeLink = (exchange: string) => link(exchangePath(exchange));
+
+export const workflowLink = (workflow: string, params: Params = {}) => link(path`workflows/${workflow}`, params);
+
+export const runLink = ({ workflow, id, partition }: RunName) => link(path`workflows/${workflow}/${id}`, { partition });
 
 export const searchLink = (text: string) => link('search', { text });
 

@@ -1,6 +1,8 @@
 import { onUnauthorized, send } from '../api/client';
-import type { Identity } from '../api/types';
+import type { Identity, Permission } from '../api/types';
 import { toBase64, utf8 } from '../lib/bytes';
+import { permits } from '../lib/grants';
+import { route } from './route.svelte';
 
 export const session = $state<{ needsLogin: boolean; identity?: Identity }>({ needsLogin: false });
 
@@ -14,6 +16,13 @@ export function isAdmin(): boolean {
   if (!session.identity) return false;
   const { user } = session.identity;
   return !user || user.grants.some((it) => it.namespace === '*' && it.permissions.includes('admin'));
+}
+
+/** Whether the user has a permission on a queue of the selected namespace. */
+export function may(permission: Permission, queue: string): boolean {
+  if (!session.identity) return false;
+  const { user } = session.identity;
+  return !user || permits(user.grants, route.namespace, permission, queue);
 }
 
 export type Credentials = { user: string; password: string } | { token: string };

@@ -84,6 +84,7 @@ export const common = {
   'nav.theme': 'Theme',
   'nav.unknown': 'No such page',
   'nav.users': 'Users',
+  'nav.workflows': 'Workflows',
   'unit.b': '{n} B',
   'unit.gib': '{n} GiB',
   'unit.kib': '{n} KiB',

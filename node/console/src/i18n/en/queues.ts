@@ -91,6 +91,10 @@ export const queues = {
   'setting.on_full': 'When full',
   'setting.trace_bytes': 'Trace size',
   'setting.compression': 'Compression',
+  'setting.workflow': 'Workflow',
+  'setting.keep_runs_ms': 'Keep finished runs',
+  'setting.journal_entries': 'Maximum journal entries',
+  'setting.journal_bytes': 'Maximum journal size',
   // end generated
   'settings.danger': 'Irreversible actions',
   'settings.drops': 'Messages outside the retention bounds are removed at once, even if they are not processed.',

@@ -86,6 +86,7 @@ export const common: typeof english = {
   'nav.theme': 'Тема',
   'nav.unknown': 'Такой страницы нет',
   'nav.users': 'Пользователи',
+  'nav.workflows': 'Процессы',
   'unit.b': '{n} Б',
   'unit.gib': '{n} ГиБ',
   'unit.kib': '{n} КиБ',

@@ -6,5 +6,16 @@ import { kafka } from './kafka';
 import { messages } from './messages';
 import { partitions } from './partitions';
 import { queues } from './queues';
+import { workflows } from './workflows';
 
-export const ru = { ...common, ...queues, ...exchanges, ...joins, ...kafka, ...messages, ...partitions, ...admin };
+export const ru = {
+  ...common,
+  ...queues,
+  ...exchanges,
+  ...joins,
+  ...kafka,
+  ...messages,
+  ...partitions,
+  ...workflows,
+  ...admin,
+};

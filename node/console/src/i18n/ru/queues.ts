@@ -95,6 +95,10 @@ export const queues: typeof english = {
   'setting.on_full': 'При переполнении',
   'setting.trace_bytes': 'Размер трассировки',
   'setting.compression': 'Сжатие',
+  'setting.workflow': 'Процесс',
+  'setting.keep_runs_ms': 'Хранить завершённые запуски',
+  'setting.journal_entries': 'Предел записей журнала',
+  'setting.journal_bytes': 'Предел размера журнала',
   // end generated
   'settings.danger': 'Необратимые действия',
   'settings.drops': 'Сообщения за пределами правил хранения будут удалены сразу, даже необработанные.',

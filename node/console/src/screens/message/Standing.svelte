@@ -6,8 +6,7 @@
   import Block from '../../components/Block.svelte';
   import Time from '../../components/Time.svelte';
   import { t } from '../../i18n';
-  import { fromBase64, exactText, hexPage } from '../../lib/bytes';
-  import { prettyJson } from '../../lib/json';
+  import { valueText } from '../../lib/values';
   import { visible } from '../../lib/visible';
   import { waitOf, type Wait } from '../../lib/waits';
   import { ask } from '../../state/feedback.svelte';
@@ -37,13 +36,6 @@
   const isWaiting = $derived(wait?.phase === 'waiting');
   const origin = $derived(isWaiting ? undefined : originWords(wait, content));
   const dueLabel = $derived(isWaiting ? 'wait.timesOut' : 'status.due');
-
-  function report(name: 'progress' | 'result'): string | undefined {
-    const [json, base64] = [progress[name], progress[`${name}_base64`]];
-    if (!base64) return json && (prettyJson(json)?.reduce((all, token) => all + token.text, '') ?? json);
-    const bytes = fromBase64(base64);
-    return exactText(bytes) ?? hexPage(bytes, 0, bytes.length);
-  }
 
   const cancel = (id: string) =>
     ask({
@@ -82,7 +74,7 @@
   {@render children?.()}
   <Failures failures={progress.failures} />
   {#each ['progress', 'result'] as const as name (name)}
-    {const text = $derived(report(name))}
+    {const text = $derived(valueText(progress[name], progress[`${name}_base64`]))}
     {#if text}
       <div>
         <p class="muted">{t(`status.${name}`)}</p>

@@ -9,7 +9,7 @@
   import { t } from '../../i18n';
   import { duration } from '../../lib/units';
   import { visible } from '../../lib/visible';
-  import { queueLink } from '../../state/links';
+  import { queueLink, workflowLink } from '../../state/links';
   import { poll } from '../../state/poll.svelte';
   import { link, route, setParams } from '../../state/route.svelte';
   import MessageDrawer from '../message/MessageDrawer.svelte';
@@ -27,6 +27,7 @@
   );
   const view = $derived(route.segments[2] ?? '');
   const partitions = $derived(found.data?.settings.partitions);
+  const isWorkflow = $derived(found.data?.settings.workflow);
   let isAdding = $state(false);
 
   // A receipt's position is of partition 0, and does not say whether its queue has others.
@@ -53,6 +54,9 @@
   {/snippet}
   {#snippet actions()}
     {#if partitions && subs.length > 0}<PartitionSelect count={partitions} hasAll />{/if}
+    {#if isWorkflow}
+      <a class="button" href={workflowLink(name)}><Icon name="workflows" size={14} />{t('workflow.runs')}</a>
+    {/if}
     {#if sub}
       {const action = $derived(sub.paused ? 'resume' : 'pause')}
       <button onclick={() => askToSwitch({ queue: name, sub: sub.name }, action)}>{t(`sub.${action}`)}</button>
@@ -74,9 +78,11 @@
             }))}
           />
         {/if}
-        <button class="quiet small" onclick={() => (isAdding = true)}>
-          <Icon name="plus" size={14} />{t('sub.add')}
-        </button>
+        {#if !isWorkflow}
+          <button class="quiet small" onclick={() => (isAdding = true)}>
+            <Icon name="plus" size={14} />{t('sub.add')}
+          </button>
+        {/if}
       </div>
       {#each queue.warnings as warning, index (index)}<p class="notice warn" lang="en">{visible(warning)}</p>{/each}
       <Unavailable partitions={sub?.unavailable_partitions} />

@@ -7,10 +7,12 @@
   import { go, link } from '../../state/route.svelte';
   import { DELIVERY, LIMITS, STORAGE } from './fields';
   import SettingsCard from './SettingsCard.svelte';
+  import { supported } from './supported';
 
   let { queue, sub }: { queue: Queue; sub?: Subscription } = $props();
 
   const name = $derived(queue.name);
+  const isWorkflow = $derived(Boolean(queue.settings.workflow));
   // The API has 0 for an option that is not set.
   const options = $derived(Object.fromEntries(Object.entries(sub?.options ?? {}).filter(([, value]) => value)));
 
@@ -59,7 +61,7 @@
   {#if sub}
     <SettingsCard
       title={t('settings.sub', { name: sub.name })}
-      fields={DELIVERY}
+      fields={supported(DELIVERY, isWorkflow)}
       current={sub}
       commandFor={(...change) => putSub({ queue: name, sub: sub.name }, ...change)}
     />
@@ -75,14 +77,14 @@
     {/if}
     <SettingsCard
       title={t('settings.queue', { name })}
-      fields={STORAGE}
+      fields={supported(STORAGE, isWorkflow)}
       current={queue}
       commandFor={(...change) => putQueue(name, ...change)}
     />
     <div class="card padded stack">
       <h2>{t('settings.danger')}</h2>
       <div class="row">
-        {#if sub}<button class="danger" onclick={purge}>{t('queue.purge')}</button>{/if}
+        {#if sub && !isWorkflow}<button class="danger" onclick={purge}>{t('queue.purge')}</button>{/if}
         {#if sub && queue.subscriptions.length > 1}<button class="danger" onclick={() => removeSub(sub)}>
             {t('sub.delete')}
           </button>{/if}

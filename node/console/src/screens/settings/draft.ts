@@ -13,7 +13,7 @@ export const unitOf = ({ kind }: Setting) =>
   kind === 'duration' || kind === 'size' || kind === 'count' || kind === 'retained' ? UNITS[kind] : undefined;
 
 export const applies = (setting: Setting, draft: Draft): boolean =>
-  setting.needs?.some((name) => parseInt(draft[name] ?? '', 10) > 0) ?? true;
+  setting.needs?.some((name) => draft[name] === 'true' || parseInt(draft[name] ?? '', 10) > 0) ?? true;
 
 function textOf(setting: Setting, value: unknown): string {
   if (typeof value === 'number') return value === 0 && !setting.fallback ? '' : (unitOf(setting)?.write(value) ?? '');

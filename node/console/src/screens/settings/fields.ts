@@ -72,11 +72,15 @@ export const STORAGE = [
   // generated: console-values queue trace_bytes..
   { name: 'trace_bytes', kind: 'size', option: 'trace' },
   { name: 'compression', kind: CHOICES.Compression, option: 'compression' },
+  { name: 'keep_runs_ms', kind: 'duration', option: 'keep-runs', needs: ['workflow'] },
+  { name: 'journal_entries', kind: 'count', option: 'journal-entries', needs: ['workflow'] },
+  { name: 'journal_bytes', kind: 'size', option: 'journal-bytes', needs: ['workflow'] },
   // end generated
   { name: 'retain.until_done', kind: 'flag', option: 'retain' },
   { name: 'retain.latest_per_key', kind: 'flag', option: 'retain', fixed: true },
   // generated: console-flags queue
   { name: 'priorities', kind: 'flag', option: 'priorities' },
+  { name: 'workflow', kind: 'flag', option: 'workflow' },
   // end generated
 ] as const;
 
