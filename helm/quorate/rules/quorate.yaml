@@ -292,12 +292,13 @@ groups:
           description: "The p99 publish latency of {{ $labels.job }} is {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateSlowPublishes.md
       - alert: QuorateParkedGrow
-        # A subscription that did not exist 30 minutes ago counts as 0.
+        # A subscription that did not exist 30 minutes ago counts as 0. Workflows have their own alert.
         expr: |
           max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_parked) - (
             max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_parked offset 30m)
             or 0 * max by (job, namespace, queue_namespace, queue, subscription) (quorate_queue_parked)
           ) > 0
+          unless on (job, namespace, queue_namespace, queue) quorate_workflow_runs
         for: 2m
         keep_firing_for: 2m
         labels:
@@ -306,6 +307,16 @@ groups:
           summary: "Messages are being parked in queue {{ $labels.queue }}"
           description: "{{ $value }} messages were parked in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} in the last 30 minutes."
           runbook_url: docs/operations/runbooks/QuorateParkedGrow.md
+      - alert: QuorateRunsParked
+        expr: max by (job, namespace, queue_namespace, queue) (quorate_workflow_runs{state="parked"}) > 0
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Runs of workflow {{ $labels.queue }} are parked"
+          description: "{{ $value }} runs of {{ $labels.queue }} in {{ $labels.job }} wait to be resumed or cancelled."
+          runbook_url: docs/operations/runbooks/QuorateRunsParked.md
       - alert: QuorateCopiesPending
         expr: max by (job, namespace, queue_namespace, queue) (quorate_queue_pending_copies) > 0
         for: 5m
@@ -350,13 +361,14 @@ groups:
           description: "{{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} has {{ $value }} ready messages and has had no consumer for 15 minutes."
           runbook_url: docs/operations/runbooks/QuorateQueueNotConsumed.md
       - alert: QuorateQueueBehind
-        # The oldest message may be one that is parked or delayed. Its age then says nothing about consumer lag.
+        # The oldest message may be parked, delayed or a waiting run. Its age then says nothing about consumer lag.
         expr: |
           max by (job, namespace, queue_namespace, queue, subscription) (
             quorate_queue_oldest_age_seconds
             and quorate_queue_ready > 0 and quorate_queue_consumers > 0
             and quorate_queue_parked + quorate_queue_delayed == 0
           ) > 3600
+          unless on (job, namespace, queue_namespace, queue) quorate_workflow_runs
         for: 10m
         keep_firing_for: 2m
         labels:

@@ -87,7 +87,7 @@ type Case = (
     &'static [(u32, &'static [&'static str])],
 );
 
-const CASES: [Case; 45] = [
+const CASES: [Case; 46] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -293,6 +293,21 @@ const CASES: [Case; 45] = [
     (
         &[("n1 quorate_queue_parked", "0x9 3x90")],
         &[(13, &["QuorateParkedGrow"]), (50, &[])],
+    ),
+    // Unlike the alert for parked messages, it lasts until the runs are resumed.
+    (
+        &[
+            (
+                "n1 quorate_workflow_runs queue=q state=parked",
+                "0x9 3x49 0x30",
+            ),
+            ("n1 quorate_queue_parked", "0x9 3x49 0x30"),
+        ],
+        &[
+            (13, &["QuorateRunsParked"]),
+            (55, &["QuorateRunsParked"]),
+            (65, &[]),
+        ],
     ),
     (
         &[("n1 quorate_queue_pending_copies", "0x9 3x19 0x30")],

@@ -6,6 +6,7 @@ use std::io::Write as _;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
+use quorate_client::{Client, Run, RunError, Tls};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
@@ -93,6 +94,7 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
     tokio::join!(
         unconsumed_queue(prometheus, cluster),
         parked_messages(prometheus, cluster),
+        Box::pin(parked_run(prometheus, cluster, dir)),
         failing_backups(prometheus, dir)
     );
     pending_copies(prometheus, cluster).await;
@@ -177,6 +179,28 @@ async fn parked_messages(prometheus: &Prometheus, cluster: &Cluster) {
         .await;
     prometheus
         .resolves(JOB, &alert, cluster.quorate("parked discard failing"))
+        .await;
+}
+
+async fn parked_run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
+    let alert = ["QuorateRunsParked"];
+    cluster
+        .quorate("workflow create broken --max-attempts 1")
+        .await;
+
+    let builder = Client::builder().endpoints([&cluster.variables[0].1]);
+    let client = builder
+        .tls(Tls::new().ca(dir.join("tls/ca.crt")))
+        .token(TOKEN)
+        .build()
+        .expect("a client");
+    let code = |_: Run, (): ()| ready(Err::<(), _>(RunError::Bug("a bug".into())));
+    let _worker = client.workflow("broken", code).worker().start();
+    prometheus
+        .fires(JOB, &alert, cluster.quorate("workflow start broken --id a"))
+        .await;
+    prometheus
+        .resolves(JOB, &alert, cluster.quorate("workflow cancel broken a"))
         .await;
 }
 
