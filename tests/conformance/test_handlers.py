@@ -93,6 +93,16 @@ def test_results_and_progress_are_visible_over_http(layout: Layout, client: Driv
     assert "result" in failure(queue, 3)["reason"]
 
 
+@row("raises `Fail`")
+@everywhere
+def test_a_final_failure_parks_without_a_retry(layout: Layout, client: Driver) -> None:
+    queue = layout.queue().fill(1)
+    client.worker(queue)
+    client.finish(client.job(), "give_up", reason="declined")
+    queue.reaches(parked=1, retrying=0)
+    assert queue.progress(1) == ("parked", 1, ["declined"])
+
+
 @row("returns an outcome")
 @everywhere
 def test_a_returned_outcome_settles(layout: Layout, client: Driver) -> None:

@@ -16,7 +16,7 @@ from .queue import Queue
 USED_UP = {"bytes": 1, "keys": 1, "queues": 1, "subscriptions": 1}
 UNLIMITED = dict.fromkeys(USED_UP, 0)
 # The commands that may store something. All others run at the quota, and a refusal fails the scenario.
-STORING = ("create", "publish", "send", "commit", "request")
+STORING = ("create", "publish", "send", "commit", "request", "start_run", "signal_run")
 STORING_STEPS = ("publish", "put", "fan_in", "fan_in_timeout", "wait_for_event", "signal")
 REFUSALS = re.compile(r'^quorate_refused_calls_total\{.*reason="(\w+)".*\} (\d+)', re.M)
 REFUSED = object()

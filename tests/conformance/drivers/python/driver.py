@@ -94,6 +94,31 @@ def message(given, codec=None):
     return quorate.Message(b64decode(given["value"]) if codec == "bytes" else given["value"], **meta)
 
 
+def announcer(step: str) -> Any:
+    return lambda value: emit(job={"step": step, "value": value})
+
+
+def book(order: Any) -> None:
+    step = quorate.current_step()
+    step.transaction.publish(step.client.queue(order["sales"]), step.run_id, key=order["customer"])
+
+
+async def checkout(run: quorate.Run, order: Any) -> Any:
+    reserve, release, refund, remind = map(announcer, ("reserve", "release", "refund", "remind"))
+    await run.all(run.step(reserve, sku, name="reserve", undo=release) for sku in order["skus"])
+    receipt = await run.step(order["bank"], order["cents"], name="bank", key=order["customer"], undo=refund)
+    while not await run.event("payment"):
+        await run.step(remind, run.id, name="remind")
+    await run.step(book, order)
+    return receipt
+
+
+def charge(job: Any) -> Any:
+    if job.value < 0:
+        raise quorate.Fail("declined")
+    return {"charged": job.value}
+
+
 class Driver:
     def __init__(self, given):
         settings = options(given, "endpoints", "namespace", "timeout", "token", "user", "password")
@@ -155,6 +180,24 @@ class Driver:
                 self.jobs.pop(lease(command)).set_result(command)
             case "close":
                 await done(self.client.close())
+            case "checkout":
+                self.client.workflow(queue.name)(checkout).worker().start()
+            case "bank":
+                queue.worker()(charge).start()
+            case _:
+                return await self.call_run(self.client.workflow(queue.name), command)
+
+    async def call_run(self, workflow: Any, command: dict[str, Any]) -> Any:
+        id, key = command["id"], command.get("key")
+        match command["op"]:
+            case "start_run":
+                return (await done(workflow.start(command["value"], id=id, key=key))).duplicate
+            case "signal_run":
+                return await done(workflow.signal(id, "payment", command["value"], key=key))
+            case "cancel_run":
+                return await done(workflow.cancel(id, key=key))
+            case "run_result":
+                return await done(workflow.result(id, key=key))
             case other:
                 raise ValueError(f"unknown command {other}")
 
@@ -253,6 +296,8 @@ class Driver:
             case "fail":
                 cause = ValueError(command["cause"]) if "cause" in command else None
                 raise HandlerError(command["reason"]) from cause
+            case "give_up":
+                raise quorate.Fail(command["reason"])
             case "crash":
                 sys.exit(command["reason"])
             case "reply":

@@ -96,6 +96,7 @@ async function remote(stubborn, job) {
   if (!command) return undefined;
   await sleep(command.work_ms ?? 0);
   if ('progress' in command) await job.progress(command.progress);
+  if (command.outcome === 'give_up') throw new quorate.Fail(command.reason);
   if (command.outcome === 'fail') {
     throw new HandlerError(command.reason, command.cause && { cause: new RangeError(command.cause) });
   }
@@ -131,6 +132,28 @@ async function sagaStep(next, job) {
     .requireUnchanged(key, seen)
     .put(key, `${seen?.value ?? ''}typescript;`, { codec: quorate.text })
     .publish(client.queue(next), job.value, { key: job.key });
+}
+
+const announcer = (step) => (value) => emit({ job: { step, value } });
+
+function book({ sales, customer: key }) {
+  const { transaction, runId } = quorate.currentStep();
+  transaction.publish(client.queue(sales), runId, { key });
+}
+
+async function checkout(run, order) {
+  const undo = announcer('release');
+  await run.all(order.skus.map((sku) => run.step('reserve', announcer('reserve'), sku, { undo })));
+  const options = { name: 'bank', key: order.customer, undo: announcer('refund') };
+  const receipt = await run.step(order.bank, order.cents, options);
+  while (!(await run.event('payment'))) await run.step('remind', announcer('remind'), run.id);
+  await run.step('book', book, order);
+  return receipt;
+}
+
+function charge({ value }) {
+  if (value < 0) throw new quorate.Fail('declined');
+  return { charged: value };
 }
 
 const commands = {
@@ -202,6 +225,13 @@ const commands = {
     else queueOf(command).worker(handler, { ...options, concurrency: command.concurrency });
   },
   finish: (command) => jobs.get(leaseOf(command))(command),
+  checkout: ({ queue }) => void client.workflow(queue, checkout).worker(),
+  bank: (command) => void queueOf(command).worker(charge),
+  start_run: async ({ queue, id, key, value }) =>
+    (await client.workflow(queue).start(value, { id, key })).duplicate,
+  signal_run: ({ queue, value, ...run }) => client.workflow(queue).signal(run, 'payment', value),
+  cancel_run: ({ queue, ...run }) => client.workflow(queue).cancel(run),
+  run_result: ({ queue, ...run }) => client.workflow(queue).result(run),
   close: () => client.close(),
 };
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use crate::handlers::{self, Jobs};
 use crate::wire::{self, Format, Lease, list, millis, number, text};
+use crate::workflows;
 
 type Answer = Result<Value, Error>;
 
@@ -134,8 +135,15 @@ impl Driver {
                 Value::Null
             }
             "close" => self.close().await?,
-            other => panic!("unknown command {other}"),
+            "checkout" => self.keep(workflows::serve_checkout(&self.client, queue.name())),
+            "bank" => self.keep(workflows::serve_bank(&self.client, queue.name())),
+            _ => workflows::run(&self.client, command).await?,
         })
+    }
+
+    fn keep(&mut self, worker: Working) -> Value {
+        self.worker = Some(worker);
+        Value::Null
     }
 
     fn client_for(&self, command: &Value) -> Client {

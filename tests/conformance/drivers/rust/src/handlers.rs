@@ -67,6 +67,7 @@ pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, Strin
     Ok(match text(&command["outcome"]) {
         "ack" => ().into(),
         "fail" => return Err(text(&command["reason"]).into()),
+        "give_up" => job.fail(text(&command["reason"])).into(),
         "crash" => panic!("{}", text(&command["reason"])),
         "reply" => job.reply(&command["value"]).into(),
         "result" => job.result(&command["value"]).into(),

@@ -3,6 +3,7 @@
 mod driver;
 mod handlers;
 mod wire;
+mod workflows;
 
 use std::io;
 use std::os::fd::AsFd as _;

@@ -250,6 +250,7 @@ pub(crate) fn failure(error: &Error) -> Value {
     let reason = match error {
         Error::Unknown { .. } | Error::SettleUnknown { .. } => "OUTCOME_UNKNOWN",
         Error::Config(_) => "CONFIG",
+        Error::Run { state, .. } => &format!("RUN_{}", state.as_str().to_uppercase()),
         Error::NoLeader { .. } => "NO_LEADER",
         Error::OutOfTime { .. } => "TIMEOUT",
         _ => error.reason().map_or("OTHER", Reason::as_str),
