@@ -1,20 +1,27 @@
 """Mistakes in a workflow's code park its run, and correct code that resembles them does not."""
 
 import asyncio
+import logging
 from contextlib import suppress
-from datetime import timedelta
+from datetime import datetime, timedelta, timezone
 from functools import partial
 from unittest.mock import MagicMock
 
 import pytest
-from support import PATIENCE
+from support import PATIENCE, until
 from test_workflows import outcome, same
 
 from quorate import EventTimeout, Fail, StepFailed, aio, errors
+from quorate._workflow.guards import warn_once
 
 
 def greet(name="nobody"):
     return name
+
+
+@pytest.fixture(autouse=True)
+def _forget_warnings():
+    warn_once.cache_clear()
 
 
 def assert_parks(flow, problem):
@@ -34,6 +41,28 @@ async def forgotten_step(run):
 
 async def forgotten_group(run):
     run.all(run.step(same, number) for number in range(2))
+
+
+async def forgotten_sleep(run):
+    run.sleep(
+        60,
+    )
+
+
+async def forgotten_in_helper(run):
+    async def helper():
+        return run.step(same, 1)
+
+    await helper()
+
+
+async def group_after_losing(run):
+    async def approval():
+        await run.event("never")
+
+    group = run.all(approval())
+    await run.any(group, run.sleep(0))
+    await group
 
 
 async def called_step(run):
@@ -89,7 +118,7 @@ async def wrong_undo(run):
 
 
 async def ambiguous_option(run):
-    await run.step(greet, name="anna")
+    await run.step(lambda name: name, name="anna")
 
 
 async def bytes_result(run) -> bytes:
@@ -102,19 +131,19 @@ async def bytes_result(run) -> bytes:
         (foreign_await, "not one of its operations at test_workflow_mistakes.py"),
         (forgotten_step, "the step 'same' is never awaited"),
         (forgotten_group, "run.all is never awaited"),
+        (forgotten_sleep, "a sleep is never awaited"),
+        (forgotten_in_helper, "the step 'same' is never awaited"),
+        (group_after_losing, "run.all cannot be awaited again"),
         (called_step, "pass it uncalled"),
         (unnamed_lambda, "a lambda needs a `name`"),
         (run_in_step, "only the workflow's own code"),
         (own_key, "each would wait for the other"),
         (unstorable_result, "the result cannot be encoded"),
         (missing_queue, "typo"),
-        (kept_step, "the step 'charge' is never awaited"),
-        (kept_group, "run.all is never awaited"),
-        (kept_step_at_restart, "the step 'same' is never awaited"),
         (iterator_argument, r"cannot take an iterator \(map\)"),
         (bound_generator, r"cannot take an iterator \(generator\)"),
         (wrong_undo, "the undo must accept the step's arguments"),
-        (ambiguous_option, "name is an option of the step, but also a parameter"),
+        (ambiguous_option, "name is an option of the step.*missing a required argument"),
         (bytes_result, "convert them to text"),
     ],
 )
@@ -207,6 +236,85 @@ def test_waits_and_the_steps_of_losers_may_stay_unused(client):
         return "done"
 
     assert outcome(flow) == "done"
+
+
+async def unused_fallback(run):
+    for step in [run.step(same, 1), run.step(same, 2)]:
+        return await step
+
+
+async def early_return(run):
+    for _step in [run.step(same, 1)]:
+        return
+
+
+async def removed_step(run):
+    steps = [run.step(same, 1)]
+    steps.pop()
+
+
+async def step_for_a_loser(run):
+    async def later():
+        await run.event("never")
+        await mail
+
+    mail = run.step(same, 1)
+    await run.any(later(), run.sleep(0))
+
+
+async def unused_deadline(run, names):
+    deadline = run.sleep(60)
+    for name in names or ():
+        await run.any(run.event(name), deadline)
+
+
+WITH_UNUSED_STEP = [kept_step, kept_group, kept_step_at_restart, unused_fallback, early_return, removed_step]
+
+
+@pytest.mark.parametrize("code", [*WITH_UNUSED_STEP, step_for_a_loser, unused_deadline])
+def test_an_operation_may_stay_unused_and_a_step_warns_once(client, caplog, code):
+    flow = client.workflow("w")(code)
+    outcome(flow)
+    outcome(flow)
+    assert caplog.text.count("without awaiting") == (code is not unused_deadline)
+
+
+def test_an_option_that_is_also_a_parameter_with_a_default_warns(client, caplog):
+    @client.workflow("w")
+    async def flow(run):
+        return await run.step(greet, name="anna")
+
+    assert outcome(flow) == "nobody"
+    assert caplog.text.count("name is an option of the step 'anna'") == 1
+
+
+def test_a_time_out_of_range_is_now_or_never(client):
+    @client.workflow("w")
+    async def flow(run):
+        await run.sleep_until(datetime.min.replace(tzinfo=timezone.utc))
+        never = run.sleep_until(datetime.max.replace(tzinfo=timezone.utc))
+        await run.any(never, run.sleep(0.05))
+        return never.done
+
+    assert outcome(flow) is False
+
+
+def test_a_logging_handler_may_publish_and_start_tasks(client, queue):
+    tasks, logger = [], logging.Logger("shop")
+
+    class Handler(logging.Handler):
+        def emit(self, record):
+            queue.publish("at once")
+            tasks.append(asyncio.create_task(asyncio.to_thread(queue.publish, "later")))
+
+    @client.workflow("w")
+    async def flow(run):
+        logger.warning("a large order")
+
+    logger.addHandler(Handler())
+    with flow.worker():
+        flow.result(flow.start(), timeout=PATIENCE)
+        until(lambda: queue.stats().length == 2)
 
 
 def test_a_step_that_only_resembles_a_mistake_is_accepted(client):

@@ -8,11 +8,12 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 
+import pydantic
 import pytest
 from support import PATIENCE, until
-from test_workflows import FAST, outcome, same, serving
+from test_workflows import FAST, await_event, outcome, same, serving
 
-from quorate import Fail, current_step, errors
+from quorate import Fail, StepFailed, current_step, errors
 
 UNSTORABLE = pytest.mark.parametrize("result", [object(), "x" * 2**20], ids=["object", "large"])
 
@@ -105,6 +106,19 @@ def test_a_step_that_returns_after_its_timeout_succeeds_and_is_undone(client):
     assert calls == ["charge", "refund"]
 
 
+def test_a_fail_after_the_timeout_is_not_retried(client):
+    def charge():
+        current_step().wait_cancelled()
+        raise Fail("declined")
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(charge, timeout=0.01, attempts=2, **FAST)
+
+    with pytest.raises(errors.RunFailedError, match="declined"):
+        outcome(flow)
+
+
 @pytest.mark.parametrize("kind", ["polls", "waits", "raises", "coroutine"])
 def test_an_attempt_that_times_out_ends_before_the_next_begins(client, kind):
     calls = []
@@ -152,7 +166,27 @@ class LockedStore(Store):
         self.rows, self.lock = [], threading.Lock()
 
 
-@pytest.mark.parametrize("kind", [Store, StoreWithIdentity, LockedStore])
+class PrivateStore(pydantic.BaseModel):
+    _rows: list[int] = pydantic.PrivateAttr(default_factory=list)
+
+    @property
+    def rows(self):
+        return self._rows
+
+
+class ExcludedStore(pydantic.BaseModel):
+    rows: list[int] = []
+    lock: object = pydantic.Field(default_factory=threading.Lock, exclude=True)
+
+
+class NestedStore(pydantic.BaseModel):
+    inner: list[ExcludedStore] = pydantic.Field(default_factory=lambda: [ExcludedStore()])
+    rows: list[int] = []
+
+
+@pytest.mark.parametrize(
+    "kind", [Store, StoreWithIdentity, LockedStore, PrivateStore, ExcludedStore, NestedStore]
+)
 def test_a_write_to_an_argument_is_kept_or_reported(client, caplog, kind):
     store = kind()
 
@@ -166,7 +200,44 @@ def test_a_write_to_an_argument_is_kept_or_reported(client, caplog, kind):
 
     outcome(flow)
     warnings = caplog.text.count("put changed its copy of a Store")
-    assert (store.rows, warnings) == (([], 1) if kind is Store else ([0, 1, 2], 0))
+    assert (store.rows, warnings) == (([], 1) if kind in (Store, StoreWithIdentity) else ([0, 1, 2], 0))
+
+
+@pytest.mark.parametrize("kind", [Store, StoreWithIdentity])
+def test_a_store_that_a_partial_binds_is_neither_copied_nor_compared(client, kind):
+    store = kind()
+
+    def put(store, row):
+        store.rows.append(row)
+
+    @client.workflow("w")
+    async def flow(run):
+        for row in range(3):
+            await run.step(partial(put, store), row)
+            await run.step(partial(put, store=store, row=row))
+
+    outcome(flow)
+    assert store.rows == [0, 0, 1, 1, 2, 2]
+
+
+def test_a_field_that_has_taken_its_default_is_compared(client):
+    def version(default):
+        @dataclass
+        class Price:
+            cents: int = default
+
+        @client.workflow("w")
+        async def flow(run, prices: list[Price]):
+            await run.step(len, prices, undo=len)
+            await run.event("go")
+
+        return flow
+
+    old = version(100)
+    with old.worker():
+        await_event(old, client.workflow("w").start([{}]), "go")
+    assert old.check() == []
+    assert "another argument" in version(999).check()[0].problem
 
 
 def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):
@@ -194,26 +265,47 @@ def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):
     assert seen == [(b"anna", b"a", "x.y", priority) for priority in (3, 3, 0)] + [b"anna"]
 
 
-def test_an_undo_gets_the_bound_keywords_that_it_has_parameters_for(client):
+def test_an_undo_gets_the_bound_keywords_that_it_has_no_default_for(client):
     undone = []
 
     def charge(order, cents, note):
         pass
 
-    def refund(order, cents=0):
-        undone.append((order, cents))
+    def refund(order, cents, note="own"):
+        undone.append((order, cents, note))
 
     @client.workflow("w")
     async def flow(run):
         bound = partial(charge, cents=500, note="")
         await run.step(bound, "inherits", undo=refund)
         await run.step(bound, "overrides", undo=partial(refund, cents=1))
-        await run.step(partial(same), "none", undo=refund)
         raise Fail("later")
 
     with pytest.raises(errors.RunFailedError, match="later"):
         outcome(flow)
-    assert undone == [("none", 0), ("overrides", 1), ("inherits", 500)]
+    assert undone == [("overrides", 1, "own"), ("inherits", 500, "own")]
+
+
+def test_all_raises_a_cancellation_before_an_earlier_failure(client):
+    handled = []
+
+    def decline():
+        raise Fail("no")
+
+    @client.workflow("w")
+    async def flow(run):
+        try:
+            await run.all(run.step(decline), run.event("never"))
+        except StepFailed:
+            handled.append(True)
+
+    with flow.worker():
+        started = flow.start()
+        until(lambda: any(entry.error for entry in flow.show(started).timeline))
+        flow.cancel(started)
+        with pytest.raises(errors.RunCancelledError):
+            flow.result(started, timeout=PATIENCE)
+    assert not handled
 
 
 def test_a_sleep_until_a_time_and_a_cancel_that_passes_except_exception(client):

@@ -171,7 +171,8 @@ class Attempt:
 
     def _outcome(self, result: object, data: bytearray) -> object:
         is_late = self._body.timeout is not None and self._step._cancelled.is_set()
-        if is_late and (isinstance(result, BaseException) or self._step._saw_cancelled):
+        is_cut_short = isinstance(result, BaseException) or self._step._saw_cancelled
+        if is_late and is_cut_short and not isinstance(result, Fail):
             stack = report(result)[1] if isinstance(result, BaseException) else ""
             return {"retry": ((f"the step took longer than {self._body.timeout:g} s", stack), None)}
         try:

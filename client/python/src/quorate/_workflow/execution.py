@@ -120,9 +120,8 @@ class Execution:
             self.end({"fail": report(result.error)})
         elif result.error:
             self._end_with_bug(result.error)
-        elif forgotten := self.scheduler.unawaited():
-            self._end_with_bug(forgotten)
         else:
+            self.scheduler.warn_of_unused()
             try:
                 value = encode(self.code.result, result.value)
             except EncodeError as error:

@@ -2,14 +2,21 @@
 
 import asyncio
 import functools
+import logging
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, NoReturn, TypeVar, cast
+from types import FrameType
+from typing import Any, TypeVar, cast
 
 from ..errors import ConfigError, EncodeError
 
 F = TypeVar("F", bound=Callable[..., Any])
+
+SCHEDULER = f"{__package__}.scheduler"
+# The modules that call logging handlers and sinks.
+LOGGERS = ("logging", "loguru._handler")
 
 _in_workflow = ContextVar("quorate_in_workflow", default=False)
 
@@ -31,15 +38,39 @@ def guarded(function: F) -> F:
     return cast(F, call)
 
 
+@functools.lru_cache(maxsize=1024)
+def warn_once(message: str) -> None:
+    """For code that may be correct."""
+    logging.getLogger("quorate").warning(message)
+
+
+def callers() -> Iterator[FrameType]:
+    """The stack from the innermost frame outwards."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame:
+        yield frame
+        frame = frame.f_back
+
+
+def _is_own_code() -> bool:
+    """False for a logging handler, which may repeat its work, and for the tasks that inherit its context."""
+    modules = (frame.f_globals.get("__name__") for frame in callers())
+    return next((name for name in modules if name == SCHEDULER or name in LOGGERS), None) == SCHEDULER
+
+
 def refuse_client_call() -> None:
-    if _in_workflow.get():
+    if _in_workflow.get() and _is_own_code():
         raise Misuse(
             "the workflow's code calls the client, which each replay would repeat; "
             "move the call into a step, or use run.step or run.child"
         )
 
 
-def _refuse_task(_loop: object, coroutine: Any, **_options: object) -> NoReturn:
+def _create_task(factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> Any:
+    if not _is_own_code():
+        if factory:
+            return factory(loop, coroutine, **options)
+        return asyncio.Task(coroutine, loop=loop, **options)
     coroutine.close()
     raise Misuse("the workflow's code starts an asyncio task; use run.all or run.any, or move it into a step")
 
@@ -53,7 +84,7 @@ def workflow_code() -> Iterator[None]:
         loop = None
     if loop:
         factory = loop.get_task_factory()
-        loop.set_task_factory(_refuse_task)
+        loop.set_task_factory(functools.partial(_create_task, factory))
     token = _in_workflow.set(True)
     try:
         yield

@@ -10,7 +10,7 @@ from uuid import UUID
 
 from .._codec import ANY, Codec, T, decode, encode, json_codec
 from .._transaction import BaseQueue, BaseWorkflow
-from .._wire import instant, moment, span, text
+from .._wire import SECONDS_MAX, moment, span, text
 from ..errors import ConfigError, DecodeError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
 from .execution import Execution
@@ -99,7 +99,10 @@ class _Wait(_Recorded):
 class _SleepUntil(_Wait):
     def __init__(self, execution: Execution, time: datetime) -> None:
         super().__init__(execution, None, ANY, None)
-        self._until_ms = ceil(instant("the time", time))
+        if not isinstance(time, datetime) or time.utcoffset() is None:
+            raise ConfigError(f"the time must be a datetime with a time zone, not {time!r}")
+        # `datetime.min` and `datetime.max` stand for now and never.
+        self._until_ms = ceil(min(max(time.timestamp(), 0), SECONDS_MAX) * 1000)
 
     def _issue(self) -> int:
         op: int = self._execution.request({"sleep_until": self._until_ms})
@@ -176,11 +179,12 @@ class Run:
 
         Each attempt gets its own copy of the arguments that are data, so changes to them are lost. A dict or
         a dataclass that holds nothing but data counts as data, even if it serves as a store: reach that
-        through a method or a closure. What `functools.partial` binds is not copied.
+        through a method or a closure. A model with private or excluded attributes is not data. What
+        `functools.partial` binds is not copied, and replays compare it only if it is immutable.
 
         If the step succeeds and the run then fails or is cancelled, `undo` gets the same arguments. A
-        function also gets the keywords of the step's partial that it has parameters for. A queue also gets
-        the step's key, headers and subject.
+        function also gets the keywords of the step's partial for its parameters without a default. A queue
+        also gets the step's key, headers and subject.
         """
         step = prepare(target, arguments, options)
         undoing = None if undo is None else prepare_undo(undo, arguments, options, step)
@@ -249,7 +253,7 @@ class Run:
     def all(self, *branches: Any) -> Operation[list[Any]]:
         """Runs operations or coroutines concurrently, and returns their results in order.
 
-        If some fail, it raises the error of the first, once all have ended.
+        If some fail, it raises once all have ended: `Cancelled`, or else the error of the first.
         """
         return All(self._execution.scheduler, "run.all", listed("run.all", branches))
 
@@ -262,6 +266,7 @@ class Run:
         """Runs operations or coroutines concurrently, and returns the result of the first to end.
 
         The other coroutines are cancelled. The other waits take no signal, and the other steps finish.
+        An operation that has lost can be awaited again, unless it is a group with a cancelled coroutine.
         """
         if not (all := listed("run.any", branches)):
             raise ConfigError("run.any needs at least one branch")
@@ -291,8 +296,7 @@ class Run:
         It keeps its id, its key and its unread signals, but no undo.
         """
         self._execution.scheduler.current_task()
-        if forgotten := self._execution.scheduler.unawaited():
-            raise forgotten
+        self._execution.scheduler.warn_of_unused()
         data = bytearray()
         self._execution.end({"restart": span(encode(self._execution.code.input, value), data)}, data)
         raise Stopped

@@ -1,22 +1,28 @@
 """Runs a workflow's coroutines without asyncio, so that each replay runs them in the same order."""
 
+import dis
 import inspect
 import os
+import sys
 import threading
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from contextlib import suppress
 from functools import partial
+from itertools import islice
+from types import FrameType
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ..errors import ConfigError
 from .failures import Cancelled
-from .guards import Misuse, workflow_code
+from .guards import Misuse, callers, warn_once, workflow_code
 
 T_co = TypeVar("T_co", covariant=True)
 
 # Code that swallows `Stopped` this often is blocked instead, because it would loop forever.
 STOPS_MAX = 1000
+# Enough to reach the statement that creates an operation, also through a few helpers.
+ORIGIN_FRAMES = 12
 
 
 class Stopped(BaseException):
@@ -55,7 +61,7 @@ class Scheduler:
         # Counts the operations and the turns, to recognise an operation that is dropped at once.
         self.ticks = 0
         self.forgotten: str | None = None
-        # The operations that must still be awaited, by their tick, with their label and their creator.
+        # The operations with effects that are not yet awaited, by tick, with their label and their creator.
         self.owed: dict[int, tuple[str, Task]] = {}
 
     def spawn(self, work: Awaitable[Any], on_end: Callable[[Result], None]) -> Task:
@@ -107,16 +113,18 @@ class Scheduler:
 
     def _check_forgotten(self) -> None:
         if self.forgotten and not self.is_stopped:
-            self._on_bug(_never_awaited(self.forgotten))
+            self._on_bug(Misuse(f"{self.forgotten} is never awaited, so it does nothing; add `await`"))
 
     def owe(self, label: str) -> None:
-        """The newest operation has effects, so the code must not end without awaiting it."""
+        """The newest operation has effects, so it is worth a warning if the code never awaits it."""
         if not self.is_stopped:
             self.owed[self.ticks] = label, self._own_task()
 
-    def unawaited(self) -> Misuse | None:
-        """The bug of code that ends now. A branch that has failed or lost owes nothing."""
-        return next((_never_awaited(it) for it, task in self.owed.values() if not task.has_raised), None)
+    def warn_of_unused(self) -> None:
+        """The code ends now. It may have skipped a step on purpose, as a branch that failed or lost has."""
+        for label, task in self.owed.values():
+            if not task.has_raised:
+                warn_once(f"a run has ended without awaiting {label}, which therefore did nothing")
 
     def current_task(self) -> Task:
         """The task that uses an operation. Raises if the caller is not the workflow's running code."""
@@ -144,8 +152,9 @@ class Scheduler:
                 self._tasks.popitem()[0].coroutine.close()
 
 
-def _never_awaited(label: str) -> Misuse:
-    return Misuse(f"{label} is never awaited, so it does nothing; add `await`")
+def _discards_result(frame: FrameType) -> bool:
+    """Whether the frame is at the end of a bare statement, and not releasing a variable."""
+    return dis.opname[frame.f_code.co_code[frame.f_lasti]] == "POP_TOP"
 
 
 def _foreign_await(coroutine: Any) -> str:
@@ -161,12 +170,16 @@ def _foreign_await(coroutine: Any) -> str:
 
 
 class Operation(Generic[T_co]):
-    """A step, a wait or a group of them. It begins when it is awaited, and can be awaited again."""
+    """A step, a wait or a group of them. It begins when it is awaited.
+
+    It can be awaited again, except a group whose coroutines were cancelled when it lost in `run.any`.
+    """
 
     def __init__(self, scheduler: Scheduler, label: str) -> None:
         scheduler.ticks += 1
         self._scheduler, self._label = scheduler, label
         self._created: int | None = scheduler.ticks
+        self._origin = [(id(frame), frame.f_lineno) for frame in islice(callers(), ORIGIN_FRAMES)]
         self._result: Result | None = None
         self._waiters: list[Task] = []
 
@@ -196,7 +209,11 @@ class Operation(Generic[T_co]):
         return value
 
     def __del__(self) -> None:
-        if getattr(self, "_created", None) == self._scheduler.ticks:
+        if getattr(self, "_created", None) != self._scheduler.ticks:
+            return
+        # Only the statement that has created it drops it on every path.
+        frame = sys._getframe().f_back
+        if frame and (id(frame), frame.f_lineno) in self._origin and _discards_result(frame):
             self._scheduler.forgotten = self._label
 
     def __repr__(self) -> str:
@@ -204,7 +221,7 @@ class Operation(Generic[T_co]):
 
     def _claim(self) -> bool:
         """It is awaited, or joins a group. Returns whether it was owed."""
-        created, self._created = self._created, None
+        created, self._created, self._origin = self._created, None, []
         return self._scheduler.owed.pop(created or 0, None) is not None
 
     def _begin(self) -> None:
@@ -238,10 +255,16 @@ class Group(Operation[T_co]):
         if sum(not isinstance(branch, Operation) or branch._claim() for branch in branches):
             scheduler.owe(label)
         self._running: dict[int, Task] = {}
+        self._has_lost_coroutines = False
         # In the order in which the branches have ended.
         self._results: dict[int, Result] = {}
 
     def _begin(self) -> None:
+        if self._has_lost_coroutines:
+            raise Misuse(
+                f"{self._label} cannot be awaited again, because its coroutines were cancelled when it lost "
+                "in run.any; create it anew, or give it only operations"
+            )
         running = self._running = {}
         for index, branch in enumerate(self._branches):
             if index not in self._results:
@@ -250,6 +273,7 @@ class Group(Operation[T_co]):
 
     def _pause(self) -> None:
         running, self._running = self._running, {}
+        self._has_lost_coroutines = any(inspect.iscoroutine(self._branches[index]) for index in running)
         for task in running.values():
             self._scheduler.interrupt(task)
 
@@ -268,7 +292,9 @@ class All(Group[list[Any]]):
     def _review(self) -> None:
         if not self._running:
             results = [self._results[index] for index in range(len(self._branches))]
-            failed = next((result for result in results if result.error), None)
+            # Code that handles another branch's error must not miss the cancellation.
+            cancelled = next((result for result in results if isinstance(result.error, Cancelled)), None)
+            failed = cancelled or next((result for result in results if result.error), None)
             self._settle(failed or Result([result.value for result in results]))
 
 

@@ -28,27 +28,28 @@ def result_codec(function: Callable[..., object], advice: str) -> Codec[Any]:
     return _codec(unwrapped(function), "return", advice)
 
 
-def unfilled(function: Callable[..., object], arguments: tuple[Any, ...]) -> set[str]:
-    """The parameters that take a keyword, and that neither these arguments nor a partial fill."""
+def unfilled(function: Callable[..., object], arguments: tuple[Any, ...]) -> dict[str, bool]:
+    """The keyword parameters that neither these arguments nor a partial fill, and if each is required."""
     try:
         signature = inspect.signature(function)
         filled = {*signature.bind_partial(*arguments).arguments, *bound_keywords(function)}
     except (TypeError, ValueError):  # some built-in functions have no signature
-        return set()
+        return {}
     named = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY)
-    return {name for name, it in signature.parameters.items() if it.kind in named} - filled
+    left = (it for it in signature.parameters.values() if it.kind in named and it.name not in filled)
+    return {it.name: it.default is it.empty for it in left}
 
 
 def bound_keywords(function: object) -> dict[str, Any]:
     return function.keywords if isinstance(function, partial) else {}
 
 
-def check_undo(function: Callable[..., object], arguments: tuple[Any, ...]) -> None:
+def check_call(function: Callable[..., object], arguments: tuple[Any, ...], problem: str) -> None:
     try:
         # A decorator may supply arguments, so only its own signature counts.
         inspect.signature(function, follow_wrapped=False).bind(*arguments)
     except TypeError as error:
-        raise ConfigError(f"the undo must accept the step's arguments: {error}") from None
+        raise ConfigError(f"{problem}: {error}") from None
     except ValueError:  # it has no signature
         pass
 

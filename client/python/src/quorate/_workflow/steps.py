@@ -3,23 +3,23 @@
 import copy
 import inspect
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, is_dataclass
 from datetime import timedelta
-from functools import cache, partial
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from .._codec import ANY, Codec, json_codec
 from .._equal import fields, is_model
-from .._link import log
 from .._message import outgoing
 from .._transaction import BaseQueue, BaseWorkflow
 from .._wire import convert, integer, seconds, span, text
 from .._worker import BaseWorker
 from ..errors import ConfigError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
-from .signatures import bound_keywords, check_undo, result_codec, unfilled, unwrapped
+from .guards import warn_once
+from .signatures import bound_keywords, check_call, result_codec, unfilled, unwrapped
 
 IMMUTABLE = {str, int, float, bool, bytes, type(None)}
 ATTEMPTS_MAX = 2**32 - 1
@@ -45,13 +45,11 @@ class Body:
         """A store that holds nothing but data looks like data. Other steps may well change their copy."""
         for used, (_, json) in zip(copies, self.arguments, strict=True):
             if json and used is not result and _stable_json(used) != json:
-                _warn_once(getattr(unwrapped(self.function), "__qualname__", ""), type(used).__name__)
-
-
-@cache
-def _warn_once(function: str, kind: str) -> None:
-    advice = "return what the run needs, and reach a store through a method or a closure"
-    log.warning("the step %s changed its copy of a %s, and the change is lost; %s", function, kind, advice)
+                name = getattr(unwrapped(self.function), "__qualname__", "")
+                warn_once(
+                    f"the step {name} changed its copy of a {type(used).__name__}, and the change is lost; "
+                    "return what the run needs, and reach a store through a method or a closure"
+                )
 
 
 @dataclass(slots=True)
@@ -72,20 +70,39 @@ def _dump_model(value: Any) -> Any:
 _stable = msgspec.json.Encoder(order="deterministic", enc_hook=_dump_model).encode
 
 
+def _with_defaults(value: Any) -> Any:
+    """msgspec omits the fields of a decoded dataclass that have taken their default."""
+    if type(value) in IMMUTABLE:
+        return value
+    if is_dataclass(type(value)):
+        value = fields(value)
+    if isinstance(value, dict):
+        return {name: _with_defaults(it) for name, it in value.items()}
+    return [_with_defaults(it) for it in value] if isinstance(value, list | tuple) else value
+
+
 def _stable_json(value: object) -> bytes | None:
     """JSON that is the same in each process, or `None` for an object that is not data."""
     try:
-        return _stable(value)
+        return _stable(_with_defaults(value))
     except Exception:  # a model's serializer can raise anything
         return None
 
 
-def _is_service(value: object) -> bool:
-    """Whether an object with fields has an identity, or also holds something such as a connection."""
+def _holds_service(value: Any) -> bool:
+    """Whether a value has state that its JSON does not show, such as a connection."""
+    if type(value) in IMMUTABLE:
+        return False
+    if isinstance(value, dict | list | tuple):
+        return any(map(_holds_service, value.values() if isinstance(value, dict) else value))
     if (declared := fields(value)) is None:
         return False
+    if is_model(kind := type(value)) and (
+        value.__pydantic_private__ or any(it.exclude for it in kind.model_fields.values())
+    ):
+        return True
     others = [it for name, it in getattr(value, "__dict__", {}).items() if name not in declared]
-    return type(value).__eq__ is object.__eq__ or _stable_json(others) is None
+    return _stable_json(others) is None or _holds_service(declared)
 
 
 def _argument_json(value: Any) -> bytes | None:
@@ -93,7 +110,18 @@ def _argument_json(value: Any) -> bytes | None:
         kind = type(value).__name__
         raise ConfigError(f"a step cannot take an iterator ({kind}), which one attempt uses up; pass a list")
     json = _stable_json(value)
-    return None if json is None or _is_service(value) else json
+    return None if json is None or _holds_service(value) else json
+
+
+def _bound_json(value: Any) -> bytes | None:
+    """What a partial binds is shared with the step, so only an immutable value is the same in a replay."""
+    json = _argument_json(value)
+    try:
+        hash(value)
+    except TypeError:
+        return None
+    has_identity = value is not None and inspect.getattr_static(type(value), "__hash__") is object.__hash__
+    return None if has_identity else json
 
 
 def time_left(name: str, duration: Duration) -> float:
@@ -123,8 +151,8 @@ def prepare_undo(
     function = _function(target)
     if step.body and (bound := bound_keywords(step.body.function)):
         wanted = unfilled(function, arguments)
-        function = partial(function, **{name: value for name, value in bound.items() if name in wanted})
-    check_undo(function, arguments)
+        function = partial(function, **{name: value for name, value in bound.items() if wanted.get(name)})
+    check_call(function, arguments, "the undo must accept the step's arguments")
     kept = step.body.arguments if step.body else _snapshot(arguments)[0]
     return Prepared("undo", ANY, {}, body=Body(function, kept, None))
 
@@ -170,21 +198,23 @@ def _check_options(options: Mapping[str, Any], schema: type, other: type, advice
 
 def _local(function: Callable[..., Any], arguments: tuple[Any, ...], options: Mapping[str, Any]) -> Prepared:
     _check_options(options, LocalStepOptions, QueueStepOptions, "applies only to a step that a queue serves")
-    if options and (both := unfilled(function, arguments) & options.keys()):
-        raise ConfigError(
-            f"{min(both)} is an option of the step, but also a parameter of its function; "
-            "give the function its value by position, or with functools.partial"
-        )
     name = text("name", options.get("name") or _name_of(function))
+    if options and (both := unfilled(function, arguments).keys() & options.keys()):
+        problem = (
+            f"{min(both)} is an option of the step {name!r}, so its function's parameter of that name does "
+            "not get it; pass that by position, or with functools.partial"
+        )
+        check_call(function, arguments, problem)
+        warn_once(problem)
     if (kind := options.get("returns")) is None:
         codec = result_codec(function, "pass the type as `returns`")
     else:
         codec = json_codec(kind)
     kept, parts = _snapshot(arguments)
     if isinstance(function, partial):
-        parts[:0] = map(_argument_json, function.args)
+        parts[:0] = map(_bound_json, function.args)
         parts += (
-            _argument_json(it) and _stable_json({name: it}) for name, it in sorted(function.keywords.items())
+            _bound_json(it) and _stable_json({key: it}) for key, it in sorted(function.keywords.items())
         )
     step = Prepared(name, codec, {}, body=(body := Body(function, kept, codec)))
     step.wire["argument"] = _fingerprint(parts, step.data)
