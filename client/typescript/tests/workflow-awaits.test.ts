@@ -1,5 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { type Run, StepFailed } from '@quorate/client';
 import { node } from './server';
 import { gate, test } from './support';
@@ -93,23 +94,124 @@ test('a helper may fail before it is awaited, but other rejections stay unhandle
   assert.equal(await node(['-e', script]), 'unhandled in a step\nStepFailed EventTimeout TypeError\n');
 });
 
-test('a forgotten await parks the run', async (t) => {
-  const detach = (helper: () => Promise<unknown>) => void helper();
-  const mistakes: [(run: Run) => unknown, RegExp][] = [
-    [(run) => void run.step('a', decline), /never awaited the step "a"/],
-    [(run) => void run.sleep(DAY), /never awaited a sleep/],
-    [(run) => void run.event('e'), /never awaited the event "e"/],
-    [(run) => void run.all([() => run.sleep(1)]), /never awaited run\.all/],
-    [(run) => detach(async () => await run.step('a', same, 1)), /still waits for the step "a"/],
-    [(run) => void run.event('e').then(same), /still waits for the event "e"/],
-    [(run) => run.any([() => detach(async () => await run.event('e'))]), /still waits for the event "e"/],
-    [(run) => (void run.sleep(0).then(decline), run.sleep(200)), /has failed: declined/],
-    [(run) => (detach(async () => await run.sleep(0).then(decline)), run.sleep(200)), /has failed: declined/],
+const detach = (helper: () => Promise<unknown>) => void helper();
+
+test('a failure that nothing awaits parks the run, also at a restart', async (t) => {
+  const mistakes: ((run: Run) => unknown)[] = [
+    (run) => run.step('a', decline),
+    (run) => run.sleep(0).then(decline),
+    (run) => detach(async () => await run.step('a', decline)),
   ];
-  for (const [code, message] of mistakes) {
-    const workflow = await define(t, async (run) => await code(run));
-    await assert.rejects(outcome(workflow, undefined), { reason: 'RUN_PARKED', message });
-  }
+  const attempt = async (mistake: (run: Run) => unknown, restarts: boolean) => {
+    const workflow = await define(t, async (run, isRestarted: boolean) => {
+      if (isRestarted) return;
+      mistake(run);
+      await run.step('b', () => sleep(500));
+      if (restarts) await run.restart(true);
+    });
+    const message = /never awaited has failed: .*declined/;
+    await assert.rejects(outcome(workflow, false), { reason: 'RUN_PARKED', message });
+  };
+  await Promise.all(mistakes.flatMap((it) => [attempt(it, false), attempt(it, true)]));
+});
+
+test('a failure may be handled by a restart', async (t) => {
+  const workflow = await define(t, async (run, isRestarted: boolean) => {
+    const helper = async () => await run.step('a', decline);
+    return isRestarted || helper().catch(() => run.restart(true));
+  });
+  assert.equal(await outcome(workflow, false), true);
+});
+
+test('what is still open at the end gets one warning', async (t) => {
+  const helper = async (run: Run, work: () => unknown) => await run.step('a', work);
+  const slow = () => sleep(500);
+  const cases: [(run: Run) => unknown, RegExp][] = [
+    [(run) => void run.step('a', slow), /never awaited the step "a"/],
+    [(run) => void run.sleep(DAY), /never awaited a sleep/],
+    [(run) => void run.all([() => run.sleep(1)]), /never awaited run\.all/],
+    [(run) => void run.step('a', slow).catch(same), /still waits for the step "a"/],
+    [(run) => void run.event('e').then(same), /still waits for the event "e"/],
+    [(run) => Promise.all([helper(run, decline), helper(run, slow)]).catch(same), /still waits/],
+    [(run) => Promise.any([helper(run, Date), helper(run, slow)]), /still waits/],
+    [(run) => Promise.race([run.step('a', Date), run.sleep(DAY)]), /still waits for a sleep/],
+  ];
+  const attempt = async ([code, message]: (typeof cases)[number]) => {
+    const warnings: string[] = [];
+    const workflow = await define(t, async (run) => void (await code(run)), warnings);
+    await outcome(workflow, undefined);
+    await outcome(workflow, undefined);
+    assert.equal(warnings.length, 1, warnings.join());
+    assert.match(warnings[0]!, message);
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('a step that fails after the end is logged', async (t) => {
+  const warnings: string[] = [];
+  const code = async (run: Run, isRestarted: boolean) => {
+    if (isRestarted) return;
+    void run.step('a', decline);
+    await run.restart(true);
+  };
+  await outcome(await define(t, code, warnings), false);
+  assert.match(warnings.join(), /restarted, but it never awaited the step "a".*a#1 .* failed after/);
+});
+
+test('a wait that is left behind does not take the signal of a later one', async (t) => {
+  const listen = async (run: Run) => await run.event('e');
+  const leaks: ((run: Run) => Promise<unknown>)[] = [
+    (run) => Promise.all([run.event('never', { timeout: 0 }), run.event('e')]).catch(same),
+    (run) => Promise.race([listen(run), run.sleep(0)]),
+    (run) => run.any([same.bind(null, listen(run)), run.sleep(0)]),
+  ];
+  const attempt = async (leak: (run: Run) => Promise<unknown>) => {
+    const [warnings, ready] = [[] as string[], gate()];
+    const retry = async (run: Run) => {
+      await leak(run);
+      ready.open();
+      return [await run.event('e'), await run.event('e')];
+    };
+    const workflow = await define(t, (run) => run.all([() => retry(run)]), warnings);
+    workflow.worker({ replayAlways: true });
+    const { id } = await workflow.start();
+    await ready.opened;
+    for (const value of [1, 2]) await workflow.signal(id, 'e', value);
+    assert.deepEqual(await workflow.result(id, { timeout: 30_000 }), [[1, 2]]);
+    assert.match(warnings.join(), /a later wait for the event "e"/);
+  };
+  await Promise.all(leaks.map(attempt));
+});
+
+test('concurrent waits for one event each get a signal, and those of a group in order', async (t) => {
+  const ready = gate();
+  const workflow = await define(t, async (run) => {
+    const later = async (event: string) => (await run.sleep(0), await run.event(event));
+    void run.sleep(300).then(ready.open);
+    return Promise.all([
+      Promise.all([run.event('a'), run.event('a')]),
+      run.all([run.event('b'), () => later('b')]),
+      Promise.all([run.event('c', { timeout: DAY }), later('c')]),
+    ]);
+  });
+  workflow.worker({ replayAlways: true });
+  const { id } = await workflow.start();
+  await ready.opened;
+  for (const event of 'abc') for (const value of [1, 2]) await workflow.signal(id, event, value);
+  assert.deepEqual((await workflow.result(id, { timeout: 30_000 })).flat(), [1, 2, 1, 2, 2, 1]);
+});
+
+test('work that a losing branch shares must be an operation', async (t) => {
+  const share = (begin: (run: Run, helper: () => Promise<number>) => Promise<unknown>) =>
+    define(t, async (run) => {
+      let shared: Promise<unknown> | undefined;
+      const quote = () => (shared ??= begin(run, async () => await run.step('quote', () => sleep(500, 7))));
+      await run.any([quote, run.sleep(0)]);
+      return quote();
+    });
+  const [plain, advised] = [await share((_, it) => it()), await share((run, it) => run.all([it]))];
+  await assert.rejects(outcome(plain, undefined), { message: /a branch that has lost.*run\.all/ });
+  assert.deepEqual(await outcome(advised, undefined), [7]);
 });
 
 test('what is awaited late, or by a native combinator, is not forgotten', async (t) => {

@@ -14,8 +14,9 @@ export const decline = () => {
 export async function define<I = void, O = unknown>(
   t: TestContext,
   code: (run: Run, input: I) => Promise<O>,
+  warnings: string[] = [],
 ) {
-  const client = await connect(t, { onWarning() {} });
+  const client = await connect(t, { onWarning: (message) => warnings.push(message) });
   const workflow = client.workflow(randomUUID(), code);
   await workflow.create({ subscription: { maxAttempts: 1 } });
   return workflow;

@@ -1,6 +1,5 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { once } from 'node:events';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cancelled, currentStep, EventTimeout, Fail, json, StepFailed, type Run } from '@quorate/client';
 import { TestCluster } from '@quorate/client/testing';
@@ -57,16 +56,17 @@ test('only the successful attempt of a step commits', async (t) => {
 
 test('a step that takes too long is aborted', async (t) => {
   const aborted = gate();
-  const hang = () => once(currentStep().signal, 'abort').then(aborted.open);
+  const hang = () => sleep(DAY, 0, { signal: currentStep().signal }).finally(aborted.open);
   const workflow = await define(t, (run) => run.step('hang', hang, undefined, { timeout: 50, attempts: 1 }));
   await assert.rejects(outcome(workflow, undefined), { reason: 'RUN_FAILED', message: /longer than 50 ms/ });
   await aborted.opened;
 });
 
-test('an attempt outlasts its timeout, and keeps a result that ignores the signal', async (t) => {
+test('an attempt outlasts its timeout, and succeeds if it returns', async (t) => {
   const log: string[] = [];
   const charge = async () => {
-    const { attempt } = currentStep();
+    const { attempt, signal } = currentStep();
+    signal.throwIfAborted();
     log.push(`begin ${attempt}`);
     await sleep(200);
     log.push(`end ${attempt}`);
@@ -163,6 +163,39 @@ test('a negative duration counts as 0', async (t) => {
   assert.deepEqual(await outcome(workflow, undefined), { timeout: 1 });
 });
 
+test('times beyond the valid range are clamped', async (t) => {
+  const workflow = await define(t, async (run) => {
+    await run.sleepUntil(new Date(-5));
+    return run.any([run.sleepUntil(new Date(8.64e15)), run.sleep(Infinity), run.sleep(50).then(() => 1)]);
+  });
+  assert.equal(await outcome(workflow, undefined), 1);
+});
+
+test('data may look like options if the function can take it', async (t) => {
+  const workflow = await define(t, (run) =>
+    run.all([
+      run.step('rest', (...all: unknown[]) => all, { attempts: 3 }),
+      run.step('default', ({ timeout }: { timeout?: number } = {}) => timeout, { timeout: 3 }),
+    ]),
+  );
+  assert.deepEqual(await outcome(workflow, undefined), [[{ attempts: 3 }], 3]);
+});
+
+test('replays compare the data in an argument, but not an instance of a class', async (t) => {
+  const mailer = new (class {
+    sent = 0;
+  })();
+  const mail = (to: () => unknown) =>
+    define(t, async (run) => {
+      await run.step('mail', (it) => ++it.mailer.sent, { mailer, to: to() }, { undo: same });
+      await run.sleep(50);
+    });
+  const [constant, changing] = [await mail(() => 'anna'), await mail(randomUUID)];
+  await outcome(constant, undefined);
+  assert.equal(mailer.sent, 1);
+  await assert.rejects(outcome(changing, undefined), { message: /another argument/ });
+});
+
 test('parallel steps replay in the order in which they ended', async (t) => {
   const second = gate();
   const workflow = await define(t, async (run) => {
@@ -253,7 +286,6 @@ test('a mistake parks the run with its cause', async (t) => {
     ],
     [(run) => Promise.race([run.event('e'), run.sleep(1)]), /use run\.any/],
     [(run) => Promise.race([run.event('e').then(same), run.step('a', same, 1)]), /use run\.any/],
-    [(run) => Promise.race([(async () => await run.event('e'))(), run.sleep(1)]), /use run\.any/],
     [(run) => run.any([(async () => await run.event('e'))(), run.sleep(1)]), /pass a function/],
     [(run) => run.any([run.all([(async () => await run.event('e'))()]), run.sleep(1)]), /pass a function/],
     [(run) => run.step('a', () => 1, { attempts: 1 }), /options come after its argument/],

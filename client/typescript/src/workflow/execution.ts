@@ -29,9 +29,21 @@ export interface Code {
 const FOREIGN_AWAIT =
   'the workflow awaits something that is not one of its operations; move that into a step, or use run.sleep';
 
+const PAUSED_BRANCH =
+  'the workflow awaits work of a branch that has lost in run.any, or something that is not one of its operations; ' +
+  'share such work as an operation: const shared = run.all([() => helper()])';
+
+/** Limits the memory for warnings, whose text may have names that depend on the input. */
+const WARNINGS_MAX = 100;
+const warned = new WeakMap<Code, Set<string>>();
+
 export class Execution {
   readonly listeners = new Map<number, (resolution: Resolution, data: Uint8Array) => void>();
   readonly scope = new Scope();
+  /** The open waits of each event, from the oldest. */
+  readonly waits = new Map<string, Set<object>>();
+  /** How often the code has been woken. */
+  turns = 0;
   id = '';
   key: Uint8Array = new Uint8Array();
   readonly #bodies = new Map<number, Body>();
@@ -40,7 +52,7 @@ export class Execution {
   /** Whether the code is reacting to a result. At other times, something else has woken it. */
   #isTurn = false;
   #isStopped = false;
-  #returned: { value: unknown } | undefined;
+  #ending: { kind: 'return' | 'restart'; data: Buffer } | undefined;
 
   /** Without a job, the run is only checked. */
   constructor(
@@ -67,7 +79,7 @@ export class Execution {
   #mayContinue(): boolean {
     if (runningStep.getStore()) throw invalid("only the workflow's own code can use `run`; a step cannot");
     if (!this.#isTurn) this.endWithBug(invalid(FOREIGN_AWAIT));
-    return !this.#isStopped;
+    return !this.#isStopped && this.#ending?.kind !== 'restart';
   }
 
   issue(step: Prepared, undo: Prepared | undefined): number | undefined {
@@ -77,10 +89,19 @@ export class Execution {
     return op;
   }
 
+  /** Takes effect at the end of the turn, when it is known what the code has left behind. */
   endWith(kind: 'return' | 'restart', value: unknown): void {
     if (!this.#mayContinue()) return;
     const data = Buffer.from(encode(kind === 'return' ? json() : this.code.input, value ?? null));
-    this.#end({ [kind]: [0, data.length] }, data);
+    this.#ending ??= { kind, data };
+  }
+
+  /** For what may be intended, so it is logged once and not for every run. */
+  warn(problem: string): void {
+    const known = warned.get(this.code) ?? new Set<string>();
+    if (!this.job || known.has(problem) || known.size >= WARNINGS_MAX) return;
+    warned.set(this.code, known.add(problem));
+    this.engine.warn(`in the run "${this.id}", ${problem}`);
   }
 
   endWithBug(thrown: unknown): void {
@@ -126,18 +147,26 @@ export class Execution {
   /** All promise callbacks run before the next macrotask, so the code is then blocked. */
   async #turn(wake: () => void): Promise<void> {
     this.#isTurn = true;
+    this.turns++;
     wake();
     await setImmediate();
-    if (this.#returned && !this.#isStopped) this.#return(this.#returned.value);
+    if (!this.#isStopped) this.#endTurn();
     this.#isTurn = false;
   }
 
-  /** Only at the end of a turn is it known what the code has left behind. */
-  #return(value: unknown): void {
+  #endTurn(): void {
     try {
-      const problem = this.scope.findLooseEnd();
-      if (problem !== undefined) throw invalid(`the workflow returned, but ${problem}`);
-      this.endWith('return', value);
+      if (!this.#ending) {
+        if (this.listeners.size === 0 && this.scope.hasPausedBranch) throw invalid(PAUSED_BRANCH);
+        return;
+      }
+      const { kind, data } = this.#ending;
+      const loose = this.scope.findLooseEnd();
+      const ended = `the workflow ${kind}ed, but`;
+      if (loose?.hasFailed)
+        throw invalid(`${ended} something that it never awaited has failed: ${loose.text}`);
+      if (loose) this.warn(`${ended} ${loose.text}`);
+      this.#end({ [kind]: [0, data.length] }, data);
     } catch (thrown) {
       this.endWithBug(thrown);
     }
@@ -151,8 +180,7 @@ export class Execution {
     this.key = data.subarray(...run.key);
     try {
       const input = decode(this.code.input, data.subarray(...run.input), 'the input');
-      const value = await this.code.start(this, input);
-      if (this.#mayContinue()) this.#returned = { value };
+      this.endWith('return', await this.code.start(this, input));
     } catch (thrown) {
       if (!this.#mayContinue()) return;
       if (thrown instanceof Cancelled) this.#end('cancelled');
@@ -184,7 +212,13 @@ export class Execution {
     const step = new Step(this.job!, this.id, name, id, attempt);
     const ended = step
       .execute(this.engine, this.#bodies.get(op)!)
-      .then((outcome) => this.#complete(op, outcome))
+      .then((outcome) => {
+        // The code can no longer see this failure, and a restart also erases it from the journal.
+        if (this.#ending && 'fail' in outcome[0]) {
+          this.engine.warn(`the step ${name} of the run "${this.id}" failed after the workflow had ended`);
+        }
+        this.#complete(op, outcome);
+      })
       .catch((error) => this.#complete(op, [{ retry: [report(error), null] }]))
       .catch(ignore) // the client is closed
       .finally(() => this.#attempts.delete(step));

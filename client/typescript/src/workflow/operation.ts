@@ -1,5 +1,5 @@
 // Operations and their combinations. They pause when `Run.any` no longer needs them.
-import { describe, ignore, invalid } from '../failure';
+import { ignore, invalid } from '../failure';
 import { currentScope, Scope } from './scope';
 
 /** What an operation needs of an `Execution`. */
@@ -9,13 +9,12 @@ interface Host {
 }
 
 const NATIVE_RACE = / at (Function|Promise)\.(race|any) /;
-const NATIVE_GROUP = / at (Function|Promise)\.(race|any|all) /;
 
 /** A promise that does nothing until it is awaited. It can be awaited again after losing in `Run.any`. */
 export abstract class Operation<T> implements Promise<T> {
   readonly [Symbol.toStringTag] = 'Operation';
-  /** @internal Whether it is or contains a sleep or an event. */
-  hasWait = false;
+  /** @internal Whether it is known to wait for an event. */
+  hasEvent = false;
   /** @internal Whether it contains a plain promise, which cannot be paused. */
   hasPromise = false;
   /** @internal Where it was created. */
@@ -38,7 +37,7 @@ export abstract class Operation<T> implements Promise<T> {
       this.#reject = reject;
     });
     this.#promise.catch(ignore);
-    scope.addLooseEnd(this, () => `it never awaited ${name}`);
+    scope.addLooseEnd(this, `it never awaited ${name}`);
   }
 
   /** Whether it has a result or an error, such as after winning in `Run.any`. */
@@ -48,12 +47,12 @@ export abstract class Operation<T> implements Promise<T> {
 
   // A getter, because only this runs while the code that awaits it is on the stack.
   get then(): Promise<T>['then'] {
-    const [scope, caller] = [currentScope.getStore(), new Error()];
+    const scope = currentScope.getStore();
     // What loses a native race stays open, and may take a signal that nothing reads.
-    if (this.hasWait && NATIVE_RACE.test(caller.stack ?? '')) {
-      this.#host.endWithBug(invalid('use run.any instead of Promise.race or Promise.any for a wait'));
+    if (this.hasEvent && NATIVE_RACE.test(new Error().stack ?? '')) {
+      this.#host.endWithBug(invalid('use run.any instead of Promise.race or Promise.any for an event'));
     }
-    return (onValue, onError) => this.#derive(() => this.#promise.then(onValue, onError), scope, caller);
+    return (onValue, onError) => this.#derive(() => this.#promise.then(onValue, onError), scope);
   }
 
   catch<R = never>(onError?: ((error: unknown) => R | PromiseLike<R>) | null): Promise<T | R> {
@@ -65,14 +64,10 @@ export abstract class Operation<T> implements Promise<T> {
   }
 
   /** The result begins at once. Its scope holds it until a group or another callback takes it over. */
-  #derive<R>(body: () => Promise<R>, scope = this.#host.scope, caller?: Error): Operation<R> {
+  #derive<R>(body: () => Promise<R>, scope = this.#host.scope): Operation<R> {
     const derived: Operation<R> = new Task(this.#host, this.#name, body, scope, this as Operation<unknown>);
-    let problem = `code that it did not await still waits for ${this.#name}`;
-    scope.addLooseEnd(derived, () => (NATIVE_GROUP.test(caller?.stack ?? '') ? undefined : problem));
-    derived.#promise.then(
-      () => scope.removeLooseEnd(derived),
-      (reason) => (problem = `a promise that it never awaited has failed: ${describe(reason)}`),
-    );
+    scope.addLooseEnd(derived, `some of its code still waits for ${this.#name}`);
+    derived.#promise.then(() => scope.removeLooseEnd(derived), ignore);
     scope.keep(derived);
     return derived;
   }
@@ -94,6 +89,16 @@ export abstract class Operation<T> implements Promise<T> {
     if (this.#holders.delete(holder) && this.#holders.size === 0 && !this.#isDone) this.pause();
   }
 
+  /** @internal The groups that now need it, each with the branch through which it does. */
+  groups(found = new Map<object, object>()): Map<object, object> {
+    for (const holder of this.#holders) {
+      const owner = holder instanceof Scope ? holder.owner : holder;
+      if (owner instanceof Group) found.set(owner, this);
+      if (owner instanceof Operation) owner.groups(found);
+    }
+    return found;
+  }
+
   /** @internal Takes what `result` returns or throws. */
   protected settle(result: () => unknown): void {
     this.#isDone = true;
@@ -101,6 +106,7 @@ export abstract class Operation<T> implements Promise<T> {
     try {
       this.#resolve(result() as T);
     } catch (reason) {
+      if (this.scope.isLooseEnd(this)) this.scope.addFailure(this, reason);
       this.#reject(reason);
     }
   }
@@ -120,7 +126,7 @@ export abstract class Operation<T> implements Promise<T> {
 
 /** Calls a function, once `source` has ended if there is one. While paused, it gets no results. */
 class Task<T> extends Operation<T> {
-  readonly #inner = new Scope(this.scope);
+  readonly #inner: Scope = new Scope(this.scope, this);
   readonly #source: Operation<unknown> | undefined;
   #body: (() => unknown) | undefined;
   #isHeld = false;
@@ -135,7 +141,7 @@ class Task<T> extends Operation<T> {
     super(host, name, scope);
     this.#body = body;
     this.#source = source;
-    this.hasWait = source?.hasWait ?? true;
+    this.hasEvent = source?.hasEvent ?? false;
     this.hasPromise = source?.hasPromise ?? false;
   }
 
@@ -178,7 +184,7 @@ export class Group<T> extends Operation<T> {
       typeof it === 'function' ? new Task(host, name, it as () => unknown) : it,
     );
     this.#isRace = isRace;
-    this.hasWait = this.#branches.some((it) => it instanceof Operation && it.hasWait);
+    this.hasEvent = this.#branches.some((it) => it instanceof Operation && it.hasEvent);
     this.hasPromise = this.#branches.some((it) => !(it instanceof Operation) || it.hasPromise);
   }
 

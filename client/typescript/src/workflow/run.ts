@@ -1,4 +1,5 @@
 // The operations of a workflow's code.
+import { isDate } from 'node:util/types';
 import * as check from '../check';
 import { type Codec, decode, json } from '../codec';
 import { ignore, invalid } from '../failure';
@@ -39,7 +40,8 @@ export interface EventOptions<T> {
 const eventOptions = check.shape<EventOptions<unknown>>({ timeout: duration, validate: check.callback });
 
 const PLAIN_BRANCH =
-  'run.any cannot stop a plain promise that loses; pass a function instead: run.any([() => helper(), ...])';
+  'run.any cannot stop a plain promise that loses; pass a function that begins the work: run.any([() => helper(), ...]). ' +
+  'To await it again later, pass an operation: const shared = run.all([() => helper()])';
 
 /** For code that must not continue. */
 const never = () => new Promise<never>(ignore);
@@ -68,9 +70,10 @@ class Call extends Operation<unknown> {
 
 /** A sleep, or with a name the wait for an event. */
 class Wait<T> extends Operation<T> {
-  override hasWait = true;
   #op: number | undefined;
-  #pausedAt: number | undefined;
+  /** The time at which `left` was right. */
+  #leftAt: number | undefined;
+  #turn = 0;
 
   constructor(
     private readonly execution: Execution,
@@ -80,34 +83,73 @@ class Wait<T> extends Operation<T> {
     private readonly until?: number,
   ) {
     super(execution, event === undefined ? 'a sleep' : `the event "${event}"`);
+    this.hasEvent = event !== undefined;
   }
 
   protected override begin(): void {
-    const { execution, event, left } = this;
-    try {
-      const paused =
-        this.#pausedAt === undefined ? 0 : (execution.request<number>('now') ?? 0) - this.#pausedAt;
-      const ms = left === null ? null : Math.max(0, left - paused);
-      const sleep = this.until === undefined ? { sleep: ms } : { sleep_until: this.until };
-      this.#op = execution.request<number>(event === undefined ? sleep : { event: [event, ms] });
-    } catch (reason) {
-      return this.fail(reason);
-    }
-    if (this.#op !== undefined) execution.listeners.set(this.#op, (...result) => this.#end(...result));
+    const { execution, event } = this;
+    this.#turn = execution.turns;
+    if (event !== undefined) execution.waits.set(event, (execution.waits.get(event) ?? new Set()).add(this));
+    this.#issue();
   }
 
-  #end(resolution: Resolution, data: Uint8Array): void {
-    this.settle(() => {
-      const value = resultOf(resolution, data, this.event ?? 'a sleep', this.codec);
+  #issue(): void {
+    const { execution, event } = this;
+    try {
+      const now = execution.request<number>('now') ?? 0;
+      if (this.left !== null) this.left = Math.max(0, this.left - (now - (this.#leftAt ?? now)));
+      this.#leftAt = now;
+      const sleep = this.until === undefined ? { sleep: this.left } : { sleep_until: this.until };
+      this.#op = execution.request<number>(event === undefined ? sleep : { event: [event, this.left] });
+    } catch (reason) {
+      this.#unlist();
+      return this.fail(reason);
+    }
+    if (this.#op !== undefined) execution.listeners.set(this.#op, (...result) => this.#receive(...result));
+  }
+
+  #receive(resolution: Resolution, data: Uint8Array): void {
+    const receiver: Wait<T> = resolution[0] === 'value' ? this.#findReceiver() : this;
+    if (receiver !== this) {
+      receiver.pause();
+      this.#issue();
+    }
+    receiver.#unlist();
+    receiver.settle(() => {
+      const value = resultOf(resolution, data, this.event ?? 'a sleep', receiver.codec);
       return this.event === undefined ? undefined : value;
     });
   }
 
+  /**
+   * `Promise.all` or `Promise.race` may have left an older wait behind, which cannot be detected. So a later one
+   * comes first, unless both are in different branches of a group.
+   */
+  #findReceiver(): Wait<T> {
+    if (this.event === undefined) return this;
+    return [...(this.execution.waits.get(this.event) as Set<Wait<T>>)].reduce((older, later) => {
+      if (older.#turn === later.#turn) return older;
+      const groups = older.groups();
+      if ([...later.groups()].some(([group, branch]) => (groups.get(group) ?? branch) !== branch))
+        return older;
+      this.execution.warn(
+        `a later wait for the event "${this.event}" took a signal while an older one was open. If Promise.all ` +
+          'or Promise.race has left that behind, it may swallow a signal; use run.all or run.any with functions',
+      );
+      return later;
+    });
+  }
+
+  #unlist(): void {
+    if (this.event !== undefined) this.execution.waits.get(this.event)?.delete(this);
+  }
+
   protected override pause(): void {
+    this.#unlist();
     if (this.#op === undefined) return;
     this.execution.listeners.delete(this.#op);
     this.left = this.execution.request<number | null>({ withdraw: this.#op }) ?? null;
-    this.#pausedAt = this.execution.request<number>('now');
+    this.#leftAt = this.execution.request<number>('now');
   }
 }
 
@@ -188,7 +230,8 @@ export class Run {
 
   /** Waits until this time by the cluster's clock. */
   sleepUntil(time: Date): Operation<void> {
-    return new Wait(this.#execution, undefined, json(), null, check.date(time, 'the time'));
+    if (!isDate(time) || Number.isNaN(+time)) check.expected('the time', 'a valid Date');
+    return new Wait(this.#execution, undefined, json(), null, duration(+time, 'the time'));
   }
 
   /** Waits for the next signal of an event, which may have come earlier. */

@@ -8,20 +8,27 @@ interface Held {
   release(holder: object): void;
 }
 
-/** Returns what is wrong if the workflow's function returns now. */
-type LooseEnd = () => string | undefined;
+interface LooseEnd {
+  scope: Scope;
+  text: string;
+  hasFailed: boolean;
+}
 
 export const currentScope = new AsyncLocalStorage<Scope>();
 
 /** The workflow's function, or one that is a branch or a callback of an operation. */
 export class Scope {
-  /** The operations and failed promises that nothing has awaited, in all scopes of the execution. */
-  readonly #looseEnds: Map<object, [Scope, LooseEnd]>;
+  /** What nothing has awaited, in all scopes of the execution. */
+  readonly #looseEnds: Map<object, LooseEnd>;
   readonly #awaited = new Set<Held>();
   #isActive = true;
 
-  constructor(parent?: Scope) {
-    this.#looseEnds = parent ? parent.#looseEnds : new Map<object, [Scope, LooseEnd]>();
+  /** `owner` is the operation that runs the function. */
+  constructor(
+    parent?: Scope,
+    readonly owner?: object,
+  ) {
+    this.#looseEnds = parent ? parent.#looseEnds : new Map<object, LooseEnd>();
   }
 
   /** Holds an operation whenever this scope is active. */
@@ -42,42 +49,54 @@ export class Scope {
     }
   }
 
-  addLooseEnd(of: object, problem: LooseEnd): void {
-    this.#looseEnds.set(of, [this, problem]);
+  addLooseEnd(of: object, text: string): void {
+    this.#looseEnds.set(of, { scope: this, text, hasFailed: false });
+  }
+
+  addFailure(of: object, reason: unknown): void {
+    this.#looseEnds.set(of, { scope: this, text: describe(reason), hasFailed: true });
+  }
+
+  isLooseEnd(of: object): boolean {
+    return this.#looseEnds.has(of);
   }
 
   removeLooseEnd(of: object): void {
     this.#looseEnds.delete(of);
   }
 
-  /** A branch that has lost had no chance to await what it began. */
-  findLooseEnd(): string | undefined {
-    for (const [scope, problem] of this.#looseEnds.values()) {
-      const found = scope.#isActive ? problem() : undefined;
-      if (found !== undefined) return found;
-    }
-    return undefined;
+  /** Prefers a failure. A branch that has lost had no chance to await what it began. */
+  findLooseEnd(): LooseEnd | undefined {
+    const found = [...this.#looseEnds.values()].filter((it) => it.scope.#isActive);
+    return found.find((it) => it.hasFailed) ?? found[0];
+  }
+
+  /** Whether a branch that has lost is stopped in the middle of its work. */
+  get hasPausedBranch(): boolean {
+    return [...this.#looseEnds.values()].some((it) => !it.scope.#isActive);
   }
 }
 
 let isInHook = false;
+/** `then` and `await` create a promise, whose callback handles the failure of its parent. */
+const parents = new WeakMap<Promise<unknown>, [Scope, Promise<unknown>]>();
 
-function onPromise(promise: Promise<unknown>, parent: Promise<unknown> | undefined): void {
+function init(promise: Promise<unknown>, parent: Promise<unknown> | undefined): void {
   const scope = isInHook ? undefined : currentScope.getStore();
   if (!scope) return;
-  // `then` and `await` create a promise that settles after its parent.
-  const onSettled = () => parent && scope.removeLooseEnd(parent);
-  const onRejected = (reason: unknown) => {
-    onSettled();
-    scope.addLooseEnd(promise, () => `a promise that it never awaited has failed: ${describe(reason)}`);
-  };
+  if (parent) parents.set(promise, [scope, parent]);
   isInHook = true;
   try {
-    void Promise.prototype.then.call(promise, onSettled, onRejected);
+    void Promise.prototype.then.call(promise, undefined, (reason) => scope.addFailure(promise, reason));
   } catch {
     // A subclass may refuse, and an exception in a hook ends the process.
   }
   isInHook = false;
+}
+
+function before(promise: Promise<unknown>): void {
+  const found = parents.get(promise);
+  found?.[0].removeLooseEnd(found[1]);
 }
 
 let guards = 0;
@@ -88,7 +107,7 @@ let removeHook: () => void;
  * A listener for `unhandledRejection` could not hide them from other listeners. Returns a function to stop.
  */
 export function guardPromises(): () => void {
-  if (guards++ === 0) removeHook = promiseHooks.onInit(onPromise) as () => void;
+  if (guards++ === 0) removeHook = promiseHooks.createHook({ init, before }) as () => void;
   return () => {
     if (--guards === 0) removeHook();
   };

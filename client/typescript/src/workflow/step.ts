@@ -33,7 +33,6 @@ export class Step {
   readonly #job: Job;
   readonly #started: Transaction[] = [];
   #controller: AbortController | undefined;
-  #usesSignal = false;
   #client: Client | undefined;
   #transaction: Transaction | undefined;
 
@@ -56,9 +55,8 @@ export class Step {
     return this.#job.token;
   }
 
-  /** Aborts when the attempt times out or the lease is lost. Its result is then ignored. */
+  /** Aborts when the attempt times out or the lease is lost. To stop early, throw: returning is a success. */
   get signal(): AbortSignal {
-    this.#usesSignal = true;
     return (this.#controller ??= new AbortController()).signal;
   }
 
@@ -88,8 +86,6 @@ export class Step {
     try {
       // Also after the timeout, or its effect could follow the next attempt or the undo.
       const result = await runningStep.run(this, call);
-      // A function that knows the signal may have returned with half of its work done.
-      if (late && this.#usesSignal) throw late;
       if (isError(result) || isOutcome(result)) throw result;
       return this.#succeeded(result, keepsResult);
     } catch (thrown) {

@@ -24,7 +24,7 @@ export interface LocalStepOptions<A> {
   backoff?: readonly [first: number, longest: number];
   /**
    * Milliseconds after which `Step.signal` aborts. The attempt still lasts until the function ends. It has then
-   * failed, unless the function returns a result without having used the signal.
+   * failed, unless the function returns.
    */
   timeout?: number;
 }
@@ -60,9 +60,9 @@ export interface Prepared {
   body?: Body;
 }
 
-/** @internal The time until a deadline is negative once that has passed. */
+/** @internal The time until a deadline is negative once that has passed, and `Infinity` stands for never. */
 export const duration: check.Check<number> = (value, name) =>
-  check.millis(typeof value === 'number' ? Math.max(0, value) : value, name);
+  check.millis(typeof value === 'number' ? Math.min(Math.max(0, value), check.MILLIS_MAX) : value, name);
 
 const undo: check.Check<void> = (value, name) => {
   if (typeof value === 'function' || typeof value === 'string' || value instanceof Queue) return;
@@ -88,10 +88,21 @@ const queueOptions = check.shape<QueueStepOptions<unknown, unknown>>({
 /** `undefined` for a value that is not data. Replays then cannot notice that it has changed. */
 function fingerprint(value: unknown): string | undefined {
   try {
-    return stringify(value);
+    // Refuses what is not data, also inside an instance.
+    stringify(value);
+    return stringify(withoutInstances(value));
   } catch {
     return undefined;
   }
+}
+
+/** An instance of a class may be a service, whose state differs in each replay. */
+function withoutInstances(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withoutInstances);
+  if (!value || typeof value !== 'object' || isDate(value)) return value;
+  const prototype: unknown = Object.getPrototypeOf(value);
+  if (prototype && Object.getPrototypeOf(prototype)) return '(an instance)';
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutInstances(item)]));
 }
 
 function copyOf(value: unknown): unknown {
@@ -107,13 +118,19 @@ function bind(target: (argument: unknown) => unknown, argument: unknown, isData:
   return () => target(isData ? copyOf(kept) : kept);
 }
 
+/** `length` is also 0 for a default or a rest parameter, and for some bound functions and mocks. */
+function takesNothing(target: (argument: unknown) => unknown): boolean {
+  const source = Function.prototype.toString.call(target);
+  return target.length === 0 && /^[^(]*\(\s*\)/.test(source) && !/\barguments\b|\[native code]/.test(source);
+}
+
 /** Data may have the same keys, so it also takes a function as `undo`, or a target without a parameter. */
 function looksLikeOptions(argument: unknown, target: (argument: unknown) => unknown): boolean {
   if (!argument || Object.getPrototypeOf(argument) !== Object.prototype) return false;
   const keys = Object.keys(argument);
   if (keys.length === 0 || !keys.every((it) => Object.hasOwn(localChecks, it))) return false;
   const { undo } = argument as LocalStepOptions<unknown>;
-  return typeof undo === 'function' || undo instanceof Queue || target.length === 0;
+  return typeof undo === 'function' || undo instanceof Queue || takesNothing(target);
 }
 
 /** @internal */
