@@ -5285,6 +5285,9 @@ pub enum AfterRecord {
     Complete = 4,
     Fail = 5,
     Cancel = 6,
+    /// The run's code has failed, and no step was interrupted. Unlike other
+    /// records, it counts as an attempt.
+    Retry = 7,
 }
 impl AfterRecord {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -5300,6 +5303,7 @@ impl AfterRecord {
             Self::Complete => "AFTER_RECORD_COMPLETE",
             Self::Fail => "AFTER_RECORD_FAIL",
             Self::Cancel => "AFTER_RECORD_CANCEL",
+            Self::Retry => "AFTER_RECORD_RETRY",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -5312,6 +5316,7 @@ impl AfterRecord {
             "AFTER_RECORD_COMPLETE" => Some(Self::Complete),
             "AFTER_RECORD_FAIL" => Some(Self::Fail),
             "AFTER_RECORD_CANCEL" => Some(Self::Cancel),
+            "AFTER_RECORD_RETRY" => Some(Self::Retry),
             _ => None,
         }
     }

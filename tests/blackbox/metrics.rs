@@ -114,11 +114,11 @@ fn every_node_exports_the_documented_metrics() {
         figure(r#"quorate_refused_batches_total{reason="QUEUE_FULL"}"#),
         1.0
     );
-    // One for the purge, and one for the command's follow-up check whether only a partition lacks
-    // the queue.
+    // One for the purge, one for the command's follow-up check whether only a partition lacks the
+    // queue, and one for the check that the server has workflows.
     assert_eq!(
         figure(r#"quorate_refused_calls_total{reason="UNKNOWN_QUEUE"}"#),
-        2.0
+        3.0
     );
     assert_eq!(figure("quorate_delivery_seconds_count"), 1.0);
     assert_eq!(figure(r#"quorate_leader{shard="0"}"#), 1.0);

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use super::engine::{Call, StepSpec};
 use super::error::RunError;
@@ -72,11 +71,7 @@ impl Prepared {
             message: Message::new(body.clone()),
             is_child: false,
         };
-        let argument = Some(if call.content_type == "application/json" {
-            canonical(&body)
-        } else {
-            body
-        });
+        let argument = Some(body);
         Ok(Self {
             name: queue.into(),
             spec: StepSpec {
@@ -87,15 +82,6 @@ impl Prepared {
             body: None,
         })
     }
-}
-
-/// Sorts the keys of JSON objects, because a hash map has another order in each process.
-pub(super) fn canonical(json: &Bytes) -> Bytes {
-    let sorted = serde_json::from_slice(json).map(|mut value: Value| {
-        value.sort_all_objects();
-        value.to_string()
-    });
-    sorted.map_or_else(|_| json.clone(), Bytes::from)
 }
 
 impl<K, A, O> StepBuilder<K, A, O> {

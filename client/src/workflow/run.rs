@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::builder::{LocalStep, Prepared, QueueStep, canonical};
+use super::builder::{LocalStep, Prepared, QueueStep};
 use super::engine::{Action, Ending, Execution, OpId, Rejection, Resolution};
 use super::error::RunError;
 use super::handle::Workflow;
@@ -113,7 +113,7 @@ impl Run {
         F: Future<Output = Result<O, E>> + Send + 'static,
     {
         let argument = argument.borrow().clone();
-        let encoded = json::encode(&argument).ok().map(|json| canonical(&json));
+        let encoded = json::encode(&argument).ok();
         let step = Prepared::local(name, body(function, argument.clone()), encoded);
         LocalStep::new(self, Ok(step), argument)
     }
@@ -183,15 +183,16 @@ impl Run {
     ///
     /// # Errors
     /// That of the first failed branch, once all have ended.
-    pub fn all<T, B>(
+    // Boxed, because a type that names the caller's closure keeps the workflow from being `Send`.
+    pub fn all<'a, T: Send + 'a, B>(
         &self,
-        branches: B,
-    ) -> impl Future<Output = Result<Vec<T>, RunError>> + use<T, B>
+        branches: impl IntoIterator<Item = B>,
+    ) -> BoxFuture<'a, Result<Vec<T>, RunError>>
     where
-        B: IntoIterator<Item: IntoFuture<Output = Result<T, RunError>>>,
+        B: IntoFuture<Output = Result<T, RunError>, IntoFuture: Send + 'a>,
     {
         let all = join_all(branches.into_iter().map(IntoFuture::into_future));
-        async { all.await.into_iter().collect() }
+        Box::pin(async { all.await.into_iter().collect() })
     }
 
     /// Runs branches concurrently, and returns the result of the first one to end. The others are
@@ -199,21 +200,24 @@ impl Run {
     ///
     /// # Errors
     /// That of the first branch to end; [`RunError::Bug`] if there are none.
-    pub fn any<T, B>(&self, branches: B) -> impl Future<Output = Result<T, RunError>> + use<T, B>
+    pub fn any<'a, T: 'a, B>(
+        &self,
+        branches: impl IntoIterator<Item = B>,
+    ) -> BoxFuture<'a, Result<T, RunError>>
     where
-        B: IntoIterator<Item: IntoFuture<Output = Result<T, RunError>>>,
+        B: IntoFuture<Output = Result<T, RunError>, IntoFuture: Send + 'a>,
     {
         let all = Vec::from_iter(
             branches
                 .into_iter()
                 .map(|branch| Box::pin(branch.into_future())),
         );
-        async {
+        Box::pin(async {
             match all.is_empty() {
                 true => Err(RunError::Bug("any needs at least one branch".into())),
                 false => select_all(all).await.0,
             }
-        }
+        })
     }
 
     /// The time of the last result that the code has received, by the cluster's clock.

@@ -62,6 +62,13 @@ test('a step that takes too long is aborted', async (t) => {
   await aborted.opened;
 });
 
+test('a failure after the timeout is final', async (t) => {
+  const workflow = await define(t, (run) =>
+    run.step('charge', () => sleep(100).then(decline), undefined, { timeout: 10 }),
+  );
+  await assert.rejects(outcome(workflow, undefined), { reason: 'RUN_FAILED', message: /declined/ });
+});
+
 test('an attempt outlasts its timeout, and succeeds if it returns', async (t) => {
   const log: string[] = [];
   const charge = async () => {

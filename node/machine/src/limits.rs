@@ -48,8 +48,14 @@ pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Every this many bytes of a row count as one more row against the work budget.
 pub const LONG_ROW_BYTES: usize = 4096;
 
-/// Once an entry has copied this many bytes of inputs into journals, it postpones further commands
-/// for workflow runs.
+/// A run without unread signals accepts one of this size beyond the byte quota.
+pub const SIGNAL_RESERVE_BYTES: u64 = 4096;
+
+/// How many such signals a run accepts from other partitions, whose outboxes they would hold up.
+pub const RELAYED_SIGNALS_RESERVE: u64 = 16;
+
+/// Once an entry has copied this many bytes of a namespace's inputs into journals, it postpones
+/// further commands for its runs.
 pub const ENTRY_INPUT_BYTES: u64 = 8 << 20;
 
 /// Rows that a tick may always touch to garbage-collect deleted queues, regardless of other work.

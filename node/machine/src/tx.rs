@@ -50,8 +50,9 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
-    /// The size of the inputs that were copied into new journals, also by refused transactions.
-    pub(crate) copied_input_bytes: u64,
+    /// The size of the inputs that were copied into new journals, also by refused transactions, by
+    /// namespace.
+    pub(crate) copied_inputs: BTreeMap<u32, u64>,
     pub(crate) placing: Placing,
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,
@@ -124,7 +125,7 @@ impl<'a, S: Store> Tx<'a, S> {
             receipts: Receipts::default(),
             tenants: BTreeSet::new(),
             routed: BTreeMap::new(),
-            copied_input_bytes: 0,
+            copied_inputs: BTreeMap::new(),
             placing: Placing::default(),
             joining: Joining::No,
             sent: Sent::default(),

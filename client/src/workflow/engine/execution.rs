@@ -400,12 +400,11 @@ impl Execution {
             text,
             value,
         } = settlement;
-        if then == AfterRecord::Park {
-            tracing::warn!(
-                "the run {:?} is parked: {}",
-                self.id(),
-                failure::split(&text).0
-            );
+        let reason = failure::split(&text).0;
+        match then {
+            AfterRecord::Park => tracing::warn!("the run {:?} is parked: {reason}", self.id()),
+            AfterRecord::Retry => tracing::warn!("the run {:?} is retried: {reason}", self.id()),
+            _ => {}
         }
         let mut transaction = Transaction::new(self.core.clone());
         transaction.acks.push(job.pending_ack());

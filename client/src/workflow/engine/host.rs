@@ -9,7 +9,7 @@ use quorate_terms::workflows::{
     RUN_HEADER, SEED_HEADER, STEP_HEADER, STEP_NAME_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use super::identity::{Draw, fingerprint, hash};
+use super::identity::{Draw, fingerprint, fingerprint_of_argument, hash};
 use super::operation::{Action, Call, Ending, OpId, Rejection, StepResult, StepSpec};
 use super::replay::is_progress;
 use super::state::{
@@ -67,6 +67,10 @@ impl Replay {
             Action::Sleep(_) | Action::SleepUntil(_) => "sleep".into(),
             Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
         };
+        if base != "sleep" {
+            // Only a sleep that is inserted right before another is mistaken for it.
+            self.changed_arguments.remove("sleep");
+        }
         let is_undo = undo.is_some();
         let full_name = undo.map_or_else(|| self.next_occurrence(base), Ok)?;
         let wait = |event, duration: Option<Duration>, until_ms| {
@@ -104,6 +108,7 @@ impl Replay {
         *count += 1;
         let name = format!("{base}#{count}");
         if self.is_cancelled {
+            self.has_seen_cancel = true;
             self.rejections += 1;
             if self.rejections < REJECTIONS_MAX {
                 return Err(Rejection::Cancelled);
@@ -138,7 +143,7 @@ impl Replay {
 
     fn new_step(&self, name: &str, mut spec: StepSpec, is_undo: bool) -> Step {
         let id = self.identity.step_id(name, is_undo);
-        let mut hashed = spec.argument.as_deref().map_or(0, fingerprint);
+        let mut hashed = spec.argument.as_deref().map_or(0, fingerprint_of_argument);
         if let Some(Call {
             message, is_child, ..
         }) = &mut spec.call
@@ -233,9 +238,10 @@ impl Replay {
         if self.is_stopped {
             return;
         }
-        // A loop that catches the cancellation would otherwise restart for ever.
+        // Code that catches the cancellation would otherwise skip its undo, or restart for ever.
         let ending = match ending {
             Ending::Restart(_) if self.is_cancelled => Ending::Cancelled,
+            Ending::Return(_) if self.has_seen_cancel => Ending::Cancelled,
             other => other,
         };
         let too_large = match &ending {
@@ -285,7 +291,8 @@ impl Replay {
         let mut entry = step_entry(JournalKind::StepRetry, name, step);
         entry.has_returned = has_returned || step.must_run && self.is_failing();
         let mut transaction = None;
-        let is_last = !has_returned && step.spec.attempts.is_some_and(|most| entry.attempt >= most);
+        let may_fail = !(step.is_bound_to_finish() || entry.has_returned && step.spec.has_undo);
+        let is_last = may_fail && step.spec.attempts.is_some_and(|most| entry.attempt >= most);
         match result {
             StepResult::Done(value, parts) => {
                 entry.set_kind(JournalKind::StepDone);
@@ -293,7 +300,11 @@ impl Replay {
                 transaction = parts;
             }
             // Nothing needs the result of an undo, or of a step in a run that is ending.
-            StepResult::Unstorable(error, parts) if step.is_undo || self.is_failing() => {
+            StepResult::Unstorable(error, parts)
+                if step.is_undo
+                    || self.is_cancelled
+                    || matches!(self.ending, Some(Ending::Fail(_))) =>
+            {
                 entry.set_kind(JournalKind::StepDone);
                 if !step.is_undo {
                     entry.error = bounded_error(&error);

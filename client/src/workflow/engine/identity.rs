@@ -27,6 +27,18 @@ pub(super) fn fingerprint(bytes: &[u8]) -> u64 {
     (u128::from_le_bytes(hash(&[bytes])) as u64).max(1)
 }
 
+/// The fingerprint of an argument. The order of the keys in JSON objects does not count, because a
+/// hash map has another one in each process.
+pub(super) fn fingerprint_of_argument(argument: &[u8]) -> u64 {
+    match serde_json::from_slice::<serde_json::Value>(argument) {
+        Ok(mut value) => {
+            value.sort_all_objects();
+            fingerprint(value.to_string().as_bytes())
+        }
+        Err(_) => fingerprint(argument),
+    }
+}
+
 /// Formats random bits as a UUID of version 4.
 pub(crate) fn uuid(mut bits: [u8; 16]) -> String {
     bits[6] = bits[6] & 0x0f | 0x40;

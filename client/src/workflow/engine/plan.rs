@@ -23,7 +23,8 @@ pub(super) enum Plan {
     Wait(Waiting),
     /// End the lease with this record.
     Settle(Settlement),
-    /// End the lease without a record, and count this failure.
+    /// End the lease without a record, and count this failure. The next worker still learns that a
+    /// step may have been interrupted.
     Retry(String),
 }
 
@@ -73,7 +74,14 @@ impl Replay {
         let waiting = self.waiting(proceeds);
         match blocked {
             _ if waiting.is_busy => Plan::Wait(waiting),
-            Some(problem) if self.broken.is_some() => Plan::Retry(bounded_error(&problem)),
+            Some(problem) if self.broken.is_some() && self.was_interrupted => {
+                Plan::Retry(bounded_error(&problem))
+            }
+            Some(problem) if self.broken.is_some() => Plan::Settle(Settlement {
+                entries: Vec::new(),
+                text: bounded_error(&problem),
+                ..self.settlement(AfterRecord::Retry)
+            }),
             Some(reason) => Plan::Settle(self.park(&reason)),
             None => match self.finish() {
                 Some(settlement) => Plan::Settle(settlement),
@@ -133,8 +141,8 @@ impl Replay {
     /// A full journal stops new operations. Open ones, and a run that is ending, still record.
     fn journal_limit(&self) -> Option<String> {
         let policy = &self.policy;
-        // The server refuses signals at the limit, so a wait for one could never end.
-        let awaits_signal = !self.waiters.is_empty();
+        // The server refuses signals at the limit, so a run that waits for nothing else is stuck.
+        let awaits_signal = !self.ops.is_empty() && self.waiters.len() == self.ops.len();
         let (mut entries, mut bytes) = self.used;
         if awaits_signal {
             entries += self.unread.0 + self.notes.len() as u64;

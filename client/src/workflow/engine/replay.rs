@@ -78,6 +78,7 @@ impl Replay {
             last_result: String::new(),
             draws: [0; 2],
             is_cancelled: false,
+            has_seen_cancel: false,
             rejections: 0,
             cancels_waits: false,
             ending: None,
@@ -186,6 +187,7 @@ impl Replay {
         result: Resolution,
     ) -> Option<Event> {
         self.now_ms = self.now_ms.max(time_ms);
+        self.has_seen_cancel |= result == Resolution::Cancelled;
         self.last_result = name;
         self.draws = [0; 2];
         self.ending.is_none().then_some(Event::Resolved(id, result))
@@ -333,7 +335,8 @@ impl Replay {
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
         // The cure for a step that never succeeds may be to replace it.
-        let is_mere_attempt = entry.kind() == JournalKind::StepRetry && !entry.has_returned;
+        let is_mere_attempt =
+            entry.kind() == JournalKind::StepRetry && !entry.has_returned && !self.lacks_patch;
         if is_mere_attempt && !self.by_name.contains_key(&entry.name) {
             return None;
         }
@@ -347,7 +350,7 @@ impl Replay {
         let is_changed = ![0, step.fingerprint].contains(&entry.fingerprint)
             && step.fingerprint != 0
             && !step.is_undo;
-        let has_undo = step.spec.has_undo;
+        let is_used_later = step.spec.has_undo || step.is_named_child();
         match entry.kind() {
             JournalKind::Called => {
                 step.stage = Stage::Called;
@@ -358,9 +361,10 @@ impl Replay {
                 step.has_returned |= entry.has_returned;
                 step.failures = entry.attempt;
                 let count = step.failures.saturating_sub(step.forgiven);
-                let may_park = step.spec.attempts.is_none() || entry.has_returned;
+                let may_park = step.spec.attempts.is_none() || step.is_bound_to_finish();
+                let most = step.spec.attempts.map_or(attempts, |own| own.min(attempts));
                 step.stage = match may_park {
-                    true if count >= attempts => Stage::Stuck(format!(
+                    true if count >= most => Stage::Stuck(format!(
                         "{} failed {count} times: {}",
                         entry.name, entry.error
                     )),
@@ -373,7 +377,7 @@ impl Replay {
             _ => {}
         }
         if is_changed && !is_mere_attempt && entry.number > self.ignores_before {
-            self.on_changed_argument(&entry, has_undo);
+            self.on_changed_argument(&entry, is_used_later);
         }
         match entry.kind() {
             _ if self.broken.is_some() => None,
@@ -383,9 +387,9 @@ impl Replay {
     }
 
     /// A single step may get another argument. If its name repeats, though, the journal's results
-    /// may belong to other occurrences, and an undo would get an argument that the step never had.
-    /// After a patch that the code lacks, it shows that the code takes the old branch.
-    fn on_changed_argument(&mut self, entry: &JournalEntry, has_undo: bool) {
+    /// may belong to other occurrences, and an undo or a cancel would use one that the step never
+    /// had. After a patch that the code lacks, it shows that the code takes the old branch.
+    fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
         let problem = self.advise(
             entry,
@@ -396,7 +400,8 @@ impl Replay {
             &problem,
             &format!("{problem}\nThe recorded argument: {}", entry.argument),
         );
-        match has_undo || self.lacks_patch || self.occurrences.get(base) > Some(&1) {
+        let repeats = base != "sleep" && self.occurrences.get(base) > Some(&1);
+        match is_used_later || self.lacks_patch || repeats {
             true => self.broken = Some(problem),
             false => drop(self.changed_arguments.insert(base.into(), problem)),
         }
@@ -415,6 +420,8 @@ impl Replay {
         }
         let is_early = step.stage != Stage::Called;
         if entry.kind() == JournalKind::Missing {
+            // A handler may have had the message.
+            step.has_returned = true;
             step.stage = Stage::Stuck(format!(
                 "the message of {} is missing: it was purged or skipped, or its queue or subscription is gone",
                 entry.name
@@ -437,9 +444,9 @@ impl Replay {
             JournalKind::StepCancelled => Resolution::Cancelled,
             _ if step.is_undo => {
                 step.failures = step.failures.max(entry.attempt);
-                // The failed child keeps its id, so the next one needs another.
-                if let Some(child) = step.spec.call.as_mut().filter(|call| call.is_child) {
-                    child.message.meta.id = format!("{}-{}", step.id, entry.number);
+                // A failed child keeps its id, so the next message needs another.
+                if let Some(call) = &mut step.spec.call {
+                    call.message.meta.id = format!("{}-{}", step.id, entry.number);
                 }
                 step.stage = Stage::Stuck(format!("{} failed: {}", entry.name, entry.error));
                 return None;
@@ -470,7 +477,8 @@ impl Replay {
             match step.stage {
                 Stage::Backoff { .. } | Stage::Stuck(_) => step.stage = Stage::New,
                 Stage::Called if entry.republishes && step.spec.call.is_some() => {
-                    step.stage = Stage::Recall
+                    step.stage = Stage::Recall;
+                    step.is_cancel_sent = false;
                 }
                 _ => {}
             }
@@ -484,7 +492,10 @@ impl Replay {
             _ => false,
         };
         match has_failed && self.ops.is_empty() {
-            true => self.is_compensating = true,
+            true => {
+                self.is_compensating = true;
+                self.park_request = None;
+            }
             false => self.mismatch(entry, "a failure and its undo"),
         }
     }

@@ -137,6 +137,8 @@ pub(super) struct Replay {
     pub(super) draws: [u64; 2],
 
     pub(super) is_cancelled: bool,
+    /// Whether the code has learnt of that.
+    pub(super) has_seen_cancel: bool,
     /// The operations that were refused because of the cancellation.
     pub(super) rejections: u64,
     /// Whether a wait may still have to learn of the cancellation.
@@ -223,7 +225,7 @@ impl Replay {
     pub(super) fn abandons(&self, step: &Step) -> bool {
         let is_unwanted =
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
-        let must_finish = step.is_undo || step.must_run || step.has_returned && step.spec.has_undo;
+        let must_finish = step.is_undo || step.must_run || step.is_bound_to_finish();
         is_unwanted && !must_finish
     }
 }
@@ -245,6 +247,19 @@ impl Step {
             Stage::Backoff { until_ms, .. } => until_ms <= clock_ms,
             Stage::Running | Stage::Called | Stage::Stuck(_) => false,
         }
+    }
+
+    /// Whether giving it up would leave an effect that is never undone.
+    pub(super) fn is_bound_to_finish(&self) -> bool {
+        self.has_returned && self.spec.has_undo
+    }
+
+    /// Whether it is a child whose id or key the code has chosen.
+    pub(super) fn is_named_child(&self) -> bool {
+        let child = self.spec.call.as_ref().filter(|call| call.is_child);
+        child.is_some_and(|call| {
+            call.message.meta.id != self.id || !call.message.meta.key.is_empty()
+        })
     }
 
     /// Whether a queue may have its message.

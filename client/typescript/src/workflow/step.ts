@@ -89,7 +89,7 @@ export class Step {
       if (isError(result) || isOutcome(result)) throw result;
       return this.#succeeded(result, keepsResult);
     } catch (thrown) {
-      return [this.#failed(engine, late ?? thrown)];
+      return [this.#failed(engine, thrown instanceof Fail ? thrown : (late ?? thrown))];
     } finally {
       clearTimeout(timer);
     }

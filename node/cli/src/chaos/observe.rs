@@ -101,6 +101,10 @@ impl Write {
     }
 
     fn add_record(&mut self, record: &Record) {
+        let reason = failure::split(&record.text).0;
+        if record.then() == Then::Retry && reason.contains(MISMATCH) {
+            self.mismatch = Some(reason.into());
+        }
         let is_done = |entry: &&Entry| entry.kind() == EntryKind::StepDone;
         self.steps.extend(
             record
@@ -120,7 +124,7 @@ impl Write {
             Then::Fail => Some("failed"),
             Then::Cancel => Some("cancelled"),
             Then::Restart => Some("restarted"),
-            Then::Continue | Then::Suspend | Then::Park => None,
+            Then::Continue | Then::Suspend | Then::Park | Then::Retry => None,
         };
         let texts = record
             .entries

@@ -160,14 +160,13 @@ pub(crate) struct Resume {
     /// The run's key, which saves a search of the partitions.
     #[arg(long, conflicts_with = "all")]
     key: Option<String>,
-    /// Resume every parked run.
+    /// Resume every parked run, or with one of the next two options every unfinished run.
     #[arg(long)]
     all: bool,
     /// Accept that recorded steps now get other arguments.
     #[arg(long)]
     ignore_arguments: bool,
-    /// Publish the messages of open steps again, after a restore has lost them. With --all, this
-    /// resumes the waiting runs.
+    /// Publish the messages of open steps again, after a restore has lost them.
     #[arg(long, conflicts_with = "ignore_arguments")]
     republish: bool,
     #[command(flatten)]
@@ -352,26 +351,22 @@ async fn resume(args: Resume) -> Result<(), Failure> {
         resume(RunId::from(id).key(args.key.clone().unwrap_or_default())).await?;
         return report(&args.options, &args.name, id, false, "is resumed");
     }
-    let state = if args.republish {
-        RunState::Waiting
-    } else {
-        RunState::Parked
-    };
+    let state = (!args.republish && !args.ignore_arguments).then_some(RunState::Parked);
     let mut failure = None;
     let mut resumed = 0;
     let mut after = Some(String::new());
     while let Some(cursor) = after {
-        let (page, unavailable) = workflow
-            .list_available(Some(state), &cursor, PAGE_MAX)
-            .await?;
+        let (page, unavailable) = workflow.list_available(state, &cursor, PAGE_MAX).await?;
         failure = failure.or_else(|| unavailable.into_iter().next());
-        for run in page.runs {
+        // Unfinished runs come first.
+        let has_finished = page.runs.iter().any(|run| run.state.is_finished());
+        for run in page.runs.into_iter().filter(|run| !run.state.is_finished()) {
             match resume(RunId::from(run.id).key(run.key)).await {
                 Err(error) if error.reason() == Some(&Reason::RunFinished) => {}
                 done => resumed += done.map(|()| 1)?,
             }
         }
-        after = page.next;
+        after = page.next.filter(|_| !has_finished);
     }
     match args.options.output {
         Format::Json => print_json(&json!({ "workflow": args.name, "resumed": resumed })),

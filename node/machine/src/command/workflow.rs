@@ -60,6 +60,8 @@ pub enum Then {
     Fail = 5,
     /// The run ends because it was cancelled.
     Cancel = 6,
+    /// The run's code has failed, and no step was interrupted. It counts as an attempt.
+    Retry = 7,
 }
 
 /// An entry of a journal. The state machine does not interpret names or values.

@@ -54,7 +54,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         return Err(Refusal::Postponed.into());
     }
     let concerns_runs = command.record.is_some() || !command.addresses.is_empty();
-    if concerns_runs && tx.copied_input_bytes > ENTRY_INPUT_BYTES {
+    if concerns_runs && tx.copied_inputs.get(&namespace) > Some(&ENTRY_INPUT_BYTES) {
         return Err(Refusal::Postponed.into());
     }
     let done = tx.atomically(|tx| {

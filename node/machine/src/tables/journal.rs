@@ -116,6 +116,9 @@ pub(crate) struct Journal {
     pub recorded_entries: u64,
     #[prost(uint64, tag = "23")]
     pub recorded_bytes: u64,
+    /// How many of the unread signals have been forwarded.
+    #[prost(uint64, tag = "24")]
+    pub forwarded: u64,
 }
 
 /// What a journal keeps about the id of a signal.

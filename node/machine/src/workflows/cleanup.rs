@@ -84,6 +84,7 @@ fn clean<S: Store>(
             && forward(tx, &journal, number, &entry)?
         {
             entry.is_forwarded = true;
+            journal.header.forwarded += 1;
             tx.put_message(&place, &entry)?;
         }
         if is_expired || !journal.header.needs(number, &entry) {

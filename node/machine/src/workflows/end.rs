@@ -136,7 +136,8 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
     let (_, position) = oldest(&tx.rows, queue)?.ok_or_else(missing)?;
     let id = RunId { queue, position };
     let mut journal = OpenJournal::stored(&tx.rows, id)?.ok_or_else(missing)?;
-    let is_kept = journal.header.unread > 0 && cleanup::is_forwarding_stopped(tx, queue)?;
+    let is_kept = journal.header.unread > journal.header.forwarded
+        && cleanup::is_forwarding_stopped(tx, queue)?;
     tx.steps.push(Step {
         time_ms: key::deadline(timer)?.0,
         kind: Kind::Runs,

@@ -39,15 +39,16 @@ pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnA
     }
 }
 
-/// Identifies a step for good. It is never 0.
+/// Identifies a step, and is never 0. The position of its run is left out, because that changes if
+/// the run is started again after a restore.
 fn hash_of(address: &ReturnAddress) -> u64 {
     let RunRef {
         namespace,
         workflow,
-        position,
+        ..
     } = &address.caller;
     let step = &address.entry.id;
-    (id_of(&format!("{namespace}/{workflow}/{position}/{step}")) as u64).max(1)
+    (id_of(&format!("{namespace}/{workflow}/{step}")) as u64).max(1)
 }
 
 /// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
@@ -60,6 +61,14 @@ pub(super) fn caller_of<S: Store>(tx: &mut Tx<'_, S>, run: RunId) -> Result<u64,
     Ok(address.as_ref().map_or(0, hash_of))
 }
 
+fn is_finished<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+) -> Result<bool, StoreError> {
+    Ok(position < tx.sub(sub)?.cursor && runs::at(&tx.rows, sub, position)?.is_none())
+}
+
 /// Gives a return address to a step's message, which was just published.
 pub(crate) fn expect<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -67,7 +76,7 @@ pub(crate) fn expect<S: Store>(
     position: u64,
     address: ReturnAddress,
 ) -> Result<(), StoreError> {
-    if position < tx.sub(sub)?.cursor && runs::at(&tx.rows, sub, position)?.is_none() {
+    if is_finished(tx, sub, position)? {
         return reject(
             tx,
             address,
@@ -81,8 +90,8 @@ pub(crate) fn expect<S: Store>(
 /// Handles a step whose message has the id of the one at `position`. A step never takes over
 /// another's message or run, whose result it may have no permission to read.
 ///
-/// Returns true if the step needs a new message all the same. That is so if the id is the step's
-/// own, and only remains because of another subscription or a seek.
+/// Returns true if the step needs a new message all the same. That is so if the id only remains
+/// because of another subscription or a seek.
 pub(crate) fn on_duplicate<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -91,9 +100,12 @@ pub(crate) fn on_duplicate<S: Store>(
     has_own_id: bool,
 ) -> Result<bool, StoreError> {
     let is_workflow = tx.sub(sub)?.is_workflow;
-    match row::get::<ReturnAddress>(&tx.rows, &key::return_address(sub, position))? {
-        Some(known) if known == address => return Ok(false),
-        None if has_own_id && !is_workflow => return Ok(true),
+    let place = key::return_address(sub, position);
+    match row::get::<ReturnAddress>(&tx.rows, &place)? {
+        Some(known) if hash_of(&known) == hash_of(&address) => {
+            return tx.put_message(&place, &address).map(|()| false);
+        }
+        None if !is_workflow && (has_own_id || is_finished(tx, sub, position)?) => return Ok(true),
         _ => {}
     }
     let id = RunId {

@@ -448,7 +448,10 @@ impl Service {
         if let Some(Op::Transact(checked)) = command.op() {
             context.served()?.key_use.note(checked);
         }
-        let again = is_routed.then(|| command.clone());
+        let concerns_runs = |it: &Transact| it.record.is_some() || !it.addresses.is_empty();
+        let may_be_postponed =
+            is_routed || matches!(command.op(), Some(Op::Transact(it)) if concerns_runs(it));
+        let again = may_be_postponed.then(|| command.clone());
         let mut done = match (
             self.propose_with::<Transact>(context, command, permit)
                 .await,

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, SystemTime};
 
+use futures::FutureExt as _;
 use quorate_client::{
     Client, Error, Fail, Message, QueueSpec, Run, RunError, RunState, Step, Workflow,
 };
 use quorate_testing::TestCluster;
+use serde_json::value::RawValue;
 
 use crate::workflows::{Calls, DAY, await_suspension, parks_at_once, same};
 
@@ -203,19 +205,33 @@ fn changing(client: &Client, name: &'static str, version: u32) -> Workflow<(), (
     client.workflow(name, move |run: Run, (): ()| async move {
         match name {
             "undone" => drop(run.step("charge", same, version).undo(same).await?),
+            "keys" => {
+                let text = [r#"{"a":1,"b":2}"#, r#"{"b":2,"a":1}"#][version as usize];
+                let argument = RawValue::from_string(text.into()).expect("it is JSON");
+                let ignore = |_: Box<RawValue>| same(0);
+                run.step("charge", ignore, argument).undo(ignore).await?;
+            }
             "plain" => drop(run.step("charge", same, version).await?),
+            "retried" => {
+                let name = if version == 0 && run.patched("bank") {
+                    "new"
+                } else {
+                    "old"
+                };
+                run.step(name, |_: u32| async { Err::<(), _>("down") }, 1)
+                    .backoff(DAY, DAY)
+                    .await?;
+            }
             "patch" => {
                 let is_new = version == 0 && run.patched("fee");
                 run.step("charge", same, u32::from(is_new)).await?;
             }
+            "id" => run.child(&child, ()).id(format!("one {version}")).await?,
             "ids" => drop(
                 run.all([version, 1 - version].map(|id| run.child(&child, ()).id(id.to_string())))
                     .await?,
             ),
-            _ => drop(
-                run.all([version, 1 - version].map(|days| run.sleep(DAY * (days + 1))))
-                    .await?,
-            ),
+            _ => unreachable!(),
         }
         run.event("go", None).await
     })
@@ -232,9 +248,11 @@ async fn a_change_that_would_mix_up_results_or_undos_is_a_mismatch() -> Result<(
     for (name, mismatches) in [
         ("undone", 1),
         ("ids", 1),
-        ("sleeps", 1),
+        ("id", 1),
         ("patch", 1),
+        ("retried", 1),
         ("plain", 0),
+        ("keys", 0),
     ] {
         suspend(&changing(&client, name, 0)).await?;
         assert_eq!(changing(&client, name, 0).check().await?, [], "{name}");
@@ -319,5 +337,174 @@ async fn a_sleep_until_a_time_does_not_add_the_time_that_the_run_was_queued() ->
         cluster.skipping_time(workflow.result(run)).await?,
         Some(2 * DAY)
     );
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_run_with_a_full_journal_consumes_its_backlog_while_it_also_waits_for_another_event()
+-> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            let serve = async {
+                run.event::<()>("item", None).await?;
+                run.step("serve", same, 1).await
+            };
+            run.any([run.event("stop", None).boxed(), serve.boxed()])
+                .await
+        });
+    workflow
+        .create(&QueueSpec::new().journal_entries(10))
+        .await?;
+    workflow.start(Message::new(()).id("a")).await?;
+    while workflow.signal("a", "item", &()).await.is_ok() {}
+    let _worker = workflow.worker().start();
+    assert_eq!(workflow.result("a").await?, 1);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_that_has_returned_once_does_not_run_out_of_attempts() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let missing = client.queue::<u32>("missing");
+    let charge = move |cents: u32| {
+        let step = Step::current().expect("a step");
+        step.on_commit(|all| all.publish(&missing, cents));
+        std::future::ready(if step.attempt() == 1 {
+            Ok(())
+        } else {
+            Err("down")
+        })
+    };
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", charge, 5).attempts(2).undo(same).await
+    });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    let found = cluster.skipping_time(workflow.wait("a", DAY)).await?;
+    assert_eq!(found.run.state, RunState::Parked);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failed_undo_in_another_workflow_runs_again_on_resume() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let tries = Arc::new(AtomicU32::new(0));
+    let flaky = move |_: u32| {
+        std::future::ready(match tries.fetch_add(1, Ordering::Relaxed) {
+            0 => Err(Fail::new("down")),
+            _ => Ok(()),
+        })
+    };
+    let refund = client.workflow("refund", move |run: Run, cents: u32| async move {
+        run.step("refund", flaky, cents).await
+    });
+    refund.create(&QueueSpec::new()).await?;
+    let refunds = refund.queue();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", same, 5).undo_on(&refunds).await?;
+        Err::<(), _>(RunError::from(Fail::new("sold out")))
+    });
+    let _workers = [refund.worker().start(), workflow.worker().start()];
+    workflow.start(Message::new(()).id("a")).await?;
+    assert!(error_of(&workflow, "a").await.contains("down"));
+    workflow.resume("a").await?;
+    assert!(error_of(&workflow, "a").await.contains("sold out"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_sleep_may_change_but_not_be_inserted_before_another() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    for (name, days, state) in [
+        ("changed", &[2][..], RunState::Completed),
+        ("inserted", &[2, 1], RunState::Parked),
+    ] {
+        let version = |days: &'static [u32]| {
+            cluster
+                .client()
+                .workflow(name, move |run: Run, (): ()| async move {
+                    for count in days {
+                        run.sleep(DAY * *count).await?;
+                    }
+                    run.step("work", same, 1).await?;
+                    run.sleep(DAY).await
+                })
+        };
+        let new = version(days);
+        new.create(&parks_at_once()).await?;
+        suspend(&version(&[1])).await?;
+        let _worker = new.worker().start();
+        assert_eq!(
+            cluster.skipping_time(new.wait("a", DAY)).await?.run.state,
+            state
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_cancel_after_a_bug_starts_no_step_and_undoes_although_it_is_caught() -> Result<(), Error>
+{
+    let cluster = TestCluster::start().await;
+    let calls = Calls::default();
+    let version = |has_bug: bool| {
+        let own = calls.clone();
+        cluster
+            .client()
+            .workflow("w", move |run: Run, (): ()| async move {
+                run.step("reserve", same, 1)
+                    .undo(own.step("release"))
+                    .await?;
+                if has_bug {
+                    return Err(RunError::Bug("a typo".into()));
+                }
+                Ok(run.step("charge", own.step("charge"), 2).await.is_ok())
+            })
+    };
+    let old = version(true);
+    let new = version(false);
+    old.create(&parks_at_once()).await?;
+    let worker = old.worker().start();
+    old.start(Message::new(()).id("a")).await?;
+    assert!(error_of(&old, "a").await.contains("a typo"));
+    worker.stop().await?;
+    new.cancel("a").await?;
+    let _worker = new.worker().start();
+    assert_eq!(new.wait("a", DAY).await?.run.state, RunState::Cancelled);
+    assert_eq!(calls.all(), ["release 1"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_missing_step_is_served_before_it_is_undone() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    client
+        .queues()
+        .create_from("bank", &QueueSpec::new())
+        .await?;
+    let bank = client.queue::<u32>("bank");
+    let calls = Calls::default();
+    let queue = bank.clone();
+    let own = calls.clone();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.call(&queue, 5).undo(own.step("refund")).await?;
+        run.sleep(DAY).await
+    });
+    suspend(&workflow).await?;
+    client.queues().purge("bank").await?;
+    let _worker = workflow.worker().start();
+    assert!(error_of(&workflow, "a").await.contains("missing"));
+    let _bank = bank.worker().start(|job| async move { job.result(&()) });
+    workflow.cancel("a").await?;
+    assert_eq!(
+        workflow.wait("a", DAY).await?.run.state,
+        RunState::Cancelled
+    );
+    assert_eq!(calls.all(), ["refund 5"]);
     Ok(())
 }

@@ -40,6 +40,11 @@ fn outcome_of(step: &Address, source: u32, namespace: u32) -> StepOutcome {
     }
 }
 
+/// The partition, workflow and id of a step.
+fn step_of(StepOutcome { caller, entry, .. }: &StepOutcome) -> [String; 3] {
+    [&caller.namespace, &caller.workflow, &entry.id].map(String::clone)
+}
+
 fn missing(mut outcome: StepOutcome) -> StepOutcome {
     outcome.entry.set_kind(EntryKind::Missing);
     outcome
@@ -125,7 +130,7 @@ impl Naive {
         let position = stored.first_position;
         let known = self
             .call_at(queue, sub, position)
-            .map(|call| call.outcome.clone());
+            .map(|call| step_of(&call.outcome));
         let is_done = self.sub_of(queue, sub).row(position).at == At::Done;
         let has_own_id = Message::decode(messages[0].clone()).is_ok_and(|it| it.id == step.id);
         let child = self.whole_queue(namespace, name)?.runs.get_mut(&position);
@@ -136,7 +141,7 @@ impl Naive {
             ),
             child if !stored.duplicate => {
                 if let Some(child) = child {
-                    child.called_by = Some((outcome.caller.clone(), step.id.clone()));
+                    child.called_by = Some(step_of(&outcome));
                 }
                 self.calls.push(Call {
                     queue,
@@ -146,15 +151,20 @@ impl Naive {
                 });
                 return Ok(positions);
             }
-            _ if known.as_ref() == Some(&outcome) => return Ok(positions),
-            None if known.is_none() && has_own_id => {
+            _ if known == Some(step_of(&outcome)) => {
+                self.call_at(queue, sub, position)
+                    .expect("it is known")
+                    .outcome = outcome;
+                return Ok(positions);
+            }
+            None if known.is_none() && (has_own_id || is_done) => {
                 self.transit.allows_duplicates = true;
                 let again = self.publish_step(namespace, name, messages, step);
                 self.transit.allows_duplicates = false;
                 return again;
             }
             Some(ref child)
-                if child.called_by == Some((outcome.caller.clone(), step.id.clone()))
+                if child.called_by == Some(step_of(&outcome))
                     && let Some(last) = child.ending() =>
             {
                 reported(&outcome, report_of(last))

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Cargo, Entry, EntryKind, QueueSettings, RunRef};
+use quorate_machine::command::{Cargo, Entry, EntryKind, QueueSettings};
 use quorate_machine::message::{Header, Message};
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::EventKind;
@@ -54,8 +54,8 @@ pub struct Run {
     pub ended_ms: Option<u64>,
     /// Whether it can still be read.
     pub retention: Retention,
-    /// The run and the step that started it as a child.
-    pub called_by: Option<(RunRef, String)>,
+    /// The step that started it as a child.
+    pub called_by: Option<[String; 3]>,
 }
 
 impl Run {
@@ -201,7 +201,9 @@ impl Queue {
     pub(crate) fn renew_run(&mut self, position: u64, now_ms: u64) -> bool {
         let run = self.run_mut(position);
         run.ended_ms = Some(now_ms);
-        run.entries.iter().any(Entry::is_unread)
+        run.entries
+            .iter()
+            .any(|entry| entry.is_unread() && !entry.is_forwarded)
     }
 
     /// Appends an entry that does not come from the run's worker, and wakes the run.

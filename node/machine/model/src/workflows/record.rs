@@ -33,15 +33,20 @@ impl Naive {
             return Err(Refusal::StaleLease);
         }
         let row = queue.runs_sub().row_mut(position);
-        row.attempt = 1;
-        row.deaths = 0;
+        if record.then() != Then::Retry {
+            row.attempt = 1;
+            row.deaths = 0;
+        }
         if record.then() != Then::Continue {
             row.leases = 0;
         }
         let (entries, bytes) = journal_limits(&queue.settings);
         let run = queue.run_mut(position);
         if !record.entries.is_empty()
-            && matches!(record.then(), Then::Continue | Then::Suspend | Then::Park)
+            && matches!(
+                record.then(),
+                Then::Continue | Then::Suspend | Then::Park | Then::Retry
+            )
         {
             run.check_capacity(
                 EntryKind::is_recorded,
@@ -58,6 +63,7 @@ impl Naive {
             let range = SettleRange {
                 outcome: outcome.into(),
                 delay_ms,
+                first_token: record.token,
                 ..SettleRange::default()
             };
             sub.settle_range(
@@ -127,6 +133,7 @@ impl Run {
                     if has_unseen { 0 } else { delay_ms },
                 )));
             }
+            Then::Retry => return Ok(Some((Outcome::Retry, 0))),
             Then::Park if has_command => return Ok(Some((Outcome::Release, 0))),
             Then::Park => return Ok(Some((Outcome::Park, 0))),
             Then::Restart => {

@@ -145,11 +145,13 @@ impl Naive {
                     republishes: address.republishes,
                     ..Entry::of(EntryKind::Resume)
                 };
-                let was_resumed = run
-                    .entries
-                    .last()
-                    .is_some_and(|it| it.kind() == EntryKind::Resume);
-                match was_resumed && !entry.ignores_arguments && !entry.republishes {
+                let was_resumed = run.entries.last().is_some_and(|it| {
+                    Entry {
+                        time_ms: 0,
+                        ..it.clone()
+                    } == entry
+                });
+                match was_resumed {
                     true => queue.wake(position, true),
                     false => queue.deliver_entry(position, entry, now_ms),
                 }

@@ -132,7 +132,7 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
 
 fn record(given: &Record) -> Result<(), Refusal> {
     require(fields::is_queue_name(&given.workflow), "workflow")?;
-    require((0..=6).contains(&given.then), "then")?;
+    require((0..=7).contains(&given.then), "then")?;
     require(given.value.len() <= VALUE_BYTES_MAX, "value")?;
     match given.then() {
         Then::Suspend => require(given.text.len() <= TEXT_BYTES_MAX, "text")?,

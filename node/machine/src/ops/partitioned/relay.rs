@@ -323,10 +323,11 @@ fn store<S: Store>(
         messages.attributes &= !PRIORITISED;
     }
     // Journals shrink only after their runs have finished, and those may wait for this outbox. So
-    // they hold up nothing but new runs.
+    // they hold up only signals, which add to them. The source has checked its own share of the
+    // quota.
     tx.quota_allowance = match messages.address.map(Address::kind) {
-        None if tx.queue(queue)?.workflow.is_some() => 0,
-        None | Some(AddressKind::Signal) => tx.namespace(queue.namespace)?.journal_bytes,
+        None => tx.namespace(queue.namespace)?.journal_bytes,
+        Some(AddressKind::Signal) => 0,
         Some(_) => workflows::send::allowance(tx, queue.namespace)?,
     };
     let stored = match messages.address {

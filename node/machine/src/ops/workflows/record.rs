@@ -45,7 +45,7 @@ pub(in crate::ops) fn record<S: Store>(
     if record.sequence != journal.header.records && !planted(Bug::StaleLeaseRecords) {
         return Err(Refusal::StaleLease.into());
     }
-    if !record.entries.is_empty() && record.then() <= Then::Park {
+    if !record.entries.is_empty() && (record.then() <= Then::Park || record.then() == Then::Retry) {
         let limits = Limits::of(&tx.queue(queue)?.settings);
         let header = &journal.header;
         header.check_capacity(
@@ -89,7 +89,7 @@ struct Lease {
     token: u64,
 }
 
-/// Requires the run's lease. A record is progress, so it resets the counts of failures and deaths.
+/// Requires the run's lease. Progress resets the counts of failures and deaths.
 fn hold<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Lease, Stop> {
     let sub = sub_of(id.queue);
     let position = id.position;
@@ -106,9 +106,10 @@ fn hold<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Leas
     if token != record.token && !planted(Bug::StaleLeaseRecords) || tx.sub_of(consumer)?.is_none() {
         return Err(Refusal::StaleLease.into());
     }
+    let is_progress = record.then() != Then::Retry;
     let reset = Run {
-        attempt: 1,
-        deaths: 0,
+        attempt: if is_progress { 1 } else { held.attempt },
+        deaths: if is_progress { 0 } else { held.deaths },
         // The next delivery is not marked as a redelivery, so its worker knows that no step was
         // interrupted.
         leases: if record.then() == Then::Continue {
@@ -175,6 +176,7 @@ fn conclude<S: Store>(
             tx.effects.push(Effect::StatusChanged { id });
             Some((Outcome::Park, 0))
         }
+        Then::Retry => Some((Outcome::Retry, 0)),
         Then::Restart => {
             restart(tx, &mut journal, record)?;
             Some((Outcome::Release, 0))
@@ -237,7 +239,7 @@ fn settle<S: Store>(
         first_token: lease.token,
         outcome,
         delay_ms,
-        reason: (outcome == Outcome::Park).into(),
+        reason: matches!(outcome, Outcome::Park | Outcome::Retry).into(),
     };
     let reasons = std::slice::from_ref(&record.text);
     apply_range(tx, sub, lease.consumer, &range, reasons, &mut Vec::new())?;

@@ -11,7 +11,7 @@ use quorate_terms::workflows::{RunState, VALUE_BYTES_MAX, implicit_id};
 use super::require_workflow;
 use crate::command::{Address, AddressKind, Entry, EntryKind};
 use crate::error::Stop;
-use crate::limits::STEPS_RESERVE_BYTES;
+use crate::limits::{RELAYED_SIGNALS_RESERVE, SIGNAL_RESERVE_BYTES, STEPS_RESERVE_BYTES};
 use crate::message::Message;
 use crate::ops::consume::cancel;
 use crate::ops::partitioned::split;
@@ -121,7 +121,16 @@ fn publish_step<S: Store>(
         }
         found => found?,
     };
-    let positions = append::plan(tx, queue, messages)?.execute(tx)?;
+    // Children leave the queue only when they end, so their own steps need part of the reserve.
+    let withheld = if tx.sub(sub)?.is_workflow {
+        tx.quota_allowance.min(STEPS_RESERVE_BYTES / 2)
+    } else {
+        0
+    };
+    tx.quota_allowance -= withheld;
+    let plan = append::plan(tx, queue, messages);
+    tx.quota_allowance += withheld;
+    let positions = plan?.execute(tx)?;
     // The position is 0 if the message has gone to another partition.
     let Some(stored) = positions.first().filter(|it| it.first_position != 0) else {
         return Ok(positions);
@@ -185,9 +194,11 @@ fn send_signal<S: Store>(
         )?;
     }
     // Waiting runs can fill the quota, and each may need a signal to finish.
-    let may_be_awaited =
-        header.is_some_and(|it| it.records > 0 && it.unread == 0 && it.finished().is_none());
-    if !may_be_awaited {
+    let may_be_awaited = match can_refuse {
+        true => header.is_some_and(|it| it.records > 0 && it.unread == 0),
+        false => header.is_none_or(|it| it.unread < RELAYED_SIGNALS_RESERVE),
+    };
+    if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
         check_quota(tx, run.queue, &signal, !can_refuse)?;
     }
     let mut journal = OpenJournal::of(tx, run)?;
@@ -304,10 +315,11 @@ fn send_command<S: Store>(
             Entry::of(EntryKind::Cancel)
         }
     };
-    let is_plain_resume = entry == Entry::of(EntryKind::Resume);
+
     // Repeated resumes must not fill the journal.
     let last = row::get::<Entry>(&tx.rows, &key::journal_entry(run, journal.header.next - 1))?;
-    match is_plain_resume && last.is_some_and(|it| it.kind() == EntryKind::Resume) {
+    match kind == AddressKind::Resume && last.is_some_and(|it| Entry { time_ms: 0, ..it } == entry)
+    {
         true => journal::wake(tx, run, true)?,
         false => journal.deliver(tx, entry)?,
     }

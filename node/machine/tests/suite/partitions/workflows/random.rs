@@ -130,6 +130,7 @@ fn record() -> impl Strategy<Value = Step> {
             Complete,
             Fail,
             Then::Cancel,
+            Then::Retry,
         ][..],
     );
     let one = prop_oneof![

@@ -16,7 +16,7 @@ use quorate_machine::tables::Table;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partitioned, plain, publish, raise};
-use super::{FLOW, address, entry, input, recording, send, worker, workflow};
+use super::{FLOW, address, entry, input, recording, send, with_message, worker, workflow};
 use crate::common::World;
 
 const TABLES: [Table; 5] = [
@@ -382,6 +382,20 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         ..cluster.record("a", Then::Continue)
     };
     cluster.ok(0, recording(0, record));
+    let large = Message {
+        body: vec![1; 5000].into(),
+        ..Message::default()
+    };
+    let signal = with_message(
+        Transact::default(),
+        FLOW,
+        large,
+        address(AddressKind::Signal, "a"),
+    );
+    assert!(matches!(
+        cluster.run(0, signal),
+        Err(Refusal::QuotaReached { .. })
+    ));
     cluster
         .send(AddressKind::Signal, "a")
         .expect("the run may need it to finish");

@@ -5,6 +5,7 @@ use quorate_machine::command::{
     Address, AddressKind, Attach, CreateSub, Entry, Op, Outcome, Purge, PutNamespace, Quotas,
     Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
 };
+use quorate_machine::limits::RELAYED_SIGNALS_RESERVE;
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State};
 use quorate_machine::reply::Refusal;
@@ -12,7 +13,7 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partition_namespace, partitioned, plain, publish, transact};
 use super::{
-    FLOW, address, in_partition, input, recording, with_message, with_step, worker, workflow,
+    FLOW, address, in_partition, input, recording, send, with_message, with_step, worker, workflow,
 };
 use crate::outbox::delete;
 
@@ -348,6 +349,42 @@ fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
         1,
         transact(&partition_namespace(1), "bank", &[input("relayed", "")]),
     );
+    cluster.ok(
+        1,
+        transact(&partition_namespace(1), FLOW, &[input("b", "")]),
+    );
     call(&mut cluster, "a", "bank", "step");
     assert_eq!(cluster.messages(0, "bank").len(), 2);
+    assert_eq!(cluster.state("b"), RunState::Running);
+    for _ in 0..20 {
+        cluster.ok(1, send(1, 0, address(AddressKind::Signal, "b")));
+    }
+    cluster.drain();
+    assert_eq!(
+        cluster.details(0, FLOW, "b").run.unread,
+        RELAYED_SIGNALS_RESERVE
+    );
+}
+
+#[test]
+fn run_that_is_started_again_takes_over_its_open_step() {
+    let mut cluster = with_two_subscriptions();
+    // After a restore, a child has another position but the same step ids.
+    cluster.start("again", "");
+    call(&mut cluster, "again", "bank", "step");
+    serve(&mut cluster, 0, Ok("7"));
+    assert_eq!(outcome(&cluster, "again"), (Returned, "7".into()));
+}
+
+#[test]
+fn step_may_reuse_an_id_that_its_subscription_has_finished() {
+    let mut cluster = with_two_subscriptions();
+    serve(&mut cluster, 0, Ok("7"));
+    let other = Address {
+        id: "other".into(),
+        ..Address::default()
+    };
+    let record = recording(0, cluster.record("a", Then::Suspend));
+    cluster.ok(0, with_message(record, "bank", input("step", ""), other));
+    assert_eq!(cluster.state("a"), RunState::Waiting);
 }
