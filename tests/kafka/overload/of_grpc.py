@@ -2,6 +2,7 @@
 
 import pathlib
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from queue import SimpleQueue
 from typing import Any
 
@@ -50,6 +51,22 @@ VALUES: dict[str, Any] = {
     "pattern": Names(["q"]),
     **dict.fromkeys(("first_seq", "count", "outcome", "action", "permissions"), 1),
 }
+NEEDS: dict[str, dict[str, Any]] = {
+    "entries": {
+        "workflow": lambda it: Names([it.workflow]),
+        "record.position": 1,
+        "record.token": 1,
+        "entries.kind": 32,
+    },
+    "addresses": {
+        "publish": True,
+        "publish.queue": lambda it: Names([it.workflow]),
+        "addresses.nth": numbers([0]),
+        "addresses.kind": 1,
+        "addresses.run": Names(["r"]),
+    },
+    "failures": {"settle": True, "report": "an error", "failures": numbers([0])},
+}
 
 
 def fields(message: Any) -> Iterator[Field]:
@@ -65,6 +82,7 @@ def delimited(field: Field, data: bytes) -> bytes:
 
 class GrpcRequest(Request):
     values = VALUES
+    needs = NEEDS
     counts = (60, 250, 1000, 5000)
 
     def __init__(self, method: Any) -> None:
@@ -101,10 +119,31 @@ class GrpcRequest(Request):
         kind = message_factory.GetMessageClass(self.method.input_type)
         return [kind(**first).SerializeToString()] if first else []
 
+    @contextmanager
+    def holding_run(self, stage: Stage, channel: grpc.Channel, metadata: Any) -> Iterator[None]:
+        """A record needs the lease of its run."""
+        outgoing: SimpleQueue[bytes | None] = SimpleQueue()
+        if "workflow" in vars(stage):
+            method = self.method.containing_service.file.pool.FindMethodByName("quorate.v1.Consumer.Receive")
+            attach = {"namespace": stage.name, "queue": stage.workflow, "session": bytes(range(16))}
+            kind = message_factory.GetMessageClass(method.input_type)
+            outgoing.put(kind(attach=attach | {"credit": 1, "executes_runs": True}).SerializeToString())
+            receive = channel.stream_stream("/quorate.v1.Consumer/Receive")
+            answers = receive(iter(outgoing.get, None), metadata=metadata)
+            for _ in ("attached", "delivered"):
+                next(answers)
+        try:
+            yield
+        finally:
+            outgoing.put(None)
+
     def send(self, stage: Stage, body: bytes) -> str:
         outgoing: SimpleQueue[bytes | None] = SimpleQueue()
         metadata = [("authorization", f"Bearer {stage.root.token}")]
-        with grpc.insecure_channel(stage.node.client, OPTIONS) as channel:
+        with (
+            grpc.insecure_channel(stage.node.client, OPTIONS) as channel,
+            self.holding_run(stage, channel, metadata),
+        ):
             answers = channel.stream_stream(self.path)(iter(outgoing.get, None), metadata=metadata)
             try:
                 for message in (*self.opening(stage), body):

@@ -105,5 +105,7 @@ def requests() -> Iterator[HttpRequest]:
         for method, operation in operations.items():
             for content_type, body in operation.get("requestBody", {}).get("content", {}).items():
                 root = field_of(operation["operationId"], body.get("schema", {}))
+                if root.name == "put_workflow":  # it shares the schema of queues, but refuses any filter
+                    root = replace(root, children=tuple(it for it in root.children if it.name != "filter"))
                 if any(arrays((root,))):
                     yield HttpRequest(root, method.upper(), template, content_type)

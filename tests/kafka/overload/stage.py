@@ -83,6 +83,13 @@ class Stage(Tenant):
         self.http("PUT", f"queues/{name}", {"routes": ["subject"], "lease_ms": 600_000})
         return name
 
+    @cached_property
+    def workflow(self) -> str:
+        """It has the run `r`."""
+        name = self.named("w", 240)
+        self.http("PUT", f"workflows/{name}/runs/r", {})
+        return name
+
     def receive(self) -> list[Any]:
         self.write(self.queue, RECORDS)
         return list(
@@ -135,12 +142,16 @@ class Request(Encoding):
     counts: Sequence[int] = ()
     # By `request.parent.field`, `request.field`, `parent.field` or `field`. A function takes the stage.
     values: Mapping[str, Any]
+    # By the name of an array: further values, without which its items would be refused.
+    needs: Mapping[str, Mapping[str, Any]] = {}
 
     def build(self, stage: Stage, target: Path, count: int) -> bytes:
+        values = {**self.values, **self.needs.get(target[-1].name, {})}
+
         def value_of(path: Path) -> Any:
             ends = (".".join(it.name for it in path[-2:]), path[-1].name)
             keys = (*(f"{self.root.name}.{it}" for it in ends), *ends)
-            value = next((self.values[it] for it in keys if it in self.values), path[-1].default)
+            value = next((values[it] for it in keys if it in values), path[-1].default)
             return value(stage) if callable(value) else value
 
         return Builder(self, value_of, target, stage.shape, count).build()
