@@ -5,7 +5,7 @@ set -euo pipefail
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=2
 page=$root/docs/performance.md
-sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients http alone)
+sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients workflows http alone)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
@@ -54,6 +54,7 @@ measure() {
     compression) "$bench/scale.sh" --only compression --runs 1 --mbit 100 --seconds 4 ;;
     small) "$bench/small.sh" ;;
     clients) "$bench/clients/run.sh" "${timing[@]}" ;;
+    workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;
     alone) ROWS='backlog restarts' "$bench/alone.sh" "${timing[@]}" ;;
     idle) "$root/tests/overload/check.sh" idle --seconds 5 ;;
     esac

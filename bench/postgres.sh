@@ -25,7 +25,7 @@ postgres_start() (
         user=(setpriv --reuid nobody --regid "$(id -g nobody)" --clear-groups)
         chmod o+x "$scratch" && chown nobody . || exit
     fi
-    "${user[@]}" initdb --username bench --auth trust --no-locale --no-sync n1 >n1.out 2>&1 || exit
+    "${user[@]}" initdb --encoding UTF8 --username bench --auth trust --no-locale --no-sync n1 >n1.out 2>&1 || exit
     cat >>n1/postgresql.conf <<END
 listen_addresses = '127.0.0.1'
 unix_socket_directories = ''
