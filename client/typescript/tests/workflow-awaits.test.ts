@@ -76,13 +76,13 @@ test('a function that loses begins no further step', async (t) => {
 
 test('a helper may fail before it is awaited, but other rejections stay unhandled', async () => {
   const script = `
-    const { Client, Fail } = require('@quorate/client');
+    const { Client, EventTimeout, Fail } = require('@quorate/client');
     process.on('unhandledRejection', (error) => console.log('unhandled', error.message));
     const client = new Client({ onWarning() {} });
     const workflow = client.workflow('${randomUUID()}', async (run) => {
       const helpers = [
         (async () => await run.step('a', () => new Fail('step')))(),
-        (async () => await run.event('never', { timeout: 0 }))(),
+        (async () => { await run.sleep(0); throw new EventTimeout('never'); })(),
         (async () => { throw new TypeError('bug'); })(),
       ];
       await run.step('b', () => void Promise.reject(new Error('in a step')));
@@ -158,47 +158,39 @@ test('a step that fails after the end is logged', async (t) => {
   assert.match(warnings.join(), /restarted, but it never awaited the step "a".*a#1 .* failed after/);
 });
 
-test('a wait that is left behind does not take the signal of a later one', async (t) => {
+test('a wait that could be left open parks the run, which keeps its signal', async (t) => {
   const listen = async (run: Run) => await run.event('e');
   const leaks: ((run: Run) => Promise<unknown>)[] = [
     (run) => Promise.all([run.event('never', { timeout: 0 }), run.event('e')]).catch(same),
     (run) => Promise.race([listen(run), run.sleep(0)]),
+    (run) => Promise.race([listen(run), Promise.resolve()]),
+    (run) => Promise.race([run.all([() => listen(run)]), run.step('a', Date)]),
     (run) => run.any([same.bind(null, listen(run)), run.sleep(0)]),
+    (run) => run.all([() => void listen(run)]),
   ];
   const attempt = async (leak: (run: Run) => Promise<unknown>) => {
-    const [warnings, ready] = [[] as string[], gate()];
-    const retry = async (run: Run) => {
+    const workflow = await define(t, async (run) => {
       await leak(run);
-      ready.open();
-      return [await run.event('e'), await run.event('e')];
-    };
-    const workflow = await define(t, (run) => run.all([() => retry(run)]), warnings);
-    workflow.worker({ replayAlways: true });
+      await run.sleep(300);
+    });
     const { id } = await workflow.start();
-    await ready.opened;
-    for (const value of [1, 2]) await workflow.signal(id, 'e', value);
-    assert.deepEqual(await workflow.result(id, { timeout: 30_000 }), [[1, 2]]);
-    assert.match(warnings.join(), /a later wait for the event "e"/);
+    await workflow.signal(id, 'e', 1);
+    workflow.worker();
+    await assert.rejects(workflow.result(id), { reason: 'RUN_PARKED', message: /could lose a signal/ });
+    assert.equal((await workflow.show(id)).unread, 1);
   };
   await Promise.all(leaks.map(attempt));
 });
 
-test('concurrent waits for one event each get a signal, and those of a group in order', async (t) => {
-  const ready = gate();
-  const workflow = await define(t, async (run) => {
-    const later = async (event: string) => (await run.sleep(0), await run.event(event));
-    void run.sleep(300).then(ready.open);
-    return Promise.all([
-      Promise.all([run.event('a'), run.event('a')]),
-      run.all([run.event('b'), () => later('b')]),
-      Promise.all([run.event('c', { timeout: DAY }), later('c')]),
-    ]);
+test('concurrent waits for one event each get a signal, in order', async (t) => {
+  const workflow = await define(t, (run) => {
+    const later = async () => (await run.sleep(0), await run.event('a'));
+    return run.all([run.event('a'), run.event('a'), later]);
   });
   workflow.worker({ replayAlways: true });
   const { id } = await workflow.start();
-  await ready.opened;
-  for (const event of 'abc') for (const value of [1, 2]) await workflow.signal(id, event, value);
-  assert.deepEqual((await workflow.result(id, { timeout: 30_000 })).flat(), [1, 2, 1, 2, 2, 1]);
+  for (const value of [1, 2, 3]) await workflow.signal(id, 'a', value);
+  assert.deepEqual(await workflow.result(id, { timeout: 30_000 }), [1, 2, 3]);
 });
 
 test('work that a losing branch shares must be an operation', async (t) => {

@@ -33,6 +33,11 @@ const PAUSED_BRANCH =
   'the workflow awaits work of a branch that has lost in run.any, or something that is not one of its operations; ' +
   'share such work as an operation: const shared = run.all([() => helper()])';
 
+/** A wait that is left open would take a signal that nothing reads. */
+const sharedWait = (event: string) =>
+  `the event "${event}" is awaited beside other work, as in Promise.all or Promise.race, and could lose a signal; ` +
+  'use run.any or run.all, with a function for each helper';
+
 /** Limits the memory for warnings, whose text may have names that depend on the input. */
 const WARNINGS_MAX = 100;
 const warned = new WeakMap<Code, Set<string>>();
@@ -40,10 +45,8 @@ const warned = new WeakMap<Code, Set<string>>();
 export class Execution {
   readonly listeners = new Map<number, (resolution: Resolution, data: Uint8Array) => void>();
   readonly scope = new Scope();
-  /** The open waits of each event, from the oldest. */
-  readonly waits = new Map<string, Set<object>>();
-  /** How often the code has been woken. */
-  turns = 0;
+  /** The open waits for events, with the names of those. */
+  readonly waits = new Map<{ readonly canBeLeftOpen: boolean }, string>();
   id = '';
   key: Uint8Array = new Uint8Array();
   readonly #bodies = new Map<number, Body>();
@@ -147,7 +150,6 @@ export class Execution {
   /** All promise callbacks run before the next macrotask, so the code is then blocked. */
   async #turn(wake: () => void): Promise<void> {
     this.#isTurn = true;
-    this.turns++;
     wake();
     await setImmediate();
     if (!this.#isStopped) this.#endTurn();
@@ -157,6 +159,7 @@ export class Execution {
   #endTurn(): void {
     try {
       if (!this.#ending) {
+        for (const [wait, event] of this.waits) if (wait.canBeLeftOpen) throw invalid(sharedWait(event));
         if (this.listeners.size === 0 && this.scope.hasPausedBranch) throw invalid(PAUSED_BRANCH);
         return;
       }

@@ -1,20 +1,15 @@
 // Operations and their combinations. They pause when `Run.any` no longer needs them.
-import { ignore, invalid } from '../failure';
+import { ignore } from '../failure';
 import { currentScope, Scope } from './scope';
 
 /** What an operation needs of an `Execution`. */
 interface Host {
   readonly scope: Scope;
-  endWithBug(thrown: unknown): void;
 }
-
-const NATIVE_RACE = / at (Function|Promise)\.(race|any) /;
 
 /** A promise that does nothing until it is awaited. It can be awaited again after losing in `Run.any`. */
 export abstract class Operation<T> implements Promise<T> {
   readonly [Symbol.toStringTag] = 'Operation';
-  /** @internal Whether it is known to wait for an event. */
-  hasEvent = false;
   /** @internal Whether it contains a plain promise, which cannot be paused. */
   hasPromise = false;
   /** @internal Where it was created. */
@@ -45,13 +40,9 @@ export abstract class Operation<T> implements Promise<T> {
     return this.#isDone;
   }
 
-  // A getter, because only this runs while the code that awaits it is on the stack.
+  // A getter, because only this runs in the scope of the code that awaits it.
   get then(): Promise<T>['then'] {
     const scope = currentScope.getStore();
-    // What loses a native race stays open, and may take a signal that nothing reads.
-    if (this.hasEvent && NATIVE_RACE.test(new Error().stack ?? '')) {
-      this.#host.endWithBug(invalid('use run.any instead of Promise.race or Promise.any for an event'));
-    }
     return (onValue, onError) => this.#derive(() => this.#promise.then(onValue, onError), scope);
   }
 
@@ -89,14 +80,16 @@ export abstract class Operation<T> implements Promise<T> {
     if (this.#holders.delete(holder) && this.#holders.size === 0 && !this.#isDone) this.pause();
   }
 
-  /** @internal The groups that now need it, each with the branch through which it does. */
-  groups(found = new Map<object, object>()): Map<object, object> {
-    for (const holder of this.#holders) {
+  /**
+   * @internal Whether code may go on without it, and without pausing it. That is so if a function that needs it
+   * also awaits something else, as with `Promise.race`, or has ended.
+   */
+  get canBeLeftOpen(): boolean {
+    return [...this.#holders].some((holder) => {
+      if (holder instanceof Scope && holder.awaitsSeveral) return true;
       const owner = holder instanceof Scope ? holder.owner : holder;
-      if (owner instanceof Group) found.set(owner, this);
-      if (owner instanceof Operation) owner.groups(found);
-    }
-    return found;
+      return owner instanceof Operation && (owner.done || owner.canBeLeftOpen);
+    });
   }
 
   /** @internal Takes what `result` returns or throws. */
@@ -141,7 +134,6 @@ class Task<T> extends Operation<T> {
     super(host, name, scope);
     this.#body = body;
     this.#source = source;
-    this.hasEvent = source?.hasEvent ?? false;
     this.hasPromise = source?.hasPromise ?? false;
   }
 
@@ -184,7 +176,6 @@ export class Group<T> extends Operation<T> {
       typeof it === 'function' ? new Task(host, name, it as () => unknown) : it,
     );
     this.#isRace = isRace;
-    this.hasEvent = this.#branches.some((it) => it instanceof Operation && it.hasEvent);
     this.hasPromise = this.#branches.some((it) => !(it instanceof Operation) || it.hasPromise);
   }
 

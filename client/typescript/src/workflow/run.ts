@@ -73,7 +73,6 @@ class Wait<T> extends Operation<T> {
   #op: number | undefined;
   /** The time at which `left` was right. */
   #leftAt: number | undefined;
-  #turn = 0;
 
   constructor(
     private readonly execution: Execution,
@@ -83,17 +82,9 @@ class Wait<T> extends Operation<T> {
     private readonly until?: number,
   ) {
     super(execution, event === undefined ? 'a sleep' : `the event "${event}"`);
-    this.hasEvent = event !== undefined;
   }
 
   protected override begin(): void {
-    const { execution, event } = this;
-    this.#turn = execution.turns;
-    if (event !== undefined) execution.waits.set(event, (execution.waits.get(event) ?? new Set()).add(this));
-    this.#issue();
-  }
-
-  #issue(): void {
     const { execution, event } = this;
     try {
       const now = execution.request<number>('now') ?? 0;
@@ -102,50 +93,22 @@ class Wait<T> extends Operation<T> {
       const sleep = this.until === undefined ? { sleep: this.left } : { sleep_until: this.until };
       this.#op = execution.request<number>(event === undefined ? sleep : { event: [event, this.left] });
     } catch (reason) {
-      this.#unlist();
       return this.fail(reason);
     }
+    if (event !== undefined) execution.waits.set(this, event);
     if (this.#op !== undefined) execution.listeners.set(this.#op, (...result) => this.#receive(...result));
   }
 
   #receive(resolution: Resolution, data: Uint8Array): void {
-    const receiver: Wait<T> = resolution[0] === 'value' ? this.#findReceiver() : this;
-    if (receiver !== this) {
-      receiver.pause();
-      this.#issue();
-    }
-    receiver.#unlist();
-    receiver.settle(() => {
-      const value = resultOf(resolution, data, this.event ?? 'a sleep', receiver.codec);
+    this.execution.waits.delete(this);
+    this.settle(() => {
+      const value = resultOf(resolution, data, this.event ?? 'a sleep', this.codec);
       return this.event === undefined ? undefined : value;
     });
   }
 
-  /**
-   * `Promise.all` or `Promise.race` may have left an older wait behind, which cannot be detected. So a later one
-   * comes first, unless both are in different branches of a group.
-   */
-  #findReceiver(): Wait<T> {
-    if (this.event === undefined) return this;
-    return [...(this.execution.waits.get(this.event) as Set<Wait<T>>)].reduce((older, later) => {
-      if (older.#turn === later.#turn) return older;
-      const groups = older.groups();
-      if ([...later.groups()].some(([group, branch]) => (groups.get(group) ?? branch) !== branch))
-        return older;
-      this.execution.warn(
-        `a later wait for the event "${this.event}" took a signal while an older one was open. If Promise.all ` +
-          'or Promise.race has left that behind, it may swallow a signal; use run.all or run.any with functions',
-      );
-      return later;
-    });
-  }
-
-  #unlist(): void {
-    if (this.event !== undefined) this.execution.waits.get(this.event)?.delete(this);
-  }
-
   protected override pause(): void {
-    this.#unlist();
+    this.execution.waits.delete(this);
     if (this.#op === undefined) return;
     this.execution.listeners.delete(this.#op);
     this.left = this.execution.request<number | null>({ withdraw: this.#op }) ?? null;

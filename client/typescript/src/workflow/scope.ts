@@ -41,6 +41,10 @@ export class Scope {
     if (this.#awaited.delete(operation)) operation.release(this);
   }
 
+  get awaitsSeveral(): boolean {
+    return this.#awaited.size > 1;
+  }
+
   setActive(isActive: boolean): void {
     this.#isActive = isActive;
     for (const operation of this.#awaited) {
