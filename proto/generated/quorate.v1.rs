@@ -5033,10 +5033,14 @@ pub struct JournalEntry {
     /// In a resume: the run publishes the messages of its open steps again.
     #[prost(bool, tag = "15")]
     pub republishes: bool,
-    /// In a step's retry: its function has or may have returned without a record.
-    /// A cancellation therefore does not abandon the step, if it has an undo.
+    /// In a step's retry: its function has returned without a record. If the step
+    /// has an undo, it is therefore undone, however it ends.
     #[prost(bool, tag = "16")]
     pub has_returned: bool,
+    /// In a step's retry: an earlier attempt may have succeeded without a record.
+    /// A cancellation therefore does not abandon the step, if it has an undo.
+    #[prost(bool, tag = "17")]
+    pub may_have_returned: bool,
 }
 /// Appends entries to the journal of a run, and may end its lease. It fails with
 /// STALE_LEASE unless both the token and the sequence are current. It resets the

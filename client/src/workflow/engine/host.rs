@@ -180,6 +180,7 @@ impl Replay {
             forgiven: 0,
             must_run: false,
             has_returned: false,
+            may_have_returned: false,
             postponements: 0,
             was_called: false,
             is_cancel_sent: false,
@@ -285,14 +286,19 @@ impl Replay {
             },
             other => other,
         };
+        if let Some(step) = self.step_mut(id) {
+            step.has_returned |= has_returned;
+        }
         let Some((name, step)) = self.step(id) else {
             return;
         };
-        let mut entry = step_entry(JournalKind::StepRetry, name, step);
-        entry.has_returned = has_returned || step.must_run && self.is_failing();
+        let mut entry = JournalEntry {
+            has_returned,
+            may_have_returned: step.may_have_returned,
+            ..step_entry(JournalKind::StepRetry, name, step)
+        };
         let mut transaction = None;
-        let may_fail = !(step.is_bound_to_finish() || entry.has_returned && step.spec.has_undo);
-        let is_last = may_fail && step.spec.attempts.is_some_and(|most| entry.attempt >= most);
+        let is_last = self.may_fail(step) && step.spec.attempts <= Some(entry.attempt);
         match result {
             StepResult::Done(value, parts) => {
                 entry.set_kind(JournalKind::StepDone);

@@ -101,6 +101,7 @@ impl Replay {
                 let is_first = step.failures == 0 && step.postponements == 0;
                 first_attempts += usize::from(is_first);
                 step.must_run = !is_first || first_attempts <= RUNNING_MAX;
+                step.may_have_returned |= step.must_run;
             }
         }
     }

@@ -342,6 +342,11 @@ impl Replay {
         }
         let id = self.recorded_op(&entry)?;
         let attempts = self.policy.attempts;
+        if let Some(step) = self.step_mut(id) {
+            step.has_returned |= entry.has_returned;
+            step.may_have_returned |= entry.may_have_returned;
+        }
+        let may_park = self.step(id).is_some_and(|(_, step)| !self.may_fail(step));
         let Some(step) = self.step_mut(id) else {
             self.mismatch(&entry, &format!("the step {:?}", entry.name));
             return None;
@@ -358,10 +363,9 @@ impl Replay {
             }
             JournalKind::StepRetry => {
                 step.postponements += u32::from(entry.attempt == step.failures);
-                step.has_returned |= entry.has_returned;
                 step.failures = entry.attempt;
                 let count = step.failures.saturating_sub(step.forgiven);
-                let may_park = step.spec.attempts.is_none() || step.is_bound_to_finish();
+
                 let most = step.spec.attempts.map_or(attempts, |own| own.min(attempts));
                 step.stage = match may_park {
                     true if count >= most => Stage::Stuck(format!(
@@ -421,7 +425,7 @@ impl Replay {
         let is_early = step.stage != Stage::Called;
         if entry.kind() == JournalKind::Missing {
             // A handler may have had the message.
-            step.has_returned = true;
+            step.may_have_returned = true;
             step.stage = Stage::Stuck(format!(
                 "the message of {} is missing: it was purged or skipped, or its queue or subscription is gone",
                 entry.name
@@ -436,7 +440,9 @@ impl Replay {
 
     fn end_step(&mut self, id: OpId, entry: JournalEntry) -> Option<Event> {
         let step = self.step_mut(id)?;
-        let has_succeeded = matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
+        // A repeat may fail because the first attempt has had its effect.
+        let has_succeeded = step.has_returned
+            || matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
         let resolution = match entry.kind() {
             JournalKind::StepDone | JournalKind::Returned if entry.error.is_empty() => {
                 json(entry.value)

@@ -44,9 +44,10 @@ pub(super) struct Step {
     pub(super) forgiven: u32,
     /// An attempt may have taken effect without a record, so it runs even if the run is ending.
     pub(super) must_run: bool,
-    /// Its function has or may have returned without a record. If it has an undo, it is therefore
-    /// never abandoned.
+    /// Its function has returned without a record.
     pub(super) has_returned: bool,
+    /// An attempt was interrupted, or its message went missing, so it may have succeeded.
+    pub(super) may_have_returned: bool,
     /// How often it was repeated without counting an attempt.
     pub(super) postponements: u32,
     /// Whether its message was ever published.
@@ -225,8 +226,18 @@ impl Replay {
     pub(super) fn abandons(&self, step: &Step) -> bool {
         let is_unwanted =
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
-        let must_finish = step.is_undo || step.must_run || step.is_bound_to_finish();
+        let must_finish = step.is_undo || step.must_run || self.is_bound_to_finish(step);
         is_unwanted && !must_finish
+    }
+
+    /// Whether giving a step up could leave an effect that is never undone.
+    fn is_bound_to_finish(&self, step: &Step) -> bool {
+        step.spec.has_undo && (step.has_returned || step.may_have_returned && self.is_failing())
+    }
+
+    /// Whether a step that runs out of attempts raises an error. Otherwise it parks the run.
+    pub(super) fn may_fail(&self, step: &Step) -> bool {
+        step.spec.attempts.is_some() && !self.is_bound_to_finish(step)
     }
 }
 
@@ -247,11 +258,6 @@ impl Step {
             Stage::Backoff { until_ms, .. } => until_ms <= clock_ms,
             Stage::Running | Stage::Called | Stage::Stuck(_) => false,
         }
-    }
-
-    /// Whether giving it up would leave an effect that is never undone.
-    pub(super) fn is_bound_to_finish(&self) -> bool {
-        self.has_returned && self.spec.has_undo
     }
 
     /// Whether it is a child whose id or key the code has chosen.

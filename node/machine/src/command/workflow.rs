@@ -117,6 +117,9 @@ pub struct Entry {
     /// be stored.
     #[prost(bool, tag = "16")]
     pub has_returned: bool,
+    /// In [`EntryKind::StepRetry`]: an earlier attempt may have succeeded without a record.
+    #[prost(bool, tag = "17")]
+    pub may_have_returned: bool,
 }
 
 impl Entry {

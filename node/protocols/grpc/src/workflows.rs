@@ -163,6 +163,7 @@ fn entry_out(number: u64, entry: Entry) -> v1::JournalEntry {
         ignores_arguments: entry.ignores_arguments,
         republishes: entry.republishes,
         has_returned: entry.has_returned,
+        may_have_returned: entry.may_have_returned,
     }
 }
 
@@ -180,6 +181,7 @@ fn entry_in(entry: v1::JournalEntry) -> Entry {
         duration_ms: entry.duration_ms,
         link: entry.link,
         has_returned: entry.has_returned,
+        may_have_returned: entry.may_have_returned,
         ..Entry::default()
     }
 }

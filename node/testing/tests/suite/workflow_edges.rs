@@ -389,6 +389,72 @@ async fn a_step_that_has_returned_once_does_not_run_out_of_attempts() -> Result<
 }
 
 #[tokio::test]
+async fn a_step_that_has_returned_once_is_undone_if_its_repeat_fails() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let missing = client.queue::<u32>("missing");
+    let charge = move |cents: u32| {
+        let step = Step::current().expect("a step");
+        step.on_commit(|all| all.publish(&missing, cents));
+        std::future::ready(match step.attempt() {
+            1 => Ok(()),
+            _ => Err(Fail::new("already charged")),
+        })
+    };
+    let calls = Calls::default();
+    let own = calls.clone();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", charge, 5).undo(own.step("refund")).await
+    });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    let found = cluster.skipping_time(workflow.wait("a", DAY)).await?;
+    assert_eq!(found.run.state, RunState::Failed);
+    assert_eq!(calls.all(), ["refund 5"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_interrupted_step_is_undone_if_the_run_is_cancelled_in_its_backoff() -> Result<(), Error>
+{
+    let cluster = TestCluster::start().await;
+    let started = Arc::new(AtomicU32::new(0));
+    let count = started.clone();
+    let charge = move |cents: u32| {
+        let nth = count.fetch_add(1, Ordering::Relaxed);
+        async move {
+            match nth {
+                0 => std::future::pending().await,
+                1 => Err("a transient error"),
+                _ => Ok(cents),
+            }
+        }
+    };
+    let calls = Calls::default();
+    let own = calls.clone();
+    let workflow = cluster
+        .client()
+        .workflow("w", move |run: Run, (): ()| async move {
+            run.step("charge", charge, 5)
+                .backoff(DAY, DAY)
+                .undo(own.step("refund"))
+                .await?;
+            run.sleep(DAY).await
+        });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    while started.load(Ordering::Relaxed) == 0 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    cluster.expire_leases().await;
+    await_suspension(&workflow, "a").await?;
+    workflow.cancel("a").await?;
+    assert!(cluster.skipping_time(workflow.result("a")).await.is_err());
+    assert_eq!(calls.all(), ["refund 5"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_failed_undo_in_another_workflow_runs_again_on_resume() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
