@@ -7,5 +7,4 @@ pub(crate) mod foreign;
 pub(crate) mod guide;
 pub(crate) mod help;
 pub(crate) mod operations;
-pub(crate) mod outbox;
 pub(crate) mod readme;
