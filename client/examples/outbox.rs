@@ -1,63 +1,46 @@
-//! An outbox: one PostgreSQL commit stores a booking and its message. A relay publishes the message
-//! exactly once, even if it is killed at any point.
+//! An outbox and an inbox: one PostgreSQL commit stores a booking and its message, and a handler
+//! writes its invoice once.
 //!
-//! Run it beside `quorate dev`, with a database in which it may create tables:
-//! `cargo run -p quorate-client --example outbox -F postgres-example
-//! 'host=localhost user=postgres'`. It prints:
+//! Run it beside `quorate dev` and `quorate outbox run`, with the same database:
+//! `cargo run -p quorate-client --example outbox -F postgres 'host=localhost user=postgres'`. It
+//! prints:
 //!
 //! ```text
-//! 2 messages published
-//! left in the outbox: 0
+//! invoiced sea view
+//! already invoiced sea view
 //! ```
 
-use quorate_client::{Client, QueueSettings};
+use quorate_client::postgres::{inbox, outbox};
+use quorate_client::{Client, Delivery, Message, QueueSettings};
 use tokio_postgres::{Client as Database, NoTls};
 
 type Failure = Box<dyn std::error::Error>;
 
 const SCHEMA: &str = "
-    CREATE TABLE IF NOT EXISTS booking (id BIGSERIAL PRIMARY KEY, room TEXT NOT NULL);
-    CREATE TABLE IF NOT EXISTS outbox (id BIGSERIAL PRIMARY KEY, body TEXT NOT NULL);";
+    CREATE TABLE IF NOT EXISTS booking (room text NOT NULL);
+    CREATE TABLE IF NOT EXISTS invoice (room text NOT NULL);";
 
-/// The KV key that holds the ids of the last published rows.
-const PUBLISHED: &str = "outbox/bookings";
-
-/// The application's own work: stores the booking and its message atomically.
-async fn book(database: &mut Database, room: &str) -> Result<(), Failure> {
+async fn book(database: &mut Database, client: &Client, room: &str) -> Result<(), Failure> {
+    let bookings = client.queue::<String>("bookings");
     let transaction = database.transaction().await?;
     transaction
-        .execute("INSERT INTO booking (room) VALUES ($1)", &[&room])
+        .execute("INSERT INTO booking VALUES ($1)", &[&room])
         .await?;
-    transaction
-        .execute("INSERT INTO outbox (body) VALUES ($1)", &[&room])
-        .await?;
+    outbox::add(&transaction, &bookings, Message::new(room).key("anna")).await?;
     Ok(transaction.commit().await?)
 }
 
-/// Deletes the rows that were published last, and publishes the next ones. Returns how many.
-async fn relay(database: &Database, client: &Client) -> Result<usize, Failure> {
-    let seen = client.kv().get(PUBLISHED).await?;
-    let published: Vec<i64> = seen.as_ref().map_or(Ok(Vec::new()), |seen| seen.json())?;
-    database
-        .execute("DELETE FROM outbox WHERE id = ANY($1)", &[&published])
-        .await?;
-    let rows = database
-        .query("SELECT id, body FROM outbox ORDER BY id LIMIT 500", &[])
-        .await?;
-    if rows.is_empty() {
-        return Ok(0);
+async fn invoice(database: &mut Database, booking: &Delivery<String>) -> Result<(), Failure> {
+    let transaction = database.transaction().await?;
+    if inbox::claim(&transaction, &booking.idempotency_key()).await? {
+        transaction
+            .execute("INSERT INTO invoice VALUES ($1)", &[&booking.value])
+            .await?;
+        println!("invoiced {}", booking.value);
+    } else {
+        println!("already invoiced {}", booking.value);
     }
-    let ids: Vec<i64> = rows.iter().map(|row| row.get("id")).collect();
-    let bookings = client.queue::<String>("bookings");
-    let next = client
-        .transaction()
-        .require_unchanged(PUBLISHED, seen.as_ref())
-        .put_json(PUBLISHED, &ids);
-    let next = rows.iter().fold(next, |next, row| {
-        next.publish(&bookings, row.get::<_, String>("body"))
-    });
-    next.commit().await?;
-    Ok(rows.len())
+    Ok(transaction.commit().await?)
 }
 
 #[tokio::main]
@@ -73,22 +56,14 @@ async fn main() -> Result<(), Failure> {
         .queues()
         .create("bookings", QueueSettings::default())
         .await?;
-    for room in ["sea view", "garden"] {
-        book(&mut database, room).await?;
-    }
-    // A real relay would sleep briefly when the outbox is empty, then poll again.
-    let mut published = 0;
-    loop {
-        match relay(&database, &client).await? {
-            0 => break,
-            more => published += more,
-        }
-    }
-    println!("{published} messages published");
-    let left: i64 = database
-        .query_one("SELECT count(*) FROM outbox", &[])
-        .await?
-        .get(0);
-    println!("left in the outbox: {left}");
-    Ok(())
+    book(&mut database, &client, "sea view").await?;
+
+    let mut consumer = client.queue("bookings").consumer().attach().await?;
+    let booking = consumer.next().await.ok_or("the consumer has ended")??;
+    invoice(&mut database, &booking).await?;
+    // As if the handler had crashed before its acknowledgement.
+    booking.release().await?;
+    let booking = consumer.next().await.ok_or("the consumer has ended")??;
+    invoice(&mut database, &booking).await?;
+    Ok(booking.ack().await?)
 }

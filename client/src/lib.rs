@@ -87,6 +87,8 @@ mod message_status;
 mod moving;
 mod namespaces;
 mod partitioned;
+#[cfg(feature = "postgres")]
+pub mod postgres;
 mod producer;
 mod queue;
 mod queues;

@@ -4,6 +4,8 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use quorate_terms::workflows::STEP_HEADER;
+
 use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
 use super::shared::Place;
@@ -110,6 +112,25 @@ impl<T> Delivery<T> {
     /// and the client is not bound.
     pub fn partition(&self) -> Option<u32> {
         self.lease.partition
+    }
+
+    /// Text that is the same in every delivery of this message to this subscription, and differs
+    /// from that of any other. Unlike the message's id, it always exists and is never reused.
+    pub fn idempotency_key(&self) -> String {
+        let id = &self.meta.id;
+        let is_uuid = id.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+        let place = format!("{}/{}", self.queue(), self.subscription());
+        match self.meta.header(STEP_HEADER) {
+            // A workflow may publish a step again.
+            Some(step) if is_uuid => format!("{place}/{}/{id}", String::from_utf8_lossy(step)),
+            _ => {
+                let partition = self.partition().unwrap_or(0);
+                format!(
+                    "{place}/{partition}/{}/{}",
+                    self.position, self.published_at_ms
+                )
+            }
+        }
     }
 
     /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if

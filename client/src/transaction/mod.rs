@@ -562,6 +562,13 @@ impl Transaction {
         self
     }
 
+    /// Lets the commit return while messages are still in transit to other partitions. Later
+    /// transactions in the same partition cannot overtake them, but producers can.
+    pub fn without_waiting_for_arrival(mut self) -> Self {
+        self.parts.set_arrival(v1::Arrival::Skip);
+        self
+    }
+
     /// Commits the transaction. Attempts with a lost response are retried in the client's session,
     /// so the transaction is applied at most once.
     ///

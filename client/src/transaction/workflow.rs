@@ -50,8 +50,7 @@ impl Transaction {
         self.jobs.clear();
         self.parts.record = Some(Box::new(record));
         // Steps keep their order without waiting, and a full queue must not hold up the worker.
-        self.parts.set_arrival(v1::Arrival::Skip);
-        self
+        self.without_waiting_for_arrival()
     }
 
     pub(crate) fn push_addressed(

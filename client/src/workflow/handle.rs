@@ -68,8 +68,8 @@ pub struct Started {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Signal {
-    event: String,
-    id: String,
+    pub(crate) event: String,
+    pub(crate) id: String,
 }
 
 impl Signal {
@@ -96,7 +96,7 @@ impl<I, O> Clone for Workflow<I, O> {
     }
 }
 
-fn encode(what: &str, value: &impl Serialize) -> Result<Bytes, Error> {
+pub(crate) fn encode(what: &str, value: &impl Serialize) -> Result<Bytes, Error> {
     let json = json::encode(value).map_err(Error::Encode)?;
     match json.len() {
         ..=VALUE_BYTES_MAX => Ok(json),
@@ -216,14 +216,7 @@ impl<I, O> Workflow<I, O> {
     where
         I: Serialize,
     {
-        let Message { value, mut meta } = input.into();
-        let value = encode("the input", &value)?;
-        if meta.id.is_empty() {
-            let mut bits = [0; 16];
-            self.core.calls.router.random().fill(&mut bits);
-            meta.id = uuid(bits);
-        }
-        let message = Message { value, meta };
+        let message = self.encode_start(input.into())?;
         let duplicate = match self.publish(&message).await {
             Err(error) if error.reason() == Some(&Reason::UnknownQueue) => {
                 self.core.known_workflows().lock().remove(&self.name);
@@ -234,6 +227,21 @@ impl<I, O> Workflow<I, O> {
         }?;
         let run = RunId::from(message.meta.id).key(message.meta.key);
         Ok(Started { run, duplicate })
+    }
+
+    /// Encodes the input, and gives the run an id if it has none.
+    pub(crate) fn encode_start(&self, input: Message<I>) -> Result<Message<Bytes>, Error>
+    where
+        I: Serialize,
+    {
+        let Message { value, mut meta } = input;
+        let value = encode("the input", &value)?;
+        if meta.id.is_empty() {
+            let mut bits = [0; 16];
+            self.core.calls.router.random().fill(&mut bits);
+            meta.id = uuid(bits);
+        }
+        Ok(Message { value, meta })
     }
 
     /// Publishes in the run's own partition, because only that one can report a duplicate.
@@ -377,6 +385,17 @@ impl<I, O> Workflow<I, O> {
             .await
             .inspect_err(|_| self.core.counts().forget(&self.name))?;
         Ok(!committed.receipts().any(|receipt| receipt.duplicate))
+    }
+
+    /// Checks that a signal can find the partition of a run.
+    #[doc(hidden)]
+    pub async fn locate(&self, run: RunId) -> Result<(), Error> {
+        match self.core.counts().get(&self.core.calls, &self.name).await? {
+            0 => Ok(()),
+            _ => runs::locate(&self.core, &self.name, &run, false)
+                .await
+                .map(drop),
+        }
     }
 
     /// Reads a run with its timeline.

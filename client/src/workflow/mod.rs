@@ -11,6 +11,8 @@ mod worker;
 
 pub use builder::{Local, LocalStep, QueueStep, Queued, StepBuilder};
 pub use error::{Fail, RunError};
+#[cfg(feature = "postgres")]
+pub(crate) use handle::encode;
 pub use handle::{Signal, Started, Workflow};
 pub use run::Run;
 pub use step::Step;

@@ -31,6 +31,7 @@ mod options;
 mod output;
 mod partition;
 mod queue;
+mod relay;
 #[cfg(all(test, feature = "node"))]
 mod released_test;
 #[cfg(feature = "node")]
@@ -154,6 +155,11 @@ Examples:
     /// Start, signal, inspect, resume and cancel the runs of workflows.
     #[command(subcommand, after_help = workflow::EXAMPLES)]
     Workflow(Box<workflow::Cmd>),
+    /// Publish the rows of a PostgreSQL table, which applications insert in their transactions.
+    #[command(subcommand, after_help = relay::outbox::EXAMPLES)]
+    Outbox(Box<relay::outbox::Cmd>),
+    /// Post a queue's messages to an HTTP endpoint.
+    Push(Box<relay::push::Args>),
     /// Publish a message, or messages from a file, to a queue.
     Publish(publish::Args),
     /// Publish a message by subject to every queue with a matching route.
@@ -451,6 +457,8 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Queue(subcommand) => queue::run(*subcommand).await,
         Cmd::Sub(subcommand) => sub::run(subcommand).await,
         Cmd::Workflow(subcommand) => Box::pin(workflow::run(*subcommand)).await,
+        Cmd::Outbox(subcommand) => Box::pin(relay::outbox::run(*subcommand)).await,
+        Cmd::Push(args) => Box::pin(relay::push::run(*args)).await,
         Cmd::Read(args) => Box::pin(read::run(args)).await,
         Cmd::Explain(args) => explain::run(args).await,
         Cmd::Consumers(args) => consumers::run(args).await,

@@ -75,8 +75,11 @@ fn pem(path: &Path) -> Result<String, Error> {
     }
 }
 
-/// The certificates in a file. Fails if there are none.
-pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
+/// The certificates in a file.
+///
+/// # Errors
+/// It cannot be read, or has none.
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |problem| Error::of(path, problem);
     // Concatenated files may each have a byte order mark.
     let text = pem(path)?.replace('\u{feff}', "");
@@ -110,8 +113,21 @@ pub fn secret(path: &Path) -> Result<String, Error> {
     text_file(path)
 }
 
+/// The first line of such a file.
+///
+/// # Errors
+/// Same as [`secret`], or it is empty.
+pub fn secret_line(path: &Path) -> Result<String, Error> {
+    let text = secret(path)?;
+    let line = text::first_line(&text).ok_or_else(|| Error::of(path, "the file is empty"))?;
+    Ok(line.into())
+}
+
 /// The first key of a file.
-pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
+///
+/// # Errors
+/// Same as [`secret`], or it has no unencrypted key.
+pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     check_mode(path)?;
     let text = pem(path)?;
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {

@@ -22,7 +22,7 @@ pub use accepted::Accepted;
 pub use acceptor::Acceptor;
 pub use connector::Connector;
 pub use explain::explain;
-pub use files::{Error, Identity, secret, text_file};
+pub use files::{Error, Identity, certificates, key, secret, secret_line, text_file};
 pub use live::Live;
 
 use std::sync::Arc;

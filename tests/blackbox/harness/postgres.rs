@@ -91,16 +91,6 @@ impl Postgres {
         Command::of(psql.to_str().expect("a path in UTF-8"), "", &args)
     }
 
-    /// Runs these statements and returns one line per row.
-    pub fn sql(&self, statements: &str) -> String {
-        self.psql(statements)
-            .run()
-            .ok()
-            .stdout
-            .trim_end()
-            .to_owned()
-    }
-
     /// Shuts the server down immediately. SIGKILL would leak a shared memory segment.
     pub fn stop(self) {
         self.server.signal(Signal::QUIT);

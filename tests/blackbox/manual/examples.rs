@@ -45,10 +45,6 @@ pub fn all() -> Vec<Example> {
 /// necessary.
 pub fn built(name: &str) -> PathBuf {
     up_to_date_binary(name).unwrap_or_else(|| {
-        let packages = match name {
-            OUTBOX => "--package quorate-client --features postgres-example",
-            _ => "--workspace --exclude xtask",
-        };
         let profile = if cfg!(debug_assertions) {
             "test"
         } else {
@@ -57,7 +53,7 @@ pub fn built(name: &str) -> PathBuf {
         let mut cargo = std::process::Command::new(env!("CARGO"));
         cargo
             .args(["build", "--locked", "--profile", profile, "--example", name])
-            .args(packages.split(' '));
+            .args(["--workspace", "--exclude", "xtask"]);
         // Cargo sets these for the test. Build scripts that watch them would run again.
         let own = ["CARGO_PKG_", "CARGO_MANIFEST_", "OUT_DIR"];
         for (key, _) in
@@ -166,15 +162,26 @@ fn the_readme_names_every_example() {
 /// The example that needs a database.
 const OUTBOX: &str = "outbox";
 
-fn run_twice(examples: &[Example], args: &[&str]) {
+fn run_twice(examples: &[Example], database: Option<&str>) {
     let scratch = tempfile::tempdir().expect("a temporary directory");
     let dev = Dev::start(3, &["--ephemeral"], scratch.path());
+    let outbox = |verb, address| {
+        Command::of(
+            env!("CARGO_BIN_EXE_quorate"),
+            &dev.endpoints,
+            &["outbox", verb, "--postgres", address],
+        )
+    };
+    let _relay = database.map(|address| {
+        outbox("init", address).run().ok();
+        outbox("run", address).start()
+    });
     for time in ["first", "second"] {
         for example in examples {
             let ran = Command::of(
                 &built(&example.name).to_string_lossy(),
                 &dev.endpoints,
-                args,
+                database.as_slice(),
             )
             .run()
             .ok();
@@ -195,7 +202,7 @@ fn examples_print_their_documented_output_on_every_run() {
             .into_iter()
             .filter(|example| example.name != OUTBOX)
             .collect::<Vec<_>>(),
-        &[],
+        None,
     );
 }
 
@@ -207,7 +214,7 @@ fn outbox_example_prints_its_documented_output_on_every_run() {
         .into_iter()
         .find(|example| example.name == OUTBOX)
         .expect("the example");
-    run_twice(&[outbox], &[&database.address()]);
+    run_twice(&[outbox], Some(&database.address()));
     database.stop();
 }
 

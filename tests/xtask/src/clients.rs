@@ -13,6 +13,7 @@ pub const CONFORMANCE: &str = "tests/conformance";
 pub const AMQP: &str = "tests/amqp";
 pub const KAFKA: &str = "tests/kafka";
 pub const CHAOS: &str = "tests/chaos";
+pub const RELAYS: &str = "tests/relays";
 pub const OVERLOAD: &str = "tests/overload";
 pub const KUBERNETES: &str = "tests/kubernetes";
 /// The client crate and the workspace crates it depends on.
@@ -28,6 +29,7 @@ pub fn lint() -> bool {
         AMQP,
         KAFKA,
         CHAOS,
+        RELAYS,
         OVERLOAD,
         KUBERNETES,
         "tests/release",
@@ -45,9 +47,9 @@ pub fn test() -> bool {
             .map(run)
             .fold(true, |all, passed| all & passed)
     };
-    // The first four share the files of the native modules.
+    // The first five share the files of the native modules.
     both(
-        || all(&[PYTHON, TYPESCRIPT, CONFORMANCE, CHAOS]),
+        || all(&[PYTHON, TYPESCRIPT, CONFORMANCE, CHAOS, RELAYS]),
         || all(&[AMQP, KAFKA]),
     )
 }

@@ -12,7 +12,7 @@ use crate::{clients, fuzz, lint, tools};
 
 type Step = (&'static str, fn() -> bool);
 
-const STEPS: [Step; 16] = [
+const STEPS: [Step; 17] = [
     ("lints", lint::everything_else),
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
@@ -26,6 +26,9 @@ const STEPS: [Step; 16] = [
     ("kafka", kafka),
     ("chaos", || {
         clients::build() && clients::check(clients::CHAOS, "full")
+    }),
+    ("relays", || {
+        clients::build() && clients::check(clients::RELAYS, "full")
     }),
     ("overload", || {
         clients::build() && clients::check(clients::OVERLOAD, "test")

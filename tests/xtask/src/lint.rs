@@ -56,7 +56,8 @@ pub fn everything_else() -> bool {
     // Select the whole workspace, so that dependencies keep their features and are not rebuilt.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
     let simulator = format!("doc --no-deps --locked --manifest-path {SIMULATOR} --config");
-    let example = "clippy -p quorate-client --example outbox --features postgres-example --locked -- -D warnings";
+    let example =
+        "clippy -p quorate-client --example outbox --features postgres --locked -- -D warnings";
     step("client-only build", || cargo(client_only, &[]) && cargo(example, &[]))
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))

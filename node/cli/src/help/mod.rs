@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "parked", "message", "delayed", "transact", "signal", "kv",
         ],
     ),
-    ("Workflows", &["workflow"]),
+    ("Workflows", &["workflow", "outbox", "push"]),
     (
         "Queues",
         &[

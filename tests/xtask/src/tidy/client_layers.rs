@@ -4,7 +4,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// The client's modules, lowest layer first. Each may import only from those before it.
-const LAYERS: [&str; 50] = [
+const LAYERS: [&str; 51] = [
     "random",
     "reason",
     "error",
@@ -51,6 +51,7 @@ const LAYERS: [&str; 50] = [
     "request",
     "joins",
     "workflow",
+    "postgres",
     "client",
     "by_id",
     "compat",

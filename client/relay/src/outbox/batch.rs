@@ -1,0 +1,133 @@
+//! Decides which of the rows that were read are published together, and which are held.
+
+use std::collections::{HashSet, VecDeque};
+use std::time::Duration;
+
+use super::row::{FRESH, List, Part, Row};
+use super::table::Hold;
+
+const RETRY_FIRST: Duration = Duration::from_millis(100);
+const BEHIND: &str = "waits for an earlier row that has failed";
+
+/// Which rows a failure concerns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scope {
+    /// All rows of its queue, which is missing or full.
+    Queue,
+    /// Those of its key, for a reason that usually passes.
+    Key,
+    /// Only itself. The rows of its key wait to keep their order.
+    Row,
+}
+
+impl Scope {
+    fn longest_delay(self) -> Duration {
+        Duration::from_secs(match self {
+            Self::Queue => 1,
+            Self::Key => 5,
+            Self::Row => 30,
+        })
+    }
+}
+
+pub(super) struct Batch {
+    /// Each with its message, or the reason why it has none.
+    rows: VecDeque<(Row, Result<Part, String>)>,
+    /// The lists that have rows, among those that these rows could join.
+    existing: HashSet<List>,
+    /// The lists in which a row has failed during this batch.
+    stopped: HashSet<List>,
+    /// Halved after a refusal, to find the row that causes it.
+    size: usize,
+    pub(super) holds: Vec<Hold>,
+}
+
+impl Batch {
+    pub(super) fn new(rows: Vec<(Row, Result<Part, String>)>, existing: HashSet<List>) -> Self {
+        let is_retry = rows.first().is_some_and(|(row, _)| row.attempts > 0);
+        Self {
+            size: if is_retry { 1 } else { rows.len() },
+            rows: rows.into(),
+            existing,
+            stopped: HashSet::new(),
+            holds: Vec::new(),
+        }
+    }
+
+    /// The rows of the next transaction; none at the end.
+    pub(super) fn next(&mut self) -> Vec<(Row, Part)> {
+        let mut taken = Vec::new();
+        while taken.len() < self.size
+            && let Some((row, part)) = self.rows.pop_front()
+        {
+            match (self.list_ahead_of(&row), part) {
+                (Some(list), _) => self.follow(&row, list),
+                (None, Ok(part)) => taken.push((row, part)),
+                (None, Err(problem)) if taken.is_empty() => self.fail(&row, Scope::Row, problem),
+                // It must not start a list while earlier rows of its key may still fail.
+                (None, problem) => {
+                    self.rows.push_front((row, problem));
+                    break;
+                }
+            }
+        }
+        taken
+    }
+
+    pub(super) fn published(&mut self) {
+        self.size = self.size.saturating_mul(2);
+    }
+
+    /// Takes back several rows whose transaction was refused.
+    pub(super) fn split(&mut self, refused: Vec<(Row, Part)>) {
+        self.size = refused.len() / 2;
+        for (row, part) in refused.into_iter().rev() {
+            self.rows.push_front((row, Ok(part)));
+        }
+    }
+
+    /// Holds a row. All rows before it must be published or held.
+    pub(super) fn fail(&mut self, row: &Row, scope: Scope, error: String) {
+        let list = match row.queue_list() {
+            Some(list) if scope == Scope::Queue && row.list != row.key_list() => list,
+            _ => row.key_list(),
+        };
+        self.existing.insert(list);
+        self.stopped.insert(list);
+        let delay = RETRY_FIRST * (1 << row.attempts.clamp(0, 16));
+        self.holds.push(Hold {
+            serial: row.id.serial,
+            list,
+            error,
+            attempts: row.attempts.saturating_add(1),
+            delay: Some(delay.min(scope.longest_delay())),
+        });
+    }
+
+    /// The list whose rows must be published before this one.
+    fn list_ahead_of(&self, row: &Row) -> Option<List> {
+        let of_queue = row.queue_list().filter(|_| row.list == FRESH);
+        let of_key = Some(row.key_list()).filter(|list| *list != row.list);
+        let own = Some(row.list).filter(|list| self.stopped.contains(list));
+        own.or_else(|| {
+            let mut later = of_queue.into_iter().chain(of_key);
+            later.find(|list| self.existing.contains(list))
+        })
+    }
+
+    fn follow(&mut self, row: &Row, list: List) {
+        if list != row.list {
+            self.holds.push(Hold {
+                serial: row.id.serial,
+                list,
+                error: BEHIND.into(),
+                attempts: 0,
+                delay: None,
+            });
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "batch_test.rs"]
+mod tests;

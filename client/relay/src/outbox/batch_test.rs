@@ -1,0 +1,104 @@
+//! Runs batches against a table in memory, with random failures.
+
+use std::collections::BTreeMap;
+
+use proptest::prelude::*;
+
+use super::*;
+use crate::outbox::row::RowId;
+
+#[derive(Clone, Copy)]
+struct Stored {
+    key: u8,
+    list: List,
+}
+
+#[derive(Default)]
+struct Table {
+    rows: BTreeMap<i64, Stored>,
+    published: Vec<(u8, i64)>,
+}
+
+impl Table {
+    fn held_lists(&self) -> Vec<List> {
+        let all = self.rows.values().map(|row| row.list);
+        Vec::from_iter(std::collections::BTreeSet::from_iter(
+            all.filter(|it| *it != FRESH),
+        ))
+    }
+
+    /// `draw` decides each outcome. With 0, everything succeeds.
+    fn relay(&mut self, lists: &[List], mut draw: impl FnMut() -> u8) {
+        let wanted = self
+            .rows
+            .iter()
+            .filter(|(_, row)| lists.contains(&row.list));
+        let rows = wanted.take(12).map(|(serial, stored)| {
+            let mut row = Row {
+                id: RowId {
+                    serial: *serial,
+                    created_at: 0.0,
+                },
+                list: stored.list,
+                queue: "q".into(),
+                key: stored.key.to_string(),
+                priority: if draw() == 1 { -1 } else { 0 },
+                ..Row::default()
+            };
+            let part = row.take_part();
+            (row, part)
+        });
+        let mut batch = Batch::new(rows.collect(), self.held_lists().into_iter().collect());
+        loop {
+            let rows = batch.next();
+            match (&rows[..], draw()) {
+                ([], _) => break,
+                ([(row, _)], 2) => batch.fail(row, Scope::Queue, String::new()),
+                ([(row, _)], 3) => batch.fail(row, Scope::Row, String::new()),
+                ([_, _, ..], 2..) => batch.split(rows),
+                _ => {
+                    for (row, _) in rows {
+                        let stored = self.rows.remove(&row.id.serial).unwrap();
+                        self.published.push((stored.key, row.id.serial));
+                    }
+                    batch.published();
+                }
+            }
+        }
+        for hold in batch.holds {
+            self.rows.get_mut(&hold.serial).unwrap().list = hold.list;
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn every_row_is_published_once_in_the_order_of_its_key(
+        rounds in prop::collection::vec((prop::collection::vec(0..3u8, 0..6), any::<u8>()), 1..30),
+        draws in prop::collection::vec(0..5u8, 600),
+    ) {
+        let mut table = Table::default();
+        let mut inserted = Vec::new();
+        let mut draws = draws.into_iter();
+        for (keys, due) in rounds {
+            for key in keys {
+                let serial = inserted.len() as i64;
+                table.rows.insert(serial, Stored { key, list: FRESH });
+                inserted.push((key, serial));
+            }
+            table.relay(&[FRESH], || draws.next().unwrap_or(0));
+            let lists = table.held_lists().into_iter().enumerate();
+            let due = lists.filter(|(nth, _)| due >> nth & 1 == 1).map(|(_, list)| list);
+            table.relay(&Vec::from_iter(due), || draws.next().unwrap_or(0));
+        }
+        for _ in 0..inserted.len() {
+            table.relay(&[FRESH], || 0);
+            table.relay(&table.held_lists(), || 0);
+        }
+        table.published.sort_by_key(|(key, _)| *key);
+        inserted.sort_unstable();
+        prop_assert_eq!(table.published, inserted);
+    }
+}

@@ -1,0 +1,70 @@
+//! Publishes each row once.
+//!
+//! A key in the cluster, the *marker*, names the rows of the last transaction and is written with
+//! them. A relay deletes those rows before it reads more, and its next transaction requires the
+//! marker to be unchanged. That holds for any number of relays, whatever their leases say.
+
+use quorate_client::{Client, Refusal, Transaction, Unmet};
+
+use super::row::RowId;
+use super::table::Table;
+use crate::Error;
+
+pub(super) const KEY_PREFIX: &str = "outbox/";
+
+pub(super) struct Marker {
+    key: String,
+    version: u64,
+}
+
+impl Marker {
+    /// Deletes the rows that the previous relay published last, and fences its open transaction.
+    pub(super) async fn recover(
+        client: &Client,
+        table: &Table<'_>,
+        outbox: &str,
+    ) -> Result<Self, Error> {
+        let key = format!("{KEY_PREFIX}{outbox}");
+        let found = client.kv().get(&key).await?;
+        let rows = found.as_ref().map(|found| decode(&found.value));
+        table.delete(&rows.unwrap_or_default()).await?;
+        let version = found.map_or(0, |found| found.version);
+        let mut marker = Self { key, version };
+        marker.commit(client.transaction(), &[]).await?;
+        Ok(marker)
+    }
+
+    /// Commits the messages of `rows`. The caller must delete those before the next commit.
+    pub(super) async fn commit(&mut self, all: Transaction, rows: &[RowId]) -> Result<(), Error> {
+        let all = all
+            .require_version(&self.key, self.version)
+            .put(&self.key, encode(rows))
+            .without_waiting_for_arrival();
+        match all.commit().await {
+            Ok(committed) => {
+                self.version = committed.versions.first().copied().unwrap_or_default();
+                Ok(())
+            }
+            Err(quorate_client::Error::Refused(Refusal {
+                unmet: Some(Unmet::Require { .. }),
+                ..
+            })) => Err(Error::Fenced),
+            Err(error) => Err(error.into()),
+        }
+    }
+}
+
+fn encode(rows: &[RowId]) -> Vec<u8> {
+    let fields = |row: &RowId| [row.serial.to_be_bytes(), row.created_at.to_be_bytes()];
+    rows.iter().flat_map(fields).flatten().collect()
+}
+
+fn decode(value: &[u8]) -> Vec<RowId> {
+    let (fields, _) = value.as_chunks::<8>();
+    let (rows, _) = fields.as_chunks::<2>();
+    let row = |[serial, created_at]: &[[u8; 8]; 2]| RowId {
+        serial: i64::from_be_bytes(*serial),
+        created_at: f64::from_be_bytes(*created_at),
+    };
+    rows.iter().map(row).collect()
+}

@@ -1,0 +1,208 @@
+//! A row of the outbox, and the message that it stands for.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use quorate_client::{Client, Codec, Message, Meta, RunId, Signal, Transaction};
+use quorate_terms::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, PRIORITY_MAX};
+use ring::digest::{SHA256, digest};
+use serde_json::value::RawValue;
+
+/// Longer headers are not read. JSON may need six bytes for one.
+pub(super) const HEADERS_JSON_MAX: usize = 6 * HEADER_BYTES_MAX;
+
+/// Names a sequence of rows that are published in the order of their serial numbers.
+///
+/// A row that cannot be published moves to the list of its queue or its key, and later rows follow
+/// it. Rows only move from [`FRESH`] to a queue's list, and from either to a key's list, so the
+/// rows of a key keep their order.
+pub(super) type List = i64;
+
+/// The list of new rows. All others are negative.
+pub(super) const FRESH: List = 0;
+
+/// Identifies a row. Serial numbers repeat after a restore or `TRUNCATE … RESTART IDENTITY`.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct RowId {
+    pub(super) serial: i64,
+    /// In Unix seconds.
+    pub(super) created_at: f64,
+}
+
+/// Missing text is empty.
+#[derive(Default)]
+pub(super) struct Row {
+    pub(super) id: RowId,
+    pub(super) list: List,
+    pub(super) attempts: i32,
+    pub(super) queue: String,
+    pub(super) key: String,
+    pub(super) run: String,
+    pub(super) event: String,
+    pub(super) message_id: String,
+    pub(super) subject: String,
+    pub(super) content_type: Option<String>,
+    pub(super) priority: i32,
+    /// The seconds that are left of its delay.
+    pub(super) delay: Option<f64>,
+    pub(super) body: Option<String>,
+    pub(super) body_bytes: Option<Vec<u8>>,
+    pub(super) headers: Option<String>,
+    /// The sizes in the table, because values that are too large are not read.
+    pub(super) body_size: usize,
+    pub(super) headers_size: usize,
+}
+
+/// What a valid row adds to a transaction.
+pub(super) enum Part {
+    Publish(Box<Message<Bytes>>, ContentType),
+    Signal(Box<RawValue>),
+}
+
+/// A codec that sends bytes with this content type.
+#[derive(Clone)]
+pub(super) struct ContentType(String);
+
+impl Codec<Bytes> for ContentType {
+    fn content_type(&self) -> &str {
+        &self.0
+    }
+
+    fn encode(&self, value: &Bytes) -> Result<Bytes, String> {
+        Ok(value.clone())
+    }
+
+    fn decode(&self, body: Bytes) -> Result<Bytes, String> {
+        Ok(body)
+    }
+}
+
+impl Row {
+    pub(super) fn is_signal(&self) -> bool {
+        !self.event.is_empty() || !self.run.is_empty()
+    }
+
+    pub(super) fn run_id(&self) -> RunId {
+        RunId::from(&self.run).key(self.key.clone())
+    }
+
+    /// Signals have none, because they end the runs that a full workflow waits for.
+    pub(super) fn queue_list(&self) -> Option<List> {
+        (!self.is_signal()).then(|| self.list_of("queue", ""))
+    }
+
+    pub(super) fn key_list(&self) -> List {
+        if self.is_signal() {
+            self.list_of("run", &self.run)
+        } else if self.key.is_empty() {
+            self.list_of("row", &self.id.serial.to_string())
+        } else {
+            self.list_of("key", &self.key)
+        }
+    }
+
+    /// The result is stored, so it must not change between releases.
+    fn list_of(&self, kind: &str, name: &str) -> List {
+        let hash = digest(
+            &SHA256,
+            format!("{kind}\0{}\0{name}", self.queue).as_bytes(),
+        );
+        let bits = i64::from_be_bytes(std::array::from_fn(|index| hash.as_ref()[index]));
+        bits | i64::MIN | 1
+    }
+
+    /// Moves the contents out of the row, or says why it is invalid.
+    pub(super) fn take_part(&mut self) -> Result<Part, String> {
+        if self.queue.is_empty() {
+            return Err("the queue is empty".into());
+        }
+        if self.body_size > BODY_BYTES_MAX {
+            let bytes = self.body_size;
+            return Err(format!(
+                "the body has {bytes} bytes, but at most {BODY_BYTES_MAX} are allowed"
+            ));
+        }
+        if self.headers_size > HEADERS_JSON_MAX {
+            return Err(format!("the headers exceed {HEADER_BYTES_MAX} bytes"));
+        }
+        let meta = self.meta()?;
+        let (body, guess) = match (self.body.take(), self.body_bytes.take()) {
+            (Some(_), Some(_)) => return Err("it has both body and body_bytes".into()),
+            (Some(text), None) if serde_json::from_str::<&RawValue>(&text).is_ok() => {
+                (text.into_bytes(), "application/json")
+            }
+            (Some(text), None) => (text.into_bytes(), "text/plain; charset=utf-8"),
+            (None, bytes) => (bytes.unwrap_or_default(), ""),
+        };
+        if self.is_signal() {
+            return self.signal(&meta, &body);
+        }
+        let content_type = self.content_type.take().unwrap_or_else(|| guess.into());
+        let value = body.into();
+        Ok(Part::Publish(
+            Box::new(Message { value, meta }),
+            ContentType(content_type),
+        ))
+    }
+
+    fn meta(&self) -> Result<Meta, String> {
+        let priority = u8::try_from(self.priority)
+            .map_err(|_| format!("the priority must be 0 to {PRIORITY_MAX}"))?;
+        let delay = self.delay.filter(|seconds| *seconds > 0.0);
+        Ok(Meta {
+            id: self.message_id.clone(),
+            key: self.key.clone().into(),
+            subject: self.subject.clone(),
+            headers: self.headers.as_deref().map_or(Ok(Vec::new()), headers)?,
+            delay: delay.map(|it| Duration::try_from_secs_f64(it).unwrap_or(Duration::MAX)),
+            priority,
+            ..Meta::default()
+        })
+    }
+
+    fn signal(&self, meta: &Meta, body: &[u8]) -> Result<Part, String> {
+        if self.run.is_empty() || self.event.is_empty() {
+            return Err("a signal needs both run and event; use id to start a run".into());
+        }
+        let has_options = !meta.subject.is_empty() || !meta.headers.is_empty() || meta.priority > 0;
+        if has_options || self.delay.is_some() {
+            return Err("a signal has no subject, headers, priority or delay".into());
+        }
+        serde_json::from_slice(if body.is_empty() { b"null" } else { body })
+            .map(Part::Signal)
+            .map_err(|error| format!("the body of a signal must be JSON: {error}"))
+    }
+
+    pub(super) fn add_to(&self, all: Transaction, client: &Client, part: &Part) -> Transaction {
+        match part {
+            Part::Publish(message, codec) => {
+                let queue = client.queue_with::<Bytes, _>(&self.queue, codec.clone());
+                all.publish(&queue, Message::clone(message))
+            }
+            Part::Signal(value) => all.signal_run(
+                &client.workflow_ref::<(), ()>(&self.queue),
+                self.run_id(),
+                Signal::from(&*self.event).id(&self.message_id),
+                value,
+            ),
+        }
+    }
+}
+
+/// Numbers and booleans keep their text, and nulls are left out.
+fn headers(json: &str) -> Result<Vec<(String, Bytes)>, String> {
+    type Object<'a> = std::collections::BTreeMap<String, Option<&'a RawValue>>;
+    let object = serde_json::from_str::<Option<Object<'_>>>(json)
+        .map_err(|_| "the headers must be a JSON object")?;
+    let given = object.into_iter().flatten();
+    let given = given.filter_map(|(name, value)| Some((name, value?.get())));
+    given
+        .map(|(name, json)| match serde_json::from_str::<String>(json) {
+            Ok(text) => Ok((name, text.into())),
+            Err(_) if json.starts_with(['{', '[']) => {
+                Err(format!("the header {name:?} must be text or a number"))
+            }
+            Err(_) => Ok((name, json.to_owned().into())),
+        })
+        .collect()
+}

@@ -1,0 +1,275 @@
+//! The work of the active relay.
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use quorate_client::{Client, Error as ClusterError, Reason};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::Metrics;
+use super::batch::{Batch, Scope};
+use super::marker::Marker;
+use super::row::{FRESH, List, Part, Row};
+use super::table::{LISTS_MAX, Table};
+use crate::Error;
+use crate::postgres::Connection;
+
+/// After any activity, the pause doubles between these before it returns to the usual one, because
+/// concurrent commits send only one notification.
+const POLL_FIRST: Duration = Duration::from_millis(2);
+const POLL_LAST: Duration = Duration::from_millis(128);
+/// The pause between two passes over the held rows, and between pages with nothing due.
+const PASS_PAUSE: Duration = Duration::from_millis(200);
+const PAGE_PAUSE: Duration = Duration::from_millis(20);
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a partition that is down can delay a batch with a signal for it.
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Term<'a> {
+    client: &'a Client,
+    metrics: &'a Metrics,
+    table: Table<'a>,
+    marker: Marker,
+    /// `None` while no row is held.
+    pass: Option<Pass>,
+}
+
+/// A pass over the lists of held rows. It alternates with new rows, so that neither starves.
+struct Pass {
+    after: List,
+    due: Instant,
+    has_published: bool,
+}
+
+impl Pass {
+    fn after_pause(pause: Duration) -> Self {
+        Self {
+            after: List::MIN,
+            due: Instant::now() + pause,
+            has_published: false,
+        }
+    }
+}
+
+impl<'a> Term<'a> {
+    pub(super) async fn begin(
+        client: &'a Client,
+        metrics: &'a Metrics,
+        table: Table<'a>,
+        outbox: &str,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            marker: Marker::recover(client, &table, outbox).await?,
+            client,
+            metrics,
+            table,
+            pass: Some(Pass::after_pause(Duration::ZERO)),
+        })
+    }
+
+    pub(super) async fn run(
+        mut self,
+        listener: &Connection,
+        poll: Duration,
+        stop: &CancellationToken,
+    ) -> Result<(), Error> {
+        let mut pause = POLL_FIRST;
+        let mut backlog_due = Instant::now();
+        while !stop.is_cancelled() {
+            let rows = self.table.read(&[FRESH]).await?;
+            let is_idle = rows.is_empty();
+            self.relay(rows).await?;
+            self.retry_held_rows().await?;
+            if backlog_due <= Instant::now() {
+                self.metrics.set_backlog(&self.table.backlog().await?);
+                backlog_due = Instant::now() + BACKLOG_INTERVAL;
+            }
+            if !is_idle {
+                pause = POLL_FIRST;
+                continue;
+            }
+            let polled = Instant::now() + pause.min(poll);
+            let due = self
+                .pass
+                .as_ref()
+                .map_or(polled, |pass| pass.due.min(polled));
+            tokio::select! {
+                biased;
+                () = stop.cancelled() => {}
+                () = listener.notified() => pause = POLL_FIRST,
+                () = sleep_until(due) => pause = if pause < POLL_LAST { 2 * pause } else { poll },
+            }
+        }
+        Ok(())
+    }
+
+    async fn retry_held_rows(&mut self) -> Result<(), Error> {
+        let Some(pass) = self.pass.as_ref().filter(|it| it.due <= Instant::now()) else {
+            return Ok(());
+        };
+        let is_first_page = pass.after == List::MIN;
+        let mut has_published = pass.has_published;
+        let page = self.table.lists_after(pass.after).await?;
+        let due = Vec::from_iter(page.iter().filter(|(_, is_due)| *is_due).map(|it| it.0));
+        if !due.is_empty() {
+            let rows = self.table.read(&due).await?;
+            has_published |= self.relay(rows).await?;
+        }
+        self.pass = match page.last() {
+            None if is_first_page => None,
+            Some((last, _)) if page.len() == LISTS_MAX => Some(Pass {
+                after: *last,
+                has_published,
+                ..Pass::after_pause(if due.is_empty() {
+                    PAGE_PAUSE
+                } else {
+                    Duration::ZERO
+                })
+            }),
+            _ if has_published => Some(Pass::after_pause(Duration::ZERO)),
+            _ => Some(Pass::after_pause(PASS_PAUSE)),
+        };
+        Ok(())
+    }
+
+    /// Publishes or holds each row. Returns whether it has published any.
+    async fn relay(&mut self, rows: Vec<Row>) -> Result<bool, Error> {
+        let existing = self.lists_ahead_of(&rows).await?;
+        let rows = join_all(rows.into_iter().map(|row| prepare(self.client, row))).await;
+        let mut batch = Batch::new(rows, existing);
+        let mut partitioned = HashMap::new();
+        let mut has_published = false;
+        loop {
+            let rows = batch.next();
+            if rows.is_empty() {
+                break;
+            }
+            match (self.publish(&rows).await, &rows[..]) {
+                (Ok(()), _) => {
+                    has_published = true;
+                    batch.published();
+                }
+                (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
+                    let scope = self.scope_of(&error, row, &mut partitioned).await;
+                    batch.fail(row, scope, describe(&error));
+                }
+                (Err(Error::Cluster(error)), _) if is_refusal(&error) => batch.split(rows),
+                (Err(error), _) => return Err(error),
+            }
+        }
+        self.hold(&batch).await?;
+        Ok(has_published)
+    }
+
+    async fn lists_ahead_of(&self, rows: &[Row]) -> Result<HashSet<List>, Error> {
+        if self.pass.is_none() || rows.is_empty() {
+            return Ok(HashSet::new());
+        }
+        let lists = rows
+            .iter()
+            .flat_map(|row| [row.queue_list(), Some(row.key_list())]);
+        let lists = Vec::from_iter(HashSet::<List>::from_iter(lists.flatten()));
+        self.table.existing(&lists).await
+    }
+
+    async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<(), Error> {
+        // A transaction has few batches, and each is for one queue. The sort is stable.
+        let mut sorted = Vec::from_iter(rows);
+        sorted.sort_by_key(|(row, _)| &row.queue);
+        let all = sorted
+            .into_iter()
+            .fold(self.client.transaction(), |all, (row, part)| {
+                row.add_to(all, self.client, part)
+            });
+        let ids = Vec::from_iter(rows.iter().map(|(row, _)| row.id));
+        self.marker.commit(all, &ids).await?;
+        self.metrics.published.inc_by(ids.len() as u64);
+        self.table.delete(&ids).await
+    }
+
+    async fn scope_of(
+        &self,
+        error: &ClusterError,
+        row: &Row,
+        partitioned: &mut HashMap<String, bool>,
+    ) -> Scope {
+        if matches!(
+            error.reason(),
+            Some(Reason::UnknownQueue | Reason::PermissionDenied)
+        ) {
+            return Scope::Queue;
+        }
+        if !error.is_backpressure() && !error.retryable() {
+            return Scope::Row;
+        }
+        if !partitioned.contains_key(&row.queue) {
+            let count = self.client.queues().partitions(&row.queue).await;
+            partitioned.insert(row.queue.clone(), count.is_ok_and(|count| count > 0));
+        }
+        // The other partitions may have space.
+        if partitioned[&row.queue] {
+            Scope::Key
+        } else {
+            Scope::Queue
+        }
+    }
+
+    async fn hold(&mut self, batch: &Batch) -> Result<(), Error> {
+        if batch.holds.is_empty() {
+            return Ok(());
+        }
+        self.pass
+            .get_or_insert_with(|| Pass::after_pause(PASS_PAUSE));
+        self.table.hold(&batch.holds).await?;
+        let failed = batch.holds.iter().filter(|hold| hold.attempts > 0);
+        self.metrics.failures.inc_by(failed.clone().count() as u64);
+        let mut new = failed.filter(|hold| hold.attempts == 1);
+        if let Some(first) = new.next() {
+            let others = new.count();
+            tracing::warn!(
+                serial = first.serial,
+                others,
+                "a row is held: {}",
+                first.error
+            );
+        }
+        Ok(())
+    }
+}
+
+/// Builds a row's message. A signal fails here if its run's partition does not answer, because the
+/// transaction would wait for it.
+async fn prepare(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
+    let mut part = row.take_part();
+    if let Ok(Part::Signal(_)) = part {
+        let client = client.with_timeout(LOCATE_TIMEOUT);
+        let workflow = client.workflow_ref::<(), ()>(&row.queue);
+        if let Err(error) = Box::pin(workflow.locate(row.run_id())).await
+            && !is_refusal(&error)
+        {
+            part = Err(describe(&error));
+        }
+    }
+    (row, part)
+}
+
+/// Whether nothing was applied, and the rows may be the cause.
+fn is_refusal(error: &ClusterError) -> bool {
+    match error {
+        ClusterError::Refused(refusal) => !matches!(
+            refusal.reason,
+            Reason::Unauthenticated | Reason::UnknownNamespace
+        ),
+        ClusterError::Config(_) | ClusterError::Encode(_) => true,
+        _ => false,
+    }
+}
+
+fn describe(error: &ClusterError) -> String {
+    match error.reason() {
+        Some(reason) => format!("{error} ({reason})"),
+        None => error.to_string(),
+    }
+}

@@ -1,0 +1,140 @@
+//! Turns connection parameters and their files into the driver's configuration.
+
+use std::path::{Path, PathBuf};
+
+use quorate_tls::Identity;
+use tokio_postgres::Config;
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::parameters::{self, Parameters, find_password, invalid, to_pairs};
+use crate::Error;
+use crate::error::with_causes;
+use crate::tls::{self, Check};
+
+/// Where PostgreSQL's builds put their socket.
+const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
+
+/// How to reach a database. Files are read for each connection, so they can be rotated.
+pub struct Server {
+    parameters: Parameters,
+    password_file: Option<PathBuf>,
+}
+
+impl Server {
+    /// Takes a URL or `name=value` pairs, with the `PG…` variables as defaults.
+    ///
+    /// # Errors
+    /// A parameter or one of the files is invalid.
+    pub fn new(connection: &str, password_file: Option<PathBuf>) -> Result<Self, Error> {
+        let mut parameters = parameters::parse(connection, |name| std::env::var(name).ok())?;
+        if parameters.is_empty() {
+            return Err(Error::Config(
+                "no database is given; use --postgres, or set PGHOST or PGDATABASE".into(),
+            ));
+        }
+        if !parameters.contains_key("host") && !parameters.contains_key("hostaddr") {
+            parameters.insert("host".into(), SOCKET_DIRECTORIES.join(","));
+        }
+        for (name, default) in [("application_name", "quorate"), ("connect_timeout", "5")] {
+            parameters
+                .entry(name.into())
+                .or_insert_with(|| default.into());
+        }
+        let server = Self {
+            parameters,
+            password_file,
+        };
+        server.configure()?;
+        Ok(server)
+    }
+
+    pub(super) fn configure(&self) -> Result<(Config, MakeRustlsConnect), Error> {
+        let mut parameters = self.parameters.clone();
+        let tls = take_tls(&mut parameters)?;
+        if parameters.remove("gssencmode").as_deref() == Some("require") {
+            return Err(invalid("GSSAPI is not supported"));
+        }
+        let passwords = parameters.remove("passfile").map(PathBuf::from);
+        let password = match (&self.password_file, parameters.remove("password")) {
+            (Some(file), _) => Some(quorate_tls::secret_line(file)?),
+            (None, None) => look_up_password(passwords, &parameters)?,
+            (None, given) => given,
+        };
+        parameters.extend(password.map(|password| ("password".into(), password)));
+        let config = to_pairs(&parameters).parse();
+        Ok((config.map_err(|error| invalid(&with_causes(&error)))?, tls))
+    }
+}
+
+fn in_home(name: &str) -> Option<PathBuf> {
+    Some(std::env::home_dir()?.join(name)).filter(|path| path.exists())
+}
+
+fn look_up_password(
+    file: Option<PathBuf>,
+    parameters: &Parameters,
+) -> Result<Option<String>, Error> {
+    let Some(file) = file.or_else(|| in_home(".pgpass")) else {
+        return Ok(None);
+    };
+    let first = |name| {
+        let value = parameters.get(name)?.split(',').next();
+        value.filter(|value| !value.is_empty())
+    };
+    let login = std::env::var("USER").unwrap_or_default();
+    let user = first("user").unwrap_or(&login);
+    let host = first("host").or_else(|| first("hostaddr"));
+    let wanted = [
+        host.filter(|host| !host.starts_with('/'))
+            .unwrap_or("localhost"),
+        first("port").unwrap_or("5432"),
+        first("dbname").unwrap_or(user),
+        user,
+    ];
+    Ok(find_password(&quorate_tls::secret(&file)?, wanted))
+}
+
+/// Replaces the TLS parameters with the `sslmode` that the driver knows.
+fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
+    let mut file = |name, default: &str| {
+        let given = parameters.remove(name).map(PathBuf::from);
+        given.or_else(|| in_home(&format!(".postgresql/{default}")))
+    };
+    let trusted = file("sslrootcert", "root.crt");
+    let identity = match (
+        file("sslcert", "postgresql.crt"),
+        file("sslkey", "postgresql.key"),
+    ) {
+        (Some(cert), Some(key)) => Some(Identity { cert, key }),
+        (None, None) => None,
+        _ => return Err(invalid("sslcert and sslkey must be given together")),
+    };
+    let uses_system = trusted.as_deref() == Some(Path::new("system"));
+    let trusted = trusted.filter(|_| !uses_system);
+    let default = if uses_system { "verify-full" } else { "prefer" };
+    let unverified = match parameters.get("channel_binding").map(String::as_str) {
+        _ if trusted.is_some() => Check::Issuer,
+        Some("require") => Check::Key,
+        _ => Check::Nothing,
+    };
+    let (mode, check) = match parameters.get("sslmode").map_or(default, String::as_str) {
+        "verify-full" => ("require", Check::Name),
+        // Anybody can get a certificate from a public CA.
+        _ if uses_system => return Err(invalid("sslrootcert=system needs sslmode=verify-full")),
+        "verify-ca" if trusted.is_none() => {
+            return Err(invalid("sslmode=verify-ca needs sslrootcert"));
+        }
+        "verify-ca" | "require" => ("require", unverified),
+        "prefer" | "allow" => ("prefer", unverified),
+        "disable" => ("disable", Check::Nothing),
+        _ => {
+            return Err(invalid(
+                "sslmode must be disable, allow, prefer, require, verify-ca or verify-full",
+            ));
+        }
+    };
+    parameters.insert("sslmode".into(), mode.into());
+    let mut config = tls::config(check, trusted.as_deref(), identity.as_ref())?;
+    config.alpn_protocols = vec![b"postgresql".to_vec()];
+    Ok(MakeRustlsConnect::new(config))
+}

@@ -1,0 +1,189 @@
+//! Sends requests to the endpoint, and classifies its responses.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use http::header::RETRY_AFTER;
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use quorate_terms::limits::RESULT_BYTES_MAX;
+use reqwest::{Response, Url, redirect, retry};
+
+use super::headers::{is_reserved, wall_clock};
+use crate::Error;
+use crate::error::with_causes;
+use crate::tls::{self, Check};
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Below the five seconds after which Node.js and Uvicorn close an idle connection.
+const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+
+/// The URL that messages are posted to.
+pub struct Endpoint {
+    client: reqwest::Client,
+    url: Url,
+    headers: HeaderMap,
+    pub(super) timeout: Duration,
+}
+
+/// The outcome of a request. Each text is the reason of a failure.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Reply {
+    /// A 2xx with its body, or with `None` if that is too large for a result.
+    Accepted(Option<Bytes>),
+    /// A 2xx whose body did not arrive.
+    Truncated(String),
+    /// The handler has decided against the message.
+    Declined(String),
+    /// Repeating the request cannot help.
+    Rejected(String),
+    /// The handler has failed.
+    Failed(String, Option<Duration>),
+    /// The endpoint takes no requests at all.
+    Unavailable(String, Option<Duration>),
+    /// No handler has answered. Either the endpoint or the message is the cause.
+    Unanswered(String),
+}
+
+impl Endpoint {
+    /// `headers` has lines such as `Authorization: Bearer …`, and `ca_cert` replaces the system's
+    /// CAs.
+    ///
+    /// # Errors
+    /// One of them is invalid.
+    pub fn new(
+        url: &str,
+        headers: &str,
+        ca_cert: Option<&Path>,
+        timeout: Duration,
+    ) -> Result<Self, Error> {
+        let url = Url::parse(url)
+            .ok()
+            .filter(|url| matches!(url.scheme(), "http" | "https"))
+            .ok_or_else(|| Error::Config("--to must be an http:// or https:// URL".into()))?;
+        let client = reqwest::Client::builder()
+            .tls_backend_preconfigured(tls::config(Check::Name, ca_cert, None)?)
+            .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            // Shorter than the request's, so that an absent host is known as such.
+            .connect_timeout(CONNECT_TIMEOUT.min(timeout / 2))
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .build()
+            .map_err(|error| Error::Config(describe(error)))?;
+        Ok(Self {
+            client,
+            url,
+            headers: parse_headers(headers)?,
+            timeout,
+        })
+    }
+
+    /// The scheme, host and port. The rest of the URL may be secret.
+    pub(super) fn origin(&self) -> String {
+        self.url.origin().ascii_serialization()
+    }
+
+    pub(super) async fn post(&self, headers: HeaderMap, body: Bytes) -> Reply {
+        let request = self.client.post(self.url.clone()).timeout(self.timeout);
+        let request = request.headers(headers).headers(self.headers.clone());
+        match request.body(body).send().await {
+            Ok(response) => self.read(response).await,
+            Err(error) if error.is_connect() => Reply::Unavailable(describe(error), None),
+            Err(error) if error.is_timeout() => {
+                Reply::Unanswered(format!("no response within {:?}", self.timeout))
+            }
+            Err(error) => Reply::Unanswered(describe(error)),
+        }
+    }
+
+    /// Whether anything but a failing proxy answers at the URL.
+    pub(super) async fn is_alive(&self) -> bool {
+        let request = self
+            .client
+            .head(self.url.clone())
+            .headers(self.headers.clone());
+        let response = request
+            .timeout(PROBE_TIMEOUT.min(self.timeout))
+            .send()
+            .await;
+        response.is_ok_and(|response| !matches!(response.status().as_u16(), 502..=504 | 520..=530))
+    }
+
+    async fn read(&self, mut response: Response) -> Reply {
+        let status = response.status();
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(delay);
+        let mut body = BytesMut::new();
+        while body.len() <= RESULT_BYTES_MAX {
+            match response.chunk().await {
+                Ok(Some(chunk)) => body.extend_from_slice(&chunk),
+                Err(error) if status.is_success() => return Reply::Truncated(describe(error)),
+                Ok(None) | Err(_) => break,
+            }
+        }
+        classify(status, retry_after, body.freeze())
+    }
+}
+
+fn classify(status: StatusCode, retry_after: Option<Duration>, body: Bytes) -> Reply {
+    if status.is_success() {
+        return Reply::Accepted(Some(body).filter(|body| body.len() <= RESULT_BYTES_MAX));
+    }
+    let text = String::from_utf8_lossy(&body).replace(char::is_control, " ");
+    let reason = format!("{status}: {}", text.trim());
+    let reason = quorate_terms::failure::cut_reason(reason.trim_end_matches([':', ' '])).to_owned();
+    match (status.as_u16(), retry_after) {
+        (300..400, _) => Reply::Unavailable(format!("{status}: redirects are not followed"), None),
+        (401 | 407 | 429 | 503, _) | (502 | 504, Some(_)) => {
+            Reply::Unavailable(reason, retry_after)
+        }
+        // The codes from 520 are Cloudflare's.
+        (502 | 504 | 520..=530, _) => Reply::Unanswered(reason),
+        (408 | 425, _) | (_, Some(_)) => Reply::Failed(reason, retry_after),
+        (402 | 422, _) => Reply::Declined(reason),
+        (400..500, _) => Reply::Rejected(reason),
+        _ => Reply::Failed(reason, None),
+    }
+}
+
+/// Parses `Retry-After`, which has seconds or a date.
+fn delay(value: &HeaderValue) -> Option<Duration> {
+    let text = value.to_str().ok()?.trim();
+    let delay = match text.parse::<f64>() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds.min(u32::MAX.into())).ok()?,
+        Err(_) => {
+            let time = httpdate::parse_http_date(text).ok()?;
+            time.duration_since(wall_clock()).unwrap_or_default()
+        }
+    };
+    Some(delay.min(RETRY_AFTER_MAX))
+}
+
+/// Formats an error without the URL, which may be secret.
+fn describe(error: reqwest::Error) -> String {
+    with_causes(&error.without_url())
+}
+
+fn parse_headers(text: &str) -> Result<HeaderMap, Error> {
+    let mut headers = HeaderMap::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty()) {
+        let parsed = line.split_once(':').and_then(|(name, value)| {
+            let name = HeaderName::try_from(name.trim()).ok()?;
+            Some((name, HeaderValue::try_from(value.trim()).ok()?))
+        });
+        let Some((name, value)) = parsed else {
+            return Err(Error::Config(
+                "a request header must look like `Name: value`".into(),
+            ));
+        };
+        if is_reserved(&name) {
+            return Err(Error::Config(format!(
+                "the request header {name} cannot be set"
+            )));
+        }
+        headers.append(name, value);
+    }
+    Ok(headers)
+}
