@@ -118,6 +118,12 @@ kafka:
   # -- Kafka node port of pod 0 with `external.type=NodePort`, a multiple of 10; pod N adds N
   nodePortBase: 30940
 
+relays:
+  # -- Deployments of `quorate outbox run`, by name; see [Relays](#relays)
+  outbox: {}
+  # -- Deployments of `quorate push`, by name
+  push: {}
+
 ingress:
   # -- Host name of an Ingress for the HTTP API and the console; empty creates none
   host: ""

@@ -377,3 +377,30 @@ groups:
           summary: "Consumers of queue {{ $labels.queue }} are falling behind"
           description: "The oldest message in {{ $labels.queue }}/{{ $labels.subscription }} of {{ $labels.job }} has waited for {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks/QuorateQueueBehind.md
+
+  # The chart labels a relay's pods with `relay`, such as `outbox-shop`. Elsewhere, add that label or use one job for each.
+  - name: quorate-relays
+    rules:
+      - alert: QuorateOutboxStalled
+        # A standby keeps the age that it last saw. `up` covers relays that exit at once, and so have no metrics.
+        expr: |
+          max by (job, namespace, relay) (quorate_outbox_oldest_age_seconds and quorate_outbox_active == 1) > 600
+          or max by (job, namespace, relay) (quorate_outbox_active or up{relay=~"outbox-.+"} == 0) == 0
+        for: 2m
+        keep_firing_for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Rows of {{ or $labels.relay $labels.job }} are not being published"
+          description: "{{ or $labels.relay $labels.job }} has {{ if gt $value 0.0 }}a row that has waited for {{ $value | humanizeDuration }}{{ else }}no active relay{{ end }}."
+          runbook_url: docs/operations/runbooks/QuorateOutboxStalled.md
+      - alert: QuoratePushEndpointDown
+        # A replica reports 1 until its own next request, also after another has delivered all messages.
+        expr: min by (job, namespace, relay) (quorate_push_endpoint_down) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The endpoint of {{ or $labels.relay $labels.job }} is down"
+          description: "{{ or $labels.relay $labels.job }} has paused delivery for 10 minutes."
+          runbook_url: docs/operations/runbooks/QuoratePushEndpointDown.md

@@ -83,6 +83,11 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ include "quorate.tlsSecret" . | empty | ternary "http" "https" }}
 {{- end -}}
 
+{{/* The URL of the client Service. */}}
+{{- define "quorate.endpoint" -}}
+{{ printf "%s://%s.%s:7400" (include "quorate.scheme" .) (include "quorate.fullname" .) (include "quorate.namespaceDomain" .) }}
+{{- end -}}
+
 {{/* Peer addresses of the first pods. They depend on no number of replicas: the pods would restart when it changes. */}}
 {{- define "quorate.firstAddresses" -}}
 {{- $domain := include "quorate.podDomain" . -}}

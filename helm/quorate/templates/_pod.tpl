@@ -121,7 +121,7 @@ containers:
       {{- end }}
     env:
       - name: QUORATE_ENDPOINT
-        value: {{ printf "%s://%s.%s:7400" (include "quorate.scheme" $root) (include "quorate.fullname" $root) (include "quorate.namespaceDomain" $root) }}
+        value: {{ include "quorate.endpoint" $root }}
       {{- with include "quorate.tlsVariables" (dict "root" $root "dir" "/etc/quorate/tls") | trim }}
       {{- . | nindent 6 }}
       {{- end }}

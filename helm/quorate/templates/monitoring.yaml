@@ -35,6 +35,9 @@ spec:
 {{- if .Values.metrics.rules }}
 {{- range $path, $_ := .Files.Glob "rules/*.yaml" }}
 {{- $groups := ($.Files.Get $path | fromYaml).groups | required (printf "%s has no groups of alert rules" $path) }}
+{{- if not (include "quorate.relays" $) }}
+{{- range $groups }}{{ if eq .name "quorate-relays" }}{{ $groups = without $groups . }}{{ end }}{{ end }}
+{{- end }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule

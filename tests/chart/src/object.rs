@@ -71,7 +71,7 @@ impl Object {
     pub fn pod(&self) -> Option<Object> {
         match self.kind() {
             "Pod" => Some(self.clone()),
-            "StatefulSet" | "Job" => Some(Object(self.at("/spec/template").clone())),
+            "StatefulSet" | "Deployment" | "Job" => Some(Object(self.at("/spec/template").clone())),
             _ => None,
         }
     }

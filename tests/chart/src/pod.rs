@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::Object;
 
-/// A standalone pod, or one of a stateful set or job. Each has one container.
+/// A standalone pod, or one of a stateful set, deployment or job. Each has one container.
 #[derive(Debug, Clone)]
 pub struct Pod {
     /// Its name, such as `quorate-0`.
@@ -59,18 +59,22 @@ impl Pod {
     }
 
     /// The container's environment on a host with this address. `$(…)` references to earlier
-    /// variables are expanded.
+    /// variables are expanded, and a value from a secret is `SECRET/KEY`.
     #[track_caller]
     pub fn variables(&self, host_ip: &str) -> BTreeMap<String, String> {
         let mut known: BTreeMap<String, String> = BTreeMap::new();
         for variable in self.container("/env").as_array().into_iter().flatten() {
             let name = variable["name"].as_str().expect("a name");
+            let secret = Object(variable["valueFrom"]["secretKeyRef"].clone());
             let value = match variable["valueFrom"]["fieldRef"]["fieldPath"].as_str() {
                 Some("metadata.name") => self.name.clone(),
                 Some("metadata.uid") => self.uid.clone(),
                 Some("metadata.labels['apps.kubernetes.io/pod-index']") => self.index.to_string(),
                 Some("status.hostIP") => host_ip.to_owned(),
                 Some(other) => panic!("{name} is the unknown {other}"),
+                None if secret.0.is_object() => {
+                    format!("{}/{}", secret.text("/name"), secret.text("/key"))
+                }
                 None => known.iter().fold(
                     variable["value"].as_str().expect("a value").to_owned(),
                     |text, (name, value)| text.replace(&format!("$({name})"), value),

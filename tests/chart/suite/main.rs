@@ -13,8 +13,10 @@ mod nodes;
 mod object_rules;
 mod pages;
 mod promql;
+mod promql_cases;
 mod readme;
 mod refusals;
+mod relays;
 mod scaling;
 
 use std::path::PathBuf;

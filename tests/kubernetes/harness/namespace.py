@@ -107,7 +107,7 @@ def new_namespace() -> Iterator[Namespace]:
         finally:
             # The next test needs the pods' resources. The rest can go meanwhile.
             space.run(f"""
-                kubectl delete statefulsets,pods --all --now || true
+                kubectl delete statefulsets,deployments,pods --all --now || true
                 kubectl delete namespace {space.name} --ignore-not-found --wait=false
             """)
 

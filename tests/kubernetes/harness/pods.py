@@ -1,4 +1,4 @@
-"""The test's own pods: clients and an S3 store."""
+"""The test's own pods: clients, an S3 store and a webhook."""
 
 import json
 import shlex
@@ -6,6 +6,12 @@ from typing import Any
 
 from .common import PATIENCE, TOOLS_IMAGE
 from .namespace import Namespace
+
+RECORD = """#!/bin/busybox sh
+echo "$(busybox head -c "$CONTENT_LENGTH")" >> ../bodies
+echo Content-Type: text/plain
+echo
+"""
 
 
 def container(name: str, image: str, command: str) -> dict[str, Any]:
@@ -59,4 +65,15 @@ def start_s3(space: Namespace) -> None:
     space.run("""
         kubectl expose pod s3 --port 9000
         kubectl create secret generic s3 --from-literal=id=test --from-literal=secret=password
+    """)
+
+
+def start_webhook(space: Namespace) -> None:
+    """Appends each body that is posted to http://webhook:8080/cgi-bin/record to /scratch/bodies."""
+    main = container("webhook", TOOLS_IMAGE, "busybox httpd -f -p 8080 -h /scratch")
+    start_pod(space, main, "mkdir /scratch/cgi-bin")
+    script = 'cd /scratch/cgi-bin; echo "$0" > record; busybox chmod +x record'
+    space.run(f"""
+        kubectl exec webhook -- busybox sh -c {shlex.quote(script)} {shlex.quote(RECORD)}
+        kubectl expose pod webhook --port 8080
     """)

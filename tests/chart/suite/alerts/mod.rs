@@ -1,8 +1,8 @@
 //! Tests that every alert fires and resolves, with a real Prometheus scraping real nodes.
 //!
-//! Four clusters run concurrently: `members`, `disk_space`, `queues` and `shards`. `rules` shortens
-//! all durations by one factor. An alert that is never triggered fails the test. `promql.rs` uses
-//! synthetic series to check when alerts must not fire.
+//! Five clusters run concurrently: `members`, `disk_space`, `queues`, `shards` and `relays`.
+//! `rules` shortens all durations by one factor. An alert that is never triggered fails the test.
+//! `promql.rs` uses synthetic series to check when alerts must not fire.
 
 mod cluster;
 mod disk_space;
@@ -10,6 +10,7 @@ mod host_faults;
 mod members;
 mod prometheus;
 mod queues;
+mod relays;
 mod rules;
 mod shards;
 
@@ -22,6 +23,7 @@ use serde_json::json;
 use tempfile::TempDir;
 
 use prometheus::Prometheus;
+use relays::Relays;
 
 /// The test's temporary directory. Prints the logs if the test fails.
 struct Files(TempDir);
@@ -78,11 +80,13 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     let room = disk_space::prepare(dir, &program);
     let queues = queues::prepare(dir, &program).await;
     let shards = shards::prepare(dir, &program);
+    let relays = Relays::prepare(dir, &program);
     let jobs = [
         (members::JOB, &members, json!({})),
         (disk_space::JOB, &room, json!({})),
         (queues::JOB, &queues, queues::settings(dir)),
         (shards::JOB, &shards, json!({})),
+        (relays::JOB, &relays.cluster, relays.settings()),
     ];
     let prometheus = Prometheus::start(dir, &jobs);
     tokio::join!(
@@ -90,6 +94,7 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
         Box::pin(disk_space::run(&prometheus, &room, dir)),
         Box::pin(queues::run(&prometheus, &queues, dir)),
         Box::pin(shards::run(&prometheus, &shards)),
+        Box::pin(relays.run(&prometheus, dir)),
     );
     for cluster in [&members, &room, &shards] {
         cluster.assert_no_duplicate_series().await;

@@ -36,7 +36,8 @@ pub struct Prometheus {
 }
 
 impl Prometheus {
-    /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings.
+    /// Starts Prometheus. Each job has a name, a cluster and extra scrape settings, which may name
+    /// other targets than its nodes.
     pub fn start(dir: &Path, jobs: &[(&str, &Cluster, Value)]) -> Self {
         let (text, all) = rules::shortened();
         fs::write(dir.join("rules.json"), text).expect("the rules");
@@ -47,7 +48,9 @@ impl Prometheus {
                 .map(|node| format!("127.0.0.1:{}", node.http_port));
             let mut job = settings.clone();
             job["job_name"] = json!(name);
-            job["static_configs"] = json!([{ "targets": targets.collect::<Vec<_>>() }]);
+            if job["static_configs"].is_null() {
+                job["static_configs"] = json!([{ "targets": targets.collect::<Vec<_>>() }]);
+            }
             job
         };
         let settings = json!({ // JSON is valid YAML
