@@ -30,6 +30,10 @@ def parameters(path, function):
 
 
 def members(path, kind):
+    if inspect.ismodule(kind):
+        for name in kind.__all__:
+            yield from parameters(f"{path}.{name}", getattr(kind, name))
+        return
     if typing.is_typeddict(kind):
         for name, hint in kind.__annotations__.items():
             yield f"{path}.{name}"
@@ -54,7 +58,7 @@ def public_api():
         own = [name for name, it in vars(module).items() if is_ours(it)] + [*inspect.get_annotations(module)]
         for name in getattr(module, "__all__", [name for name in own if not name.startswith("_")]):
             yield (path := f"{module.__name__}.{name}")
-            if inspect.isclass(kind := getattr(module, name)):
+            if inspect.isclass(kind := getattr(module, name)) or name in ("inbox", "outbox"):
                 yield from members(path, kind)
 
 

@@ -1,9 +1,10 @@
 """Only mypy reads this. It reports an `ignore` that is not needed, so each marks a mistake that it finds."""
 
+import sqlite3
 from functools import partial
 
 import quorate
-from quorate import Run, aio
+from quorate import Run, aio, inbox, outbox
 
 
 def charge(cents: int, note: str = "") -> str:
@@ -34,3 +35,15 @@ async def starts(client: quorate.Client, other: aio.Client, bare: quorate.Workfl
     client.workflow("typed", int, str).start(1)
     client.workflow("typed", int, str).start()  # type: ignore[call-arg]
     await other.workflow("typed", int, str).start()  # type: ignore[call-arg]
+
+
+async def rows(connection: sqlite3.Connection, client: aio.Client, job: quorate.Job[int]) -> None:
+    bank, typed = client.queue("bank", int), client.workflow("typed", int, str)
+    outbox.add(connection, bank, quorate.Message(1), key="anna")
+    outbox.signal(connection.cursor(), typed, outbox.start(connection, typed, 1), "paid")
+    inbox.claim(connection, job)
+    outbox.add(connection, bank, "1")  # type: ignore[misc]
+    outbox.add(connection, bank, 1, ttl=1)  # type: ignore[call-arg]
+    outbox.start(connection, typed, "1")  # type: ignore[misc]
+    outbox.start(connection, typed)  # type: ignore[arg-type]
+    await aio.outbox.add(connection, bank, 1)  # type: ignore[arg-type]

@@ -35,6 +35,14 @@ export class Delivery<T = unknown> extends Message<T> {
     this.#lease = [fields[0], fields[1], fields[11]];
   }
 
+  /**
+   * The same in every delivery of this message to this subscription, and different for any other. Unlike `id`,
+   * it always exists and is never reused.
+   */
+  get idempotencyKey(): string {
+    return this.idempotencyKeyIn(this.queue, this.subscription);
+  }
+
   /** Marks the message as done. Concurrent calls are batched. */
   ack(options?: CallOptions): Promise<void> {
     return options === undefined ? this.#settler.settle(this.#lease, 'ack') : this.#settle('ack', options);

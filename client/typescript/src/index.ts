@@ -22,6 +22,7 @@ export type {
 export { Park, Retry, type RetryOptions, Snooze } from './outcome';
 export type { ParkedMessage, ParkedOptions, Selector } from './parked';
 export { partitionOf } from './partitions';
+export { inbox, outbox, type OutboxOptions, type PostgresConnection } from './postgres';
 export { PublishError } from './producer';
 export type {
   Producer,

@@ -40,6 +40,14 @@ export class Job<T = unknown> extends Message<T> {
   }
 
   /**
+   * The same in every delivery of this message to this subscription, and different for any other. Unlike `id`,
+   * it always exists and is never reused.
+   */
+  get idempotencyKey(): string {
+    return this.idempotencyKeyIn(this.queue, this.subscription);
+  }
+
+  /**
    * Aborts when the message is cancelled, the lease is lost, or the timeout or grace period ends. The result
    * is then ignored.
    */

@@ -76,6 +76,7 @@ export type Incoming = [
 export type Source = readonly [queue: string, subscription: string];
 
 const EVENT = 'quorate-event';
+const STEP = 'quorate-step';
 const TIMEOUT = 'quorate-timeout';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
@@ -180,6 +181,17 @@ export abstract class Message<T = unknown> {
   get timedOut(): boolean {
     const has = (header: string) => this.#fields[9].some(([name]) => name === header);
     return has(TIMEOUT) || (this.id?.startsWith('event/') === true && !has(EVENT));
+  }
+
+  /** @internal */
+  protected idempotencyKeyIn(queue: string, subscription: string): string {
+    const [position, , , publishedAt, , , id, , , headers] = this.#fields;
+    const step = headers.find(([name]) => name === STEP);
+    const lengths = id.split('-').map((part) => Buffer.byteLength(part));
+    // A workflow may publish a step again, with the same UUID.
+    return step && lengths.join() === '8,4,4,4,12'
+      ? `${queue}/${subscription}/${Buffer.from(this.#blob(step[1])).toString()}/${id}`
+      : `${queue}/${subscription}/${this.partition ?? 0}/${position}/${publishedAt}`;
   }
 
   #blob(blob: string | Span): string | Uint8Array {

@@ -3,14 +3,23 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { node, root, run } from './server';
 
 const IMPORTS = `
-  import { Client, QuorateError, text } from '@quorate/client';
+  import { Client, outbox, type PostgresConnection, QuorateError, text } from '@quorate/client';
   export const classes = [Client, QuorateError];
-  export async function types(client: Client): Promise<[bigint, string]> {
+  export async function types(client: Client, sql: PostgresConnection): Promise<[bigint, string]> {
     const queue = client.queue<{ id: number }>('q');
     // @ts-expect-error
     await queue.publish({ id: '1' });
     // @ts-expect-error
     client.transaction().publish(queue, {});
+    const workflow = client.workflow<number, string>('w');
+    await outbox.add(sql, queue, { id: 1 }, { key: 'anna' });
+    await workflow.result(await outbox.start(sql, workflow, 1));
+    // @ts-expect-error
+    await outbox.add(sql, queue, {});
+    // @ts-expect-error
+    await outbox.start(sql, workflow, '1');
+    // @ts-expect-error
+    await outbox.add({ query: sql.query, totalCount: 1 }, queue, { id: 1 });
     queue.worker(async (job) => job.value.id);
     // @ts-expect-error
     for await (const stored of queue.read()) client.transaction().ack(stored);

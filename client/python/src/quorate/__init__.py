@@ -1,6 +1,6 @@
 """The client of Quorate, a replicated queue. `quorate.aio` has the same for asyncio."""
 
-from . import aio, errors, options
+from . import aio, errors, inbox, options, outbox
 from ._codec import Codec
 from ._message import Message, Park, Retry, Snooze
 from ._partitions import partition_of
@@ -70,6 +70,8 @@ __all__ = [
     "aio",
     "current_step",
     "errors",
+    "inbox",
     "options",
+    "outbox",
     "partition_of",
 ]

@@ -17,6 +17,7 @@ if TYPE_CHECKING:
 
 E = TypeVar("E")
 EVENT = "quorate-event"
+STEP = "quorate-step"
 TIMEOUT = "quorate-timeout"
 
 
@@ -161,6 +162,19 @@ class Received(BaseMessage[T]):
     def subscription(self) -> str:
         """The name of the subscription that delivered it."""
         return str(self._source._subscription)
+
+    @property
+    def idempotency_key(self) -> str:
+        """The same in every delivery of this message to this subscription, and different for any other.
+
+        Unlike `id`, it always exists and is never reused.
+        """
+        place = f"{self.queue}/{self.subscription}"
+        steps = [value for name, value in self._row[9] if name == STEP]
+        # A workflow may publish a step again, with the same UUID.
+        if steps and [len(part) for part in self.id.encode().split(b"-")] == [8, 4, 4, 4, 12]:
+            return f"{place}/{self._bytes(steps[0]).decode(errors='replace')}/{self.id}"
+        return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
 
     @property
     def token(self) -> int:

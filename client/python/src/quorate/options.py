@@ -44,6 +44,18 @@ class MessageOptions(WaiterOptions, total=False):
     deliver_at: datetime | None
 
 
+class OutboxOptions(TypedDict, total=False):
+    """The options of a message that the PostgreSQL outbox can store."""
+
+    key: str | bytes | None
+    id: str | None
+    subject: str | None
+    headers: Mapping[str, str | bytes] | None
+    priority: int | None
+    delay: Duration | None
+    """Counted from the insert."""
+
+
 class ProducerOptions(TypedDict, total=False):
     session: str | None
     """Reopening a name fences its last holder, and `last_seq` says how many messages were stored."""

@@ -1,5 +1,6 @@
 """The client for asyncio. It mirrors `quorate`, which also has the values, outcomes and errors."""
 
+from . import inbox, outbox
 from ._client import Client
 from ._consumer import Batch, Consumer, Delivery
 from ._kv import KV
@@ -25,4 +26,6 @@ __all__ = [
     "Transaction",
     "Worker",
     "Workflow",
+    "inbox",
+    "outbox",
 ]

@@ -1,0 +1,14 @@
+"""Makes a handler's PostgreSQL writes happen once. It takes the same connections as `outbox`."""
+
+from .. import _postgres
+from .._postgres import Async, Claimable
+
+__all__ = ["claim"]
+
+
+async def claim(connection: Async, message: Claimable) -> bool:
+    """Records a job, a delivery, a workflow's step or an id.
+
+    Returns false if a committed transaction already has. It waits for an open one.
+    """
+    return await _postgres.claim(message).insert_async(connection)
