@@ -5,7 +5,7 @@ set -euo pipefail
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=2
 page=$root/docs/performance.md
-sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients workflows http alone)
+sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients workflows outbox http alone)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
@@ -55,6 +55,7 @@ measure() {
     small) "$bench/small.sh" ;;
     clients) "$bench/clients/run.sh" "${timing[@]}" ;;
     workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;
+    outbox) "$bench/clients/outbox.sh" --seconds "$seconds" ;;
     alone) ROWS='backlog restarts' "$bench/alone.sh" "${timing[@]}" ;;
     idle) "$root/tests/overload/check.sh" idle --seconds 5 ;;
     esac

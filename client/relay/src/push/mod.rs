@@ -78,7 +78,10 @@ pub async fn run(
         pause: Pause::new().into(),
         suspects: Mutex::default(),
         requests: monitor.register("push_requests", "Requests, by what became of the message"),
-        is_down: monitor.register("push_endpoint_down", "1 while delivery is paused"),
+        is_down: monitor.register(
+            "push_endpoint_down",
+            "1 if the last request found it unavailable",
+        ),
     });
     monitor.report(None);
     let handler = |job| pusher.clone().handle(job);

@@ -1,0 +1,244 @@
+"""Each committed row arrives once and in order, whatever fails."""
+
+import itertools
+import random
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+import psycopg
+import pytest
+from conformance.harness import cluster as nodes
+from conformance.harness.common import until
+from conformance.harness.layout import KEYS
+from conformance.harness.sharded import ShardDown
+
+from harness import postgres as databases
+from harness.commands import Commands
+
+BLOCKED = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+
+
+def values(queue):
+    return [message.value for message in queue.read()]
+
+
+@contextmanager
+def killed_before_its_delete(commands, database):
+    """Lets a relay publish the rows, and kills it while a lock keeps it from deleting them."""
+    with database.connect() as lock:
+        lock.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        relay = commands.outbox(database.url)
+        until("the delete", lambda: database.sql(f"SELECT {BLOCKED}"))
+        relay.kill()
+        database.sql(f"SELECT pg_terminate_backend(pid, 30000) {BLOCKED}")
+    database.sql("UPDATE quorate_outbox_relay SET expires_at = NULL")
+    yield
+    commands.outbox(database.url)
+    database.await_rows(0)
+
+
+def test_rows_that_were_published_before_a_crash_are_not_published_again(commands, database):
+    orders = commands.create("orders")
+    database.insert("orders", body="1")
+    with killed_before_its_delete(commands, database):
+        commands.run("receive", "orders", "--count=1")
+        database.insert("orders", body="2")
+    assert values(orders) == [2]
+
+
+def test_a_new_row_with_the_serial_of_a_published_one_is_kept(commands, database):
+    orders = commands.create("orders")
+    database.insert("orders", body="1")
+    with killed_before_its_delete(commands, database):
+        database.sql("TRUNCATE quorate_outbox RESTART IDENTITY")
+        database.insert("orders", body="2")
+    assert values(orders) == [1, 2]
+
+
+def test_a_copy_of_the_database_has_its_own_marker(commands, postgres, database):
+    orders = commands.create("orders")
+    relay = commands.outbox(database.url)
+    relay.await_log("relaying")
+    relay.stop()
+    copy = postgres.create_database(f"TEMPLATE {database.name}")
+    database.insert("orders", body="1")
+    with killed_before_its_delete(commands, database):
+        commands.outbox(copy.url).await_log("relaying")
+    assert values(orders) == [1]
+
+
+def test_a_relay_that_is_frozen_with_rows_in_hand_is_fenced(commands, database, relay):
+    orders = commands.create("orders")
+    with database.connect() as lock:
+        lock.execute("LOCK quorate_outbox")
+        lock.execute("INSERT INTO quorate_outbox (queue, body) VALUES ('orders', '1')")
+        until("the read", lambda: database.sql(f"SELECT {BLOCKED} AND query ~ '^WITH next'"))
+        relay.freeze()
+    standby = commands.outbox(database.url)
+    database.await_rows(0)
+    relay.thaw()
+    relay.await_log("standing by")
+    assert values(orders) == [1]
+    assert (relay.metric("outbox_active"), standby.metric("outbox_active")) == (0, 1)
+    standby.stop()
+    database.insert("orders", body="2")
+    database.await_rows(0)
+    assert values(orders) == [1, 2]
+
+
+def test_a_deletion_survives_a_crash_with_asynchronous_commits(commands):
+    orders = commands.create("orders")
+    with databases.running("synchronous_commit=off\nwal_writer_delay=10s") as server:
+        database = server.admin
+        commands.run("outbox", "init", "--postgres", database.url)
+        database.insert("orders", body="1", priority=-1)
+        database.insert("orders", body="2")
+        relay = commands.outbox(database.url)
+        database.await_rows(1)
+        database.sql("UPDATE quorate_outbox SET priority = 0, retry_at = NULL")
+        database.await_rows(0)
+        server.crash()
+        until("the failure", lambda: relay.get("/readyz")[0] == 503)
+        server.start()
+        database.insert("orders", body="3")
+        database.await_rows(0)
+    assert values(orders) == [2, 1, 3]
+
+
+def test_two_relays_work_through_a_pooler(commands, postgres, database):
+    orders = commands.create("orders")
+    with postgres.pooler(database) as pooled:
+        relays = [commands.outbox(pooled.url), commands.outbox(pooled.url, "--no-listen")]
+        for number in range(40):
+            database.insert("orders", key="a", body=str(number))
+            if number == 20:
+                database.await_rows(0)
+                max(relays, key=lambda relay: relay.metric("outbox_active")).kill()
+        database.await_rows(0)
+    assert values(orders) == list(range(40))
+
+
+def test_rows_wait_at_a_quota(commands, database, relay):
+    commands.create("orders")
+    commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=1MiB")
+    rows = "SELECT 'orders', 'a', n || repeat(' ', 100000) FROM generate_series(1, 30) n"
+    database.sql(f"INSERT INTO quorate_outbox (queue, key, body) {rows}")
+    until("the refusal", lambda: "QUOTA_REACHED" in str(database.errors()))
+    assert commands.run("receive", "orders", "--count=30", "--body").split() == list(map(str, range(1, 31)))
+
+
+def test_a_shard_that_is_down_delays_only_its_partition(database, tmp_path):
+    with ShardDown.running(3) as layout:
+        endpoints = [node.client for node in layout.cluster.nodes]
+        with Commands(endpoints, layout.namespace, tmp_path) as commands:
+            orders = commands.create("orders", "--order=key", "--partitions=4")
+            commands.run("workflow", "create", "checkout", "--partitions=4")
+            commands.run("workflow", "start", "checkout", "--id=o-1", f"--key={KEYS[3]}", "1")
+            relay = commands.outbox(database.url)
+            relay.await_log("relaying")
+            layout.impose()
+            database.insert("checkout", run="o-1", event="paid")
+            for number in range(12):
+                database.insert("orders", key=KEYS[number % 4], body=str(number))
+            database.await_rows(1)
+            first = commands.client.partition(1).queue("orders")
+            until("an available partition", lambda: values(first) == [1, 5, 9])
+            assert "retrying" not in relay.log()
+            layout.await_arrivals()
+            database.await_rows(0)
+            assert sorted(values(orders), key=lambda n: n % 4) == sorted(range(12), key=lambda n: n % 4)
+
+
+def write(database, writer, rows, pause):
+    """Commits `rows` rows of its own keys. The table `truth` settles commits whose answer is lost."""
+    dice, numbers, committed = random.Random(writer), itertools.count(), 0
+    insert = """WITH kept AS (INSERT INTO truth VALUES (%(key)s, %(n)s))
+        INSERT INTO quorate_outbox (queue, key, body) VALUES ('orders', %(key)s, %(n)s)"""
+    while committed < rows:
+        try:
+            with database.connect() as connection:
+                while committed < rows:
+                    size = min(dice.randint(1, 8), rows - committed)
+                    for number in itertools.islice(numbers, size):
+                        connection.execute(insert, {"key": f"{writer}-{dice.randrange(4)}", "n": number})
+                    time.sleep(3 if dice.random() < 0.002 else pause)
+                    if dice.random() < 0.1:
+                        connection.rollback()
+                    else:
+                        connection.commit()
+                        committed += size
+        except psycopg.OperationalError:
+            time.sleep(0.2)
+
+
+def inject_faults(commands, cluster, server, is_done):
+    dice, relays = random.Random(1), [commands.outbox(server.admin.url) for _ in range(3)]
+
+    def active():
+        return until("a relay", lambda: next((it for it in relays if it.metric("outbox_active")), None))
+
+    def kill_relay():
+        relay = active()
+        time.sleep(dice.random())
+        relay.kill()
+        relays[relays.index(relay)] = commands.outbox(server.admin.url)
+
+    def freeze_relay():
+        relay = active()
+        time.sleep(dice.random())
+        relay.freeze()
+        time.sleep(7)
+        relay.thaw()
+
+    def restart_database():
+        server.crash()
+        server.start()
+
+    def kill_leader():
+        cluster.leader().kill()
+        cluster.heal()
+
+    faults = [kill_relay, kill_leader, freeze_relay, restart_database]
+    for count, fault in enumerate(itertools.cycle(faults)):
+        if is_done.is_set() and count >= len(faults):
+            return count
+        active()
+        time.sleep(1 + dice.random())
+        fault()
+
+
+@pytest.mark.timeout(1800)
+@pytest.mark.parametrize(
+    ("writers", "rows", "options"),
+    [
+        (4, 3000, []),
+        pytest.param(32, 100_000, [], marks=pytest.mark.full),
+        pytest.param(32, 100_000, ["--partitions=4", "--shards=2"], marks=pytest.mark.full),
+    ],
+    ids=["short", "plain", "partitioned"],
+)
+def test_every_row_arrives_once_and_in_order_despite_faults(tmp_path, writers, rows, options):
+    with (
+        nodes.running(3) as cluster,
+        databases.running() as server,
+        Commands([node.client for node in cluster.nodes], "default", tmp_path) as commands,
+        ThreadPoolExecutor(writers + 1) as threads,
+    ):
+        database, is_done = server.admin, threading.Event()
+        orders = commands.create("orders", "--order=key", *options)
+        commands.run("outbox", "init", "--postgres", database.url)
+        database.sql("CREATE TABLE truth (key text, n int)")
+        faults = threads.submit(inject_faults, commands, cluster, server, is_done)
+        try:
+            list(threads.map(lambda writer: write(database, writer, rows // writers, 0.12), range(writers)))
+        finally:
+            is_done.set()
+        print(faults.result(), "faults")
+        database.await_rows(0)
+        expected = sorted(database.sql("SELECT key, n FROM truth"))
+        until("the last messages", lambda: orders.stats().length >= len(expected))
+        arrived = [(message.key.decode(), message.value) for message in orders.read()]
+    assert len(expected) >= rows
+    assert sorted(arrived, key=lambda it: it[0]) == expected

@@ -1,0 +1,222 @@
+"""What the columns mean, and what happens to a row that cannot be published."""
+
+import json
+import time
+
+import psycopg
+import pytest
+from conformance.harness.common import until
+
+import quorate
+
+BEHIND = "waits for an earlier row that has failed"
+
+
+def values(queue):
+    return [message.value for message in queue.read()]
+
+
+def held(database, count):
+    return until(
+        "held rows", lambda: (found := database.errors()) and all(found) and len(found) == count and found
+    )
+
+
+def test_a_committed_row_is_published_and_a_rolled_back_one_is_not(commands, database, relay):
+    orders = commands.create("orders")
+    with database.connect() as connection:
+        connection.execute("INSERT INTO quorate_outbox (queue, key, body) VALUES ('orders', 'a', '1')")
+        connection.rollback()
+    database.sql("INSERT INTO quorate_outbox (queue, body) VALUES ('orders', json_build_object('id', 2))")
+    database.await_rows(0)
+    assert values(orders) == [{"id": 2}]
+    assert relay.metric("outbox_published_total") == 1
+
+
+def test_a_late_commit_with_an_early_serial_is_not_skipped(commands, database, relay):
+    orders = commands.create("orders")
+    with database.connect() as slow:
+        slow.execute("INSERT INTO quorate_outbox (queue, key, body) VALUES ('orders', 'a', '1')")
+        database.insert("orders", key="a", body="2")
+        database.await_rows(0)
+    database.await_rows(0)
+    assert values(orders) == [2, 1]
+
+
+def test_a_notification_wakes_the_relay(commands, database):
+    commands.create("orders")
+    relay = commands.outbox(database.url, "--poll=12h")
+    relay.await_log("relaying")
+    time.sleep(1)  # until its quick first reads are over
+    database.insert("orders", body="1")
+    database.await_rows(0)
+
+
+def test_each_column_reaches_the_message(commands, database, relay):
+    commands.create("all", "--priorities")
+    headers = '{"tenant": "é\\n", "big": 9007199254740993, "ok": true, "none": null}'
+    database.insert("all", key="ключ", body="it's text", id="m-1", subject="a.b", headers=headers, priority=9)
+    database.insert("all", body_bytes=b"\x00\xff", content_type="image/png")
+    database.insert("all", body='{"n": 1.10}')
+    database.insert("all", body="a duplicate", id="m-1")
+    database.await_rows(0)
+    stored = list(commands.client.queue("all", bytes).read())
+    assert [(message.value, message.content_type) for message in stored] == [
+        (b"it's text", "text/plain; charset=utf-8"),
+        (b"\x00\xff", "image/png"),
+        (b'{"n": 1.10}', "application/json"),
+    ]
+    text = json.loads(commands.run("receive", "all", "--count=1", "-o", "json"))
+    assert (text["key"], text["id"], text["subject"], text["priority"]) == ("ключ", "m-1", "a.b", 9)
+    assert text["headers"] == {"tenant": "é\n", "big": "9007199254740993", "ok": "true"}
+
+
+def test_a_delay_counts_from_the_insert(commands, database, relay):
+    orders = commands.create("orders")
+    database.insert("orders", body="1", delay="1 hour")
+    database.insert("orders", body="2", delay="1 hour", created_at="2020-01-01")
+    database.await_rows(0)
+    stats = orders.stats()
+    assert (stats.delayed, stats.ready) == (1, 1)
+
+
+def test_bytes_in_the_text_column_are_refused(database):
+    with pytest.raises(psycopg.errors.CheckViolation, match="body_bytes"):
+        database.insert("orders", body=b"{}")
+
+
+@pytest.mark.parametrize(
+    ("columns", "cause"),
+    [
+        ({"body": "x" * (16 << 20) + "x"}, "16777217 bytes"),
+        ({"body": "1", "body_bytes": b"1"}, "both body and body_bytes"),
+        ({"id": "x" * 5000}, "id"),
+        ({"subject": "a.*"}, "subject"),
+        ({"headers": "[1]"}, "JSON object"),
+        ({"headers": '{"a": {}}'}, '"a" must be text'),
+        ({"headers": json.dumps({"a": "x" * 500_000})}, "headers exceed"),
+        ({"priority": -1}, "priority"),
+        ({"priority": 1}, "priorit"),
+        ({"delay": "178000000 years"}, "delay"),
+    ],
+    ids=lambda it: it if isinstance(it, str) else "",
+)
+def test_a_bad_row_holds_only_its_key_until_it_is_deleted(commands, database, columns, cause):
+    orders = commands.create("orders")
+    for row in [{"body": "1"}, columns, {"body": "2"}]:
+        database.insert("orders", key="a", **row)
+    database.insert("orders", key="b", body="3")
+    commands.outbox(database.url)
+    database.insert("orders", key="a", body="4")
+    database.insert("orders", body="5")
+    error, *others = held(database, 3)
+    assert cause in error
+    assert others == [BEHIND, BEHIND]
+    assert values(orders) == [1, 3, 5]
+    database.sql("DELETE FROM quorate_outbox WHERE error = %s", [error])
+    database.await_rows(0)
+    assert values(orders) == [1, 3, 5, 2, 4]
+
+
+def test_a_bad_row_without_a_key_holds_nothing_and_can_be_corrected(commands, database, relay):
+    orders = commands.create("orders")
+    database.insert("ordres", body="1")
+    database.insert("orders", body="2", subject=">")
+    database.insert("orders", body="3")
+    assert "UNKNOWN_QUEUE" in held(database, 2)[0]
+    until("the metric", lambda: relay.metric("outbox_held_rows") == 2)
+    database.sql("UPDATE quorate_outbox SET queue = 'orders', subject = NULL")
+    database.await_rows(0)
+    assert sorted(values(orders)) == [1, 2, 3]
+
+
+def test_editing_a_failed_row_in_an_open_transaction_holds_no_other(commands, database, relay):
+    orders = commands.create("orders")
+    database.insert("ordres", body="1")
+    held(database, 1)
+    with database.connect() as operator:
+        operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
+        failures = relay.metric("outbox_failures_total")
+        until("retries", lambda: relay.metric("outbox_failures_total") > failures + 2)
+        database.insert("orders", body="2")
+        database.await_rows(1)
+    database.await_rows(0)
+    assert values(orders) == [2, 1]
+
+
+def test_the_rows_of_a_missing_queue_wait_in_order_and_hold_no_other(commands, database, relay):
+    other = commands.create("other")
+    fill = "INSERT INTO quorate_outbox (queue, key, body) SELECT 'late', n % 700, n FROM generate_series"
+    database.sql(f"{fill}(1, 2500) n")
+    database.insert("other", body="0")
+    held(database, 2500)
+    assert values(other) == [0]
+    late = commands.create("late")
+    database.sql(f"{fill}(2501, 3000) n")
+    database.await_rows(0)
+    assert values(late) == list(range(1, 3001))
+
+
+def test_many_held_keys_are_all_retried(commands, database, relay):
+    orders = commands.create("orders")
+    rows = "SELECT 'orders', n % 250, n, -1 FROM generate_series(1, 500) n"
+    database.sql(f"INSERT INTO quorate_outbox (queue, key, body, priority) {rows}")
+    held(database, 500)
+    database.sql("UPDATE quorate_outbox SET priority = 0, retry_at = NULL")
+    database.await_rows(0)
+    assert sorted(values(orders), key=lambda n: n % 250) == sorted(range(1, 501), key=lambda n: n % 250)
+
+
+def test_a_full_queue_pushes_back_without_changing_the_order(commands, database, relay):
+    commands.create("narrow", "--order=total", "--max-length=20")
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'narrow', generate_series(1, 70)")
+    assert "QUEUE_FULL" in held(database, 50)[0]
+    database.insert("narrow", body="71")
+    assert commands.run("receive", "narrow", "--count=71", "--body").split() == list(map(str, range(1, 72)))
+
+
+def test_large_rows_and_many_queues_are_split_into_transactions(commands, database):
+    large = commands.create("large")
+    queues = [commands.client.queue(f"q{number}") for number in range(300)]
+    for queue in queues:
+        queue.create()
+    rows = "SELECT 'large', repeat('x', size << 20) FROM unnest('{3, 16, 16, 1}'::int[]) size"
+    database.sql(f"INSERT INTO quorate_outbox (queue, body) {rows}")
+    database.sql(
+        "INSERT INTO quorate_outbox (queue, body) SELECT 'q' || n % 300, n FROM generate_series(0, 599) n"
+    )
+    relay = commands.outbox(database.url)
+    database.await_rows(0)
+    assert large.stats().length == 4
+    assert values(queues[299]) == [299, 599]
+    assert relay.metric("outbox_failures_total") == 0
+
+
+@pytest.mark.parametrize("options", [[], ["--partitions=4", "--shards=1"]], ids=["plain", "partitioned"])
+def test_rows_start_and_signal_runs(commands, database, relay, options):
+    @commands.client.workflow("checkout")
+    async def checkout(run: quorate.Run, order: int) -> list[int]:
+        return [order, await run.event("paid"), await run.event("paid")]
+
+    commands.run("workflow", "create", "checkout", *options)
+    database.insert("checkout", run="o-0", event="paid", body="1")
+    assert "UNKNOWN_RUN" in held(database, 1)[0]
+    database.sql("""
+        INSERT INTO quorate_outbox (queue, key, id, run, event, body)
+        SELECT 'checkout', key, id, run, event, body FROM generate_series(0, 5) n, LATERAL (VALUES
+            ('k' || n, 'o-' || n, NULL, NULL, n), (NULL, 's', 'o-' || n, 'paid', 2),
+            (NULL, 's', 'o-' || n, 'paid', 0), ('k' || n, NULL, 'o-' || n, 'paid', 3)
+        ) AS given (key, id, run, event, body) WHERE n > 0 OR body <> 3 ORDER BY n""")
+    database.await_rows(0)
+    with checkout.worker():
+        assert [checkout.result(f"o-{n}") for n in range(6)] == [[0, 1, 2]] + [[n, 2, 3] for n in range(1, 6)]
+
+    database.insert("checkout", key="k1", run="o-1", event="paid", body="4")
+    database.insert("checkout", key="k1", id="next", body="7")
+    database.insert("checkout", run="next", body="4")
+    database.insert("checkout", run="o-2", event="paid", body="yes")
+    late, incomplete, not_json = held(database, 3)
+    assert "RUN_FINISHED" in late
+    assert "both run and event" in incomplete
+    assert "must be JSON" in not_json
+    assert checkout.show("next").state == "queued"
