@@ -5034,13 +5034,16 @@ pub struct JournalEntry {
     #[prost(bool, tag = "15")]
     pub republishes: bool,
     /// In a step's retry: its function has returned without a record. If the step
-    /// has an undo, it is therefore undone, however it ends.
+    /// has an undo, it therefore does not run out of attempts.
     #[prost(bool, tag = "16")]
     pub has_returned: bool,
     /// In a step's retry: an earlier attempt may have succeeded without a record.
     /// A cancellation therefore does not abandon the step, if it has an undo.
     #[prost(bool, tag = "17")]
     pub may_have_returned: bool,
+    /// In the outcome of a step: its message was a run, which keeps its id.
+    #[prost(bool, tag = "18")]
+    pub is_of_run: bool,
 }
 /// Appends entries to the journal of a run, and may end its lease. It fails with
 /// STALE_LEASE unless both the token and the sequence are current. It resets the
@@ -5116,6 +5119,8 @@ pub struct RunAddress {
     /// See JournalEntry.
     #[prost(bool, tag = "7")]
     pub ignores_arguments: bool,
+    /// The same. In a step: its message was published before, so a message that
+    /// has its id is not another's.
     #[prost(bool, tag = "8")]
     pub republishes: bool,
 }

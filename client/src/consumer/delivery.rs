@@ -47,6 +47,8 @@ pub struct Delivery<T> {
     pub attempt: u32,
     /// The message was leased before, whether or not that counted as an attempt.
     pub redelivered: bool,
+    /// Like `redelivered`, but false if a workflow's worker has ended the last lease with a record.
+    pub(crate) was_interrupted: bool,
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
     /// Id, key, subject and headers.
@@ -86,6 +88,7 @@ impl<T> Delivery<T> {
             token,
             attempt,
             redelivered: false,
+            was_interrupted: false,
             published_at_ms: 0,
             lease_left: Duration::MAX,
             meta,
@@ -290,6 +293,7 @@ impl<T> Delivery<T> {
             token,
             attempt,
             redelivered,
+            was_interrupted,
             published_at_ms,
             lease_left,
             meta,
@@ -303,6 +307,7 @@ impl<T> Delivery<T> {
             token,
             attempt,
             redelivered,
+            was_interrupted,
             published_at_ms,
             lease_left,
             meta,

@@ -368,6 +368,7 @@ impl<T, C> Consumer<T, C> {
                 token,
                 attempt,
                 redelivered: redelivered || attempt > 1,
+                was_interrupted: redelivered,
                 published_at_ms,
                 lease_left,
                 meta,

@@ -51,8 +51,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// Rows that transactions through exchanges have touched, by namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
     /// The size of the inputs that were copied into new journals, also by refused transactions, by
-    /// namespace.
-    pub(crate) copied_inputs: BTreeMap<u32, u64>,
+    /// namespace. Its partitions count together.
+    pub(crate) copied_inputs: BTreeMap<String, u64>,
     pub(crate) placing: Placing,
     pub(crate) joining: Joining,
     pub(crate) sent: Sent,

@@ -144,10 +144,11 @@ impl Replay {
             let Some(call) = &step.spec.call else {
                 continue;
             };
+            let queue = self.queue_of(step, call);
             if batch
                 .messages
                 .first()
-                .is_some_and(|(_, first, _)| first.queue != call.queue)
+                .is_some_and(|(_, first, _)| first.queue != *queue)
             {
                 continue;
             }
@@ -155,7 +156,10 @@ impl Replay {
                 return;
             }
             let is_wanted = step.stage == Stage::Recall || !self.abandons(step);
-            let mut call = call.clone();
+            let mut call = Call {
+                queue: queue.clone(),
+                ..call.clone()
+            };
             let mut address = v1::RunAddress::default();
             if is_wanted && step.is_ready(self.clock_ms) && self.held_up(step).is_none() {
                 batch.bytes += call.message.value.len() as u64;
@@ -167,6 +171,7 @@ impl Replay {
                 address.name = name.into();
                 address.id.clone_from(&step.id);
                 address.subscription.clone_from(&call.subscription);
+                address.republishes = step.called_queue.is_some();
             } else if self.cancels_child(step) && self.held_up(step).is_none() {
                 batch.push(new_entry(JournalKind::CancelSent, name));
                 address.set_kind(RunAddressKind::CancelChild);
@@ -177,6 +182,15 @@ impl Replay {
             }
             batch.messages.push((id, call, address));
         }
+    }
+
+    /// The queue of a step's next message.
+    pub(super) fn queue_of<'a>(&self, step: &'a Step, call: &'a Call) -> &'a String {
+        let of_child = step
+            .called_queue
+            .as_ref()
+            .filter(|_| self.cancels_child(step));
+        of_child.unwrap_or(&call.queue)
     }
 
     pub(super) fn cancels_child(&self, step: &Step) -> bool {
@@ -218,8 +232,11 @@ impl Replay {
                 }
                 _ => StepResult::Retry(text, None),
             };
-            // A failed requirement is the step's own verdict, like an exception.
+            // After a failed requirement, the step may still run out of attempts.
             let has_returned = !matches!(result, StepResult::Conflict(_));
+            if let Some(step) = self.step_mut(completion.op) {
+                step.may_have_returned = true;
+            }
             self.conclude_attempt(completion.op, result, has_returned);
             return true;
         }

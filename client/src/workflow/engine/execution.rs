@@ -28,6 +28,8 @@ use crate::worker::{Handled, Job};
 const LINGER: Duration = Duration::from_millis(100);
 /// A run that waits only for signals lingers if its replay took at least this long.
 const SLOW_REPLAY: Duration = Duration::from_millis(20);
+/// After this long, a run no longer lingers, so that one which polls does not keep its worker.
+const TURN: Duration = Duration::from_secs(1);
 /// The longest wait of one read.
 const POLL_MAX: Duration = Duration::from_secs(1);
 /// The pause before a record is sent again.
@@ -185,7 +187,7 @@ impl Execution {
             id: id.into(),
             key: run.key,
         };
-        let was_interrupted = job.as_ref().is_some_and(|job| job.redelivered);
+        let was_interrupted = job.as_ref().is_some_and(|job| job.was_interrupted);
         let progress = Progress {
             seen: page.end,
             records: page.records,
@@ -372,6 +374,7 @@ impl Execution {
                     let since = *idle_since.get_or_insert_with(Instant::now);
                     let limit = match waiting.is_busy {
                         true => Instant::now() + POLL_MAX,
+                        false if opened.elapsed() > TURN.max(10 * replay_time) => since,
                         false => since + progress.linger(&waiting, replay_time),
                     };
                     if Instant::now() < limit {

@@ -108,7 +108,6 @@ impl Replay {
         *count += 1;
         let name = format!("{base}#{count}");
         if self.is_cancelled {
-            self.has_seen_cancel = true;
             self.rejections += 1;
             if self.rejections < REJECTIONS_MAX {
                 return Err(Rejection::Cancelled);
@@ -182,7 +181,7 @@ impl Replay {
             has_returned: false,
             may_have_returned: false,
             postponements: 0,
-            was_called: false,
+            called_queue: None,
             is_cancel_sent: false,
             conflicts: (0, String::new()),
         }
@@ -239,11 +238,10 @@ impl Replay {
         if self.is_stopped {
             return;
         }
-        // Code that catches the cancellation would otherwise skip its undo, or restart for ever.
-        let ending = match ending {
-            Ending::Restart(_) if self.is_cancelled => Ending::Cancelled,
-            Ending::Return(_) if self.has_seen_cancel => Ending::Cancelled,
-            other => other,
+        let ending = if self.is_cancelled {
+            ending.cancelled()
+        } else {
+            ending
         };
         let too_large = match &ending {
             Ending::Return(value) => oversize("the run's result", value),

@@ -4,8 +4,8 @@
 //! issues, and asks for the next [`Event`] whenever the code is blocked. Events are a function of
 //! the journal alone, so a replay repeats what the first execution did.
 //!
-//! `replay` applies journal entries, `plan` decides what to do at the journal's end, and `batch`
-//! builds the records. None of them does I/O; `execution` does.
+//! `replay` and `waits` apply journal entries, `plan` decides what to do at the journal's end, and
+//! `batch` builds the records. None of them does I/O; `execution` does.
 
 mod batch;
 mod execution;
@@ -15,6 +15,7 @@ mod operation;
 mod plan;
 mod replay;
 mod state;
+mod waits;
 
 pub use execution::{Controls, Execution};
 pub(crate) use identity::uuid;

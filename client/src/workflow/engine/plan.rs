@@ -6,11 +6,13 @@ use quorate_simpoint::{Bug, planted};
 use quorate_terms::workflows::TEXT_BYTES_MAX;
 
 use super::batch::Batch;
-use super::operation::{Ending, Event};
-use super::state::{Replay, Stage, Step, bounded_error, new_entry, shorten, size};
+use super::operation::{Ending, Event, OpId};
+use super::state::{Replay, Stage, Step, Wait, bounded_error, new_entry, shorten, size};
 
 /// The local steps of one run that have started, and are not recorded yet.
 const RUNNING_MAX: usize = 64;
+/// A run that sleeps for less may be pacing itself through a backlog of signals.
+const SHORT_SLEEP_MS: u64 = 60_000;
 /// How many open operations the description of a wait names.
 const DESCRIBED_MAX: usize = 3;
 
@@ -143,7 +145,12 @@ impl Replay {
     fn journal_limit(&self) -> Option<String> {
         let policy = &self.policy;
         // The server refuses signals at the limit, so a run that waits for nothing else is stuck.
-        let awaits_signal = !self.ops.is_empty() && self.waiters.len() == self.ops.len();
+        let is_idle = |(.., wait): &(OpId, &str, &Wait)| {
+            let ends_soon = wait.deadline_ms < Some(self.clock_ms + SHORT_SLEEP_MS);
+            wait.is_recorded && (wait.event.is_some() || !ends_soon)
+        };
+        let awaits_signal =
+            !self.waiters.is_empty() && self.waits().filter(is_idle).count() == self.ops.len();
         let (mut entries, mut bytes) = self.used;
         if awaits_signal {
             entries += self.unread.0 + self.notes.len() as u64;
@@ -190,7 +197,7 @@ impl Replay {
             .as_ref()
             .filter(|_| step.is_ready(self.clock_ms) || self.cancels_child(step))?;
         self.full_queues
-            .get(&call.queue)
+            .get(self.queue_of(step, call))
             .filter(|(until_ms, _)| *until_ms > self.clock_ms)
     }
 

@@ -5,13 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use quorate_proto::v1::{JournalEntry, JournalKind};
-use quorate_simpoint::{Bug, planted};
 use quorate_terms::failure;
 use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX};
 
 use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
-use super::state::{Op, OpKind, Policy, Replay, Stage, new_entry, shorten, size};
+use super::state::{Policy, Replay, Stage, Step, shorten, size};
 
 const NULL: Bytes = Bytes::from_static(b"null");
 /// How much of a run's id is shown before an error, whose length is limited.
@@ -73,12 +72,13 @@ impl Replay {
             deadlines: BTreeSet::new(),
             waiters: BTreeSet::new(),
             signals: BTreeMap::new(),
+            follows_wait: false,
+            new_waits_ms: None,
             notes: VecDeque::new(),
             now_ms: start.time_ms,
             last_result: String::new(),
             draws: [0; 2],
             is_cancelled: false,
-            has_seen_cancel: false,
             rejections: 0,
             cancels_waits: false,
             ending: None,
@@ -123,14 +123,20 @@ impl Replay {
             self.fail_execution(format!("{name:?} was not issued"));
         }
         while self.broken.is_none() {
-            if let Some(event) = self
-                .cancel_wait()
-                .or_else(|| self.expire_wait())
-                .or_else(|| self.begin_undo())
+            // Waits that began together must all be open before one of them ends.
+            let is_wait = |entry: &JournalEntry| entry.kind() == JournalKind::Waiting;
+            let is_among_waits = self.follows_wait && self.pending.front().is_some_and(is_wait);
+            if !is_among_waits
+                && let Some(event) = self
+                    .cancel_wait()
+                    .or_else(|| self.take_early_signal())
+                    .or_else(|| self.expire_wait())
+                    .or_else(|| self.begin_undo())
             {
                 return Some(event);
             }
             let entry = self.pending.pop_front()?;
+            self.follows_wait = is_wait(&entry);
 
             if let Some(event) = self.apply(entry) {
                 return Some(event);
@@ -138,37 +144,6 @@ impl Replay {
         }
         self.pending.clear();
         None
-    }
-
-    fn cancel_wait(&mut self) -> Option<Event> {
-        let first = self.cancels_waits.then(|| self.waits().next()).flatten();
-        let Some((id, name, _)) = first else {
-            self.cancels_waits = false;
-            return None;
-        };
-        let name = name.to_owned();
-        self.withdraw(id);
-        self.resolve(id, name, self.now_ms, Resolution::Cancelled)
-    }
-
-    /// A wait expires just before the first entry that is stamped at or after its deadline.
-    fn expire_wait(&mut self) -> Option<Event> {
-        let (deadline_ms, id) = *self.deadlines.first()?;
-        let is_due = match self.pending.front() {
-            Some(next) if !self.is_live && planted(Bug::ReplayBreaksTiesLate) => {
-                deadline_ms < next.time_ms
-            }
-            Some(next) if !planted(Bug::ReplayUsesCurrentTime) => deadline_ms <= next.time_ms,
-            _ => deadline_ms <= self.clock_ms,
-        };
-        let op = is_due.then(|| self.close(id))??;
-        self.notes
-            .push_back(new_entry(JournalKind::Elapsed, &op.name));
-        let resolution = match op.kind {
-            OpKind::Wait(wait) if wait.event.is_some() => Resolution::TimedOut,
-            _ => Resolution::Value(NULL),
-        };
-        self.resolve(id, op.name, deadline_ms, resolution)
     }
 
     fn begin_undo(&mut self) -> Option<Event> {
@@ -179,7 +154,7 @@ impl Replay {
     }
 
     /// Gives a result to the code, unless that has ended.
-    fn resolve(
+    pub(super) fn resolve(
         &mut self,
         id: OpId,
         name: String,
@@ -187,13 +162,12 @@ impl Replay {
         result: Resolution,
     ) -> Option<Event> {
         self.now_ms = self.now_ms.max(time_ms);
-        self.has_seen_cancel |= result == Resolution::Cancelled;
         self.last_result = name;
         self.draws = [0; 2];
         self.ending.is_none().then_some(Event::Resolved(id, result))
     }
 
-    fn count(&mut self, entry: &JournalEntry) {
+    pub(super) fn count(&mut self, entry: &JournalEntry) {
         self.used = (self.used.0 + 1, self.used.1 + size(entry));
     }
 
@@ -219,6 +193,7 @@ impl Replay {
             Kind::Cancel => {
                 self.now_ms = self.now_ms.max(entry.time_ms);
                 self.is_cancelled = true;
+                self.ending = self.ending.take().map(Ending::cancelled);
                 self.cancels_waits = true;
             }
             Kind::Resume | Kind::Parked => self.on_resume(&entry),
@@ -237,84 +212,13 @@ impl Replay {
         None
     }
 
-    fn on_signal(&mut self, signal: JournalEntry) -> Option<Event> {
-        let event = signal.name.clone();
-        self.unread = (self.unread.0 + 1, self.unread.1 + size(&signal));
-        let first = self.waiters.range((event.clone(), 0)..).next();
-        match first.filter(|(awaited, _)| *awaited == event) {
-            Some((_, id)) => self.receive(*id, signal.time_ms, signal),
-            None => {
-                self.signals.entry(event).or_default().push_back(signal);
-                None
-            }
-        }
-    }
-
-    fn receive(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
-        let op = self.close(id)?;
-        self.count(&signal);
-        self.unread = (self.unread.0 - 1, self.unread.1 - size(&signal));
-        self.notes.push_back(JournalEntry {
-            link: signal.number,
-            ..new_entry(JournalKind::Received, &op.name)
-        });
-        self.resolve(id, op.name, time_ms, json(signal.value))
-    }
-
     /// Finds the operation of a recorded entry. Its absence is a mismatch, unless it ended early.
-    fn recorded_op(&mut self, entry: &JournalEntry) -> Option<OpId> {
+    pub(super) fn recorded_op(&mut self, entry: &JournalEntry) -> Option<OpId> {
         let found = self.by_name.get(&entry.name).copied();
         if found.is_none() && !self.closed_early.contains(&entry.name) {
             self.mismatch(entry, &format!("{:?}", entry.name));
         }
         found
-    }
-
-    fn on_waiting(&mut self, entry: &JournalEntry) -> Option<Event> {
-        if self.closed_early.remove(&entry.name) {
-            self.notes
-                .push_back(new_entry(JournalKind::Withdrawn, &entry.name));
-            return None;
-        }
-        let id = self.recorded_op(entry)?;
-        let Some(Op {
-            kind: OpKind::Wait(wait),
-            ..
-        }) = self.ops.get_mut(&id)
-        else {
-            self.mismatch(entry, &format!("the wait {:?}", entry.name));
-            return None;
-        };
-        wait.is_recorded = true;
-        wait.deadline_ms = match entry.fingerprint {
-            0 => entry.duration_ms.map(|ms| entry.time_ms.saturating_add(ms)),
-            until_ms => Some(until_ms.max(entry.time_ms)),
-        };
-        self.deadlines
-            .extend(wait.deadline_ms.map(|deadline_ms| (deadline_ms, id)));
-        let Some(event) = wait.event.clone() else {
-            // Sleeps have no names, so only the duration shows that one was inserted.
-            let is_changed = entry.fingerprint != wait.until_ms
-                || wait.until_ms == 0 && entry.duration_ms != wait.duration_ms;
-            if is_changed && entry.number > self.ignores_before {
-                let argument = format!("{} ms", entry.duration_ms());
-                self.on_changed_argument(
-                    &JournalEntry {
-                        argument,
-                        ..entry.clone()
-                    },
-                    false,
-                );
-            }
-            return None;
-        };
-        match self.signals.get_mut(&event).and_then(VecDeque::pop_front) {
-            Some(signal) => self.receive(id, entry.time_ms, signal),
-            None => {
-                self.waiters.insert((event, id));
-                None
-            }
-        }
     }
 
     /// Checks a note against what this replay has derived.
@@ -335,8 +239,9 @@ impl Replay {
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
         // The cure for a step that never succeeds may be to replace it.
+        let needs_undo = entry.has_returned || entry.may_have_returned && self.is_failing();
         let is_mere_attempt =
-            entry.kind() == JournalKind::StepRetry && !entry.has_returned && !self.lacks_patch;
+            entry.kind() == JournalKind::StepRetry && !needs_undo && !self.lacks_patch;
         if is_mere_attempt && !self.by_name.contains_key(&entry.name) {
             return None;
         }
@@ -359,7 +264,8 @@ impl Replay {
         match entry.kind() {
             JournalKind::Called => {
                 step.stage = Stage::Called;
-                step.was_called = true;
+                step.called_queue = Some(entry.queue.clone());
+                step.is_cancel_sent = false;
             }
             JournalKind::StepRetry => {
                 step.postponements += u32::from(entry.attempt == step.failures);
@@ -393,7 +299,7 @@ impl Replay {
     /// A single step may get another argument. If its name repeats, though, the journal's results
     /// may belong to other occurrences, and an undo or a cancel would use one that the step never
     /// had. After a patch that the code lacks, it shows that the code takes the old branch.
-    fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
+    pub(super) fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
         let problem = self.advise(
             entry,
@@ -417,7 +323,7 @@ impl Replay {
         let step = self.step_mut(id).filter(|step| step.id == entry.id)?;
         // A result may overtake, or follow, the report that its message is missing.
         let is_late_result = entry.kind() == JournalKind::Returned
-            && step.was_called
+            && step.called_queue.is_some()
             && step.stage != Stage::Running;
         if !step.is_published() && !is_late_result {
             return None;
@@ -440,9 +346,7 @@ impl Replay {
 
     fn end_step(&mut self, id: OpId, entry: JournalEntry) -> Option<Event> {
         let step = self.step_mut(id)?;
-        // A repeat may fail because the first attempt has had its effect.
-        let has_succeeded = step.has_returned
-            || matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
+        let has_succeeded = matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
         let resolution = match entry.kind() {
             JournalKind::StepDone | JournalKind::Returned if entry.error.is_empty() => {
                 json(entry.value)
@@ -451,7 +355,7 @@ impl Replay {
             _ if step.is_undo => {
                 step.failures = step.failures.max(entry.attempt);
                 // A failed child keeps its id, so the next message needs another.
-                if let Some(call) = &mut step.spec.call {
+                if let Some(call) = step.spec.call.as_mut().filter(|_| entry.is_of_run) {
                     call.message.meta.id = format!("{}-{}", step.id, entry.number);
                 }
                 step.stage = Stage::Stuck(format!("{} failed: {}", entry.name, entry.error));
@@ -478,13 +382,15 @@ impl Replay {
     /// Gives the open steps a fresh start. An entry after `Parked` means that the run was resumed
     /// in some way, so that entry already does it.
     fn on_resume(&mut self, entry: &JournalEntry) {
+        // Such a resume is sent to healthy runs too.
+        let keeps_backoff = entry.republishes || entry.ignores_arguments;
         for step in self.steps_mut() {
             step.forgiven = step.failures;
             match step.stage {
+                Stage::Backoff { .. } if keeps_backoff => {}
                 Stage::Backoff { .. } | Stage::Stuck(_) => step.stage = Stage::New,
                 Stage::Called if entry.republishes && step.spec.call.is_some() => {
-                    step.stage = Stage::Recall;
-                    step.is_cancel_sent = false;
+                    step.stage = Stage::Recall
                 }
                 _ => {}
             }
@@ -492,6 +398,16 @@ impl Replay {
     }
 
     fn on_compensating(&mut self, entry: &JournalEntry) {
+        // The run may have been cancelled for a bug. The corrected code issues further steps.
+        let is_unrecorded = |step: &Step| {
+            step.stage == Stage::New && step.failures == 0 && step.called_queue.is_none()
+        };
+        if self.is_cancelled && self.steps().all(|(.., step)| is_unrecorded(step)) {
+            for id in Vec::from_iter(self.steps().map(|(id, ..)| id)) {
+                self.close(id);
+            }
+            self.end(Ending::Cancelled);
+        }
         let has_failed = match self.ending {
             Some(Ending::Fail(_) | Ending::Cancelled) => true,
             Some(Ending::Bug(_)) => self.is_cancelled,
@@ -506,7 +422,7 @@ impl Replay {
         }
     }
 
-    fn mismatch(&mut self, entry: &JournalEntry, recorded: &str) {
+    pub(super) fn mismatch(&mut self, entry: &JournalEntry, recorded: &str) {
         let code = match (&self.ending, self.ops.values().next()) {
             (Some(Ending::Bug(bug)), _) => return self.broken = Some(bug.clone()),
             (_, Some(op)) => format!("waits for {:?}", op.name),
@@ -538,6 +454,6 @@ impl Replay {
 }
 
 /// A message that is acknowledged without a result returns `null`, and so does an empty signal.
-fn json(value: Bytes) -> Resolution {
+pub(super) fn json(value: Bytes) -> Resolution {
     Resolution::Value(if value.is_empty() { NULL } else { value })
 }

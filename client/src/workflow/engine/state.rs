@@ -50,8 +50,8 @@ pub(super) struct Step {
     pub(super) may_have_returned: bool,
     /// How often it was repeated without counting an attempt.
     pub(super) postponements: u32,
-    /// Whether its message was ever published.
-    pub(super) was_called: bool,
+    /// Where its message was last published. The code may name another queue by now.
+    pub(super) called_queue: Option<String>,
     pub(super) is_cancel_sent: bool,
     /// The number of conflicts in a row, and the last one.
     pub(super) conflicts: (u32, String),
@@ -128,6 +128,10 @@ pub(super) struct Replay {
     pub(super) waiters: BTreeSet<(String, OpId)>,
     /// The unread signals, by event.
     pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
+    /// Whether the last applied entry began a wait.
+    pub(super) follows_wait: bool,
+    /// When the last wait for an event began, if an unread signal may still match one.
+    pub(super) new_waits_ms: Option<u64>,
     /// Entries that only confirm what the journal implies. They go with the next record.
     pub(super) notes: VecDeque<JournalEntry>,
 
@@ -138,8 +142,6 @@ pub(super) struct Replay {
     pub(super) draws: [u64; 2],
 
     pub(super) is_cancelled: bool,
-    /// Whether the code has learnt of that.
-    pub(super) has_seen_cancel: bool,
     /// The operations that were refused because of the cancellation.
     pub(super) rejections: u64,
     /// Whether a wait may still have to learn of the cancellation.

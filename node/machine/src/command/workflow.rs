@@ -120,6 +120,9 @@ pub struct Entry {
     /// In [`EntryKind::StepRetry`]: an earlier attempt may have succeeded without a record.
     #[prost(bool, tag = "17")]
     pub may_have_returned: bool,
+    /// In the outcome of a step: its message was a run, which keeps its id.
+    #[prost(bool, tag = "18")]
+    pub is_of_run: bool,
 }
 
 impl Entry {
@@ -238,7 +241,7 @@ pub struct Address {
     /// The run of the transaction's [`Record`]. The state machine sets it.
     #[prost(message, optional, tag = "8")]
     pub caller: Option<RunRef>,
-    /// See [`Entry::republishes`].
+    /// See [`Entry::republishes`]. In a step: its message was published before.
     #[prost(bool, tag = "9")]
     pub republishes: bool,
 }

@@ -54,7 +54,11 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         return Err(Refusal::Postponed.into());
     }
     let concerns_runs = command.record.is_some() || !command.addresses.is_empty();
-    if concerns_runs && tx.copied_inputs.get(&namespace) > Some(&ENTRY_INPUT_BYTES) {
+    let copied = || {
+        tx.copied_inputs
+            .get(quorate_terms::partitions::split(&command.namespace).0)
+    };
+    if concerns_runs && copied() > Some(&ENTRY_INPUT_BYTES) {
         return Err(Refusal::Postponed.into());
     }
     let done = tx.atomically(|tx| {

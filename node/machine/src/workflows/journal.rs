@@ -215,7 +215,9 @@ impl OpenJournal {
         let workflow = state(tx, id.queue)?.clone();
         let (header, started) = unopened(&tx.rows, id, &workflow)?;
         tx.rows.work(started.size() / LONG_ROW_BYTES as u64);
-        *tx.copied_inputs.entry(id.queue.namespace).or_default() += started.size();
+        *tx.copied_inputs
+            .entry(split(&workflow.namespace).0.into())
+            .or_default() += started.size();
         Self::create(tx, id, header, started)
     }
 

@@ -39,16 +39,20 @@ pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnA
     }
 }
 
-/// Identifies a step, and is never 0. The position of its run is left out, because that changes if
-/// the run is started again after a restore.
-fn hash_of(address: &ReturnAddress) -> u64 {
+/// Identifies a step. The position of its run is left out, because that changes if the run is
+/// started again after a restore.
+fn step_of(address: &ReturnAddress) -> [&str; 3] {
     let RunRef {
         namespace,
         workflow,
         ..
     } = &address.caller;
-    let step = &address.entry.id;
-    (id_of(&format!("{namespace}/{workflow}/{step}")) as u64).max(1)
+    [namespace, workflow, &address.entry.id]
+}
+
+/// Never 0. No name contains the separator.
+fn hash_of(address: &ReturnAddress) -> u64 {
+    (id_of(&step_of(address).join("\0")) as u64).max(1)
 }
 
 /// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
@@ -102,7 +106,7 @@ pub(crate) fn on_duplicate<S: Store>(
     let is_workflow = tx.sub(sub)?.is_workflow;
     let place = key::return_address(sub, position);
     match row::get::<ReturnAddress>(&tx.rows, &place)? {
-        Some(known) if hash_of(&known) == hash_of(&address) => {
+        Some(known) if step_of(&known) == step_of(&address) => {
             return tx.put_message(&place, &address).map(|()| false);
         }
         None if !is_workflow && (has_own_id || is_finished(tx, sub, position)?) => return Ok(true),

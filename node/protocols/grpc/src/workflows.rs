@@ -162,6 +162,7 @@ fn entry_out(number: u64, entry: Entry) -> v1::JournalEntry {
         link: entry.link,
         ignores_arguments: entry.ignores_arguments,
         republishes: entry.republishes,
+        is_of_run: entry.is_of_run,
         has_returned: entry.has_returned,
         may_have_returned: entry.may_have_returned,
     }

@@ -8,4 +8,5 @@ mod partitioned;
 mod reservation;
 mod schedules;
 mod workflow_edges;
+mod workflow_order;
 mod workflows;

@@ -26,7 +26,7 @@ async fn error_of<I, O: serde::de::DeserializeOwned>(
 }
 
 /// Starts the run `a`, and stops the worker once it is suspended.
-async fn suspend<O>(workflow: &Workflow<(), O>) -> Result<(), Error> {
+pub async fn suspend<O>(workflow: &Workflow<(), O>) -> Result<(), Error> {
     let worker = workflow.worker().start();
     workflow.start(Message::new(()).id("a")).await?;
     await_suspension(workflow, "a").await?;
@@ -385,32 +385,6 @@ async fn a_step_that_has_returned_once_does_not_run_out_of_attempts() -> Result<
     workflow.start(Message::new(()).id("a")).await?;
     let found = cluster.skipping_time(workflow.wait("a", DAY)).await?;
     assert_eq!(found.run.state, RunState::Parked);
-    Ok(())
-}
-
-#[tokio::test]
-async fn a_step_that_has_returned_once_is_undone_if_its_repeat_fails() -> Result<(), Error> {
-    let cluster = TestCluster::start().await;
-    let client = cluster.client();
-    let missing = client.queue::<u32>("missing");
-    let charge = move |cents: u32| {
-        let step = Step::current().expect("a step");
-        step.on_commit(|all| all.publish(&missing, cents));
-        std::future::ready(match step.attempt() {
-            1 => Ok(()),
-            _ => Err(Fail::new("already charged")),
-        })
-    };
-    let calls = Calls::default();
-    let own = calls.clone();
-    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
-        run.step("charge", charge, 5).undo(own.step("refund")).await
-    });
-    let _worker = workflow.worker().start();
-    workflow.start(Message::new(()).id("a")).await?;
-    let found = cluster.skipping_time(workflow.wait("a", DAY)).await?;
-    assert_eq!(found.run.state, RunState::Failed);
-    assert_eq!(calls.all(), ["refund 5"]);
     Ok(())
 }
 

@@ -29,6 +29,10 @@ impl Calls {
         }
     }
 
+    pub fn push(&self, call: &str) {
+        self.0.lock().push(call.into());
+    }
+
     pub fn all(&self) -> Vec<String> {
         self.0.lock().clone()
     }

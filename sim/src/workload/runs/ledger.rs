@@ -30,6 +30,7 @@ struct Record {
     began: Duration,
     confirmed_at: Option<Duration>,
     is_cancel_sent: bool,
+    is_cancel_confirmed: bool,
     /// Its first UUID, once its code has begun.
     identity: Option<String>,
     /// What its code saw after each action.
@@ -98,7 +99,14 @@ impl Record {
     /// What is wrong, given that it has finished in this state.
     fn review(&self, state: RunState, has_quotas: bool) -> Option<Finding> {
         let never_began = self.ending.is_none() && state == RunState::Cancelled;
-        if self.ending != Some(state) && !never_began {
+        let ending = match self.ending {
+            Some(RunState::Completed) if self.is_cancel_confirmed => Some(RunState::Cancelled),
+            Some(RunState::Completed) if self.is_cancel_sent && state == RunState::Cancelled => {
+                Some(state)
+            }
+            other => other,
+        };
+        if ending != Some(state) && !never_began {
             return Some(("run-result", format!("ends as {state}")));
         }
         let expected = match state {
@@ -148,6 +156,10 @@ impl Ledger {
 
     pub(super) fn signalled(&mut self, run: usize, nth: usize) {
         self.runs[run].confirmed_signals.insert(nth);
+    }
+
+    pub(super) fn cancelled(&mut self, run: usize) {
+        self.runs[run].is_cancel_confirmed = true;
     }
 
     pub(super) fn cancelling(&mut self, run: usize) -> RunId {

@@ -56,7 +56,9 @@ impl Submitter {
         let cancel = async {
             sleep(cancel_after?).await;
             let id = self.book.open().runs.cancelling(number);
-            self.workflow.cancel(id).await.ok()
+            self.workflow.cancel(id).await.ok()?;
+            self.book.open().runs.cancelled(number);
+            Some(())
         };
         let repeat = async {
             sleep(2 * repeat_after?).await;

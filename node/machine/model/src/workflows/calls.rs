@@ -114,7 +114,8 @@ impl Naive {
     ) -> Result<Vec<PositionRun>, Refusal> {
         let is_relayed = self.transit.source != Source::Client;
         let queue = self.whole_queue(namespace, name)?;
-        let outcome = outcome_of(step, partition(namespace), queue.namespace);
+        let mut outcome = outcome_of(step, partition(namespace), queue.namespace);
+        let is_workflow = queue.settings.workflow();
         let (queue, sub) = match queue.sub(&step.subscription) {
             Err(_) if is_relayed => {
                 self.outcomes.push(missing(outcome));
@@ -122,6 +123,7 @@ impl Naive {
             }
             found => found?.ids(),
         };
+        outcome.entry.is_of_run = is_workflow;
         let positions = self.place(namespace, name, messages)?;
         let Some(stored) = positions.iter().find(|it| it.first_position != 0) else {
             return Ok(positions);
@@ -157,7 +159,7 @@ impl Naive {
                     .outcome = outcome;
                 return Ok(positions);
             }
-            None if known.is_none() && (has_own_id || is_done) => {
+            None if known.is_none() && (has_own_id || step.republishes || is_done) => {
                 self.transit.allows_duplicates = true;
                 let again = self.publish_step(namespace, name, messages, step);
                 self.transit.allows_duplicates = false;

@@ -133,8 +133,11 @@ impl Run {
                     if has_unseen { 0 } else { delay_ms },
                 )));
             }
+            Then::Park | Then::Retry if has_command => return Ok(Some((Outcome::Release, 0))),
+            Then::Complete if has_command && self.has(EntryKind::Cancel) => {
+                return Ok(Some((Outcome::Release, 0)));
+            }
             Then::Retry => return Ok(Some((Outcome::Retry, 0))),
-            Then::Park if has_command => return Ok(Some((Outcome::Release, 0))),
             Then::Park => return Ok(Some((Outcome::Park, 0))),
             Then::Restart => {
                 let started = Entry {

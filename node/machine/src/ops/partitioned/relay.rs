@@ -7,9 +7,7 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
 use super::{lost_definitions, passed};
-use crate::command::{
-    Address, AddressKind, Cargo, Definition, Join, Parcel, PublishTo, Relay, StepOutcome, Transact,
-};
+use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, StepOutcome, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
 use crate::joins::Joining;
@@ -322,14 +320,8 @@ fn store<S: Store>(
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }
-    // Journals shrink only after their runs have finished, and those may wait for this outbox. So
-    // they hold up only signals, which add to them. The source has checked its own share of the
-    // quota.
-    tx.quota_allowance = match messages.address.map(Address::kind) {
-        None => tx.namespace(queue.namespace)?.journal_bytes,
-        Some(AddressKind::Signal) => 0,
-        Some(_) => workflows::send::allowance(tx, queue.namespace)?,
-    };
+    // The source has checked its own share of the quota.
+    tx.quota_allowance = workflows::send::relayed_allowance(tx, queue, messages.address)?;
     let stored = match messages.address {
         Some(address) => workflows::send::publish(tx, queue, &command.queue, messages, address),
         None => messages

@@ -155,6 +155,7 @@ fn conclude<S: Store>(
     record: &Record,
     has_unseen: bool,
 ) -> Result<Option<(Outcome, u64)>, StoreError> {
+    let has_unseen_command = journal.header.last_command >= record.seen.max(1);
     let settlement = match record.then() {
         Then::Continue => None,
         Then::Suspend => {
@@ -168,7 +169,9 @@ fn conclude<S: Store>(
             Some((Outcome::Release, delay_ms))
         }
         // A cancel or resume that the worker has not seen would have redriven the parked run.
-        Then::Park if journal.header.last_command >= record.seen.max(1) => {
+        Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
+        // A confirmed cancel wins, so the next worker undoes the steps.
+        Then::Complete if has_unseen_command && journal.header.is_cancelled => {
             Some((Outcome::Release, 0))
         }
         Then::Park => {

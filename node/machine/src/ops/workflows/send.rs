@@ -39,6 +39,26 @@ pub(in crate::ops) fn allowance<S: Store>(
     Ok(counts.quotas().bytes.saturating_add(beyond))
 }
 
+/// By how much a relayed message may exceed the byte quota. Journals shrink only after their runs
+/// have finished, and those may wait for its outbox. Starts and signals add to the journals, so
+/// their allowance is bounded.
+pub(in crate::ops) fn relayed_allowance<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    address: Option<&Address>,
+) -> Result<u64, StoreError> {
+    if address.is_some_and(|it| it.kind() != AddressKind::Signal) {
+        return allowance(tx, queue.namespace);
+    }
+    let is_workflow = tx.queue(queue)?.workflow.is_some();
+    let counts = tx.namespace(queue.namespace)?;
+    let most = counts.quotas().bytes.saturating_add(STEPS_RESERVE_BYTES);
+    Ok(match is_workflow {
+        true => counts.journal_bytes.min(most),
+        false => counts.journal_bytes,
+    })
+}
+
 /// Publishes a batch of one message that has an address. `queue` has the name `name`.
 pub(in crate::ops) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -112,7 +132,8 @@ fn publish_step<S: Store>(
     step: &Address,
 ) -> Result<Vec<PositionRun>, Stop> {
     let partitioning = tx.queue(queue)?.partitioning.as_ref();
-    let address = outcomes::address_of(step, partitioning.map_or(0, |it| it.own), queue.namespace);
+    let mut address =
+        outcomes::address_of(step, partitioning.map_or(0, |it| it.own), queue.namespace);
     messages.check_attributes(tx, queue)?;
     let sub = match lookup::sub(&tx.rows, queue, &step.subscription) {
         Err(Stop::Refused(_)) if messages.is_copy => {
@@ -121,8 +142,9 @@ fn publish_step<S: Store>(
         }
         found => found?,
     };
+    address.entry.is_of_run = tx.sub(sub)?.is_workflow;
     // Children leave the queue only when they end, so their own steps need part of the reserve.
-    let withheld = if tx.sub(sub)?.is_workflow {
+    let withheld = if address.entry.is_of_run {
         tx.quota_allowance.min(STEPS_RESERVE_BYTES / 2)
     } else {
         0
@@ -139,7 +161,7 @@ fn publish_step<S: Store>(
         outcomes::expect(tx, sub, stored.first_position, address)?;
         return Ok(positions);
     }
-    let has_own_id = messages.heads().all(|message| message.id == step.id);
+    let has_own_id = step.republishes || messages.heads().all(|message| message.id == step.id);
     if !outcomes::on_duplicate(tx, sub, stored.first_position, address, has_own_id)? {
         return Ok(positions);
     }

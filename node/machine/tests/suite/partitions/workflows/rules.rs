@@ -121,6 +121,20 @@ fn run_does_not_suspend_or_park_past_an_entry_that_it_has_not_seen() {
 }
 
 #[test]
+fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen() {
+    for then in [Then::Complete, Then::Retry] {
+        let mut cluster = cluster();
+        cluster.start("a", "");
+        let record = cluster.record("a", then);
+        cluster
+            .send(AddressKind::Cancel, "a")
+            .expect("it is unfinished");
+        cluster.ok(0, recording(0, record));
+        assert_eq!(cluster.state("a"), RunState::Running);
+    }
+}
+
+#[test]
 fn suspended_run_wakes_at_its_time_or_for_a_signal() {
     let mut cluster = cluster();
     cluster.start("a", "");

@@ -314,56 +314,97 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
     assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
 }
 
-#[test]
-fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
+/// With a byte quota of 10,000, a queue `bank`, and a run `a` whose journal has this many MiB.
+fn beyond_the_quota(mib: usize) -> Cluster {
     let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
     cluster.start("a", "");
-    let revision = read::namespaces(cluster.store(0), "", 1)
-        .expect("memory works")
-        .0[0]
-        .revision;
-    let quotas = Some(Quotas {
-        bytes: 10_000,
-        ..Quotas::default()
-    });
-    cluster.ok(
-        0,
-        PutNamespace {
-            name: "default".into(),
-            revision,
-            quotas,
-        },
-    );
+    let (namespaces, _) = read::namespaces(cluster.store(0), "", 1).expect("memory works");
+    let quota = PutNamespace {
+        name: "default".into(),
+        revision: namespaces[0].revision,
+        quotas: Some(Quotas {
+            bytes: 10_000,
+            ..Quotas::default()
+        }),
+    };
+    cluster.ok(0, quota);
     let large = Entry {
         value: vec![1; 1 << 20].into(),
         ..Entry::of(EntryKind::StepDone)
     };
-    for _ in 0..3 {
+    for _ in 0..mib {
         let record = Record {
-            entries: vec![large.clone(); 6],
+            entries: vec![large.clone()],
             ..cluster.record("a", Then::Continue)
         };
         cluster.ok(0, recording(0, record));
     }
+    cluster
+}
+
+#[test]
+fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
+    let mut cluster = beyond_the_quota(18);
     cluster.ok(
         1,
         transact(&partition_namespace(1), "bank", &[input("relayed", "")]),
     );
-    cluster.ok(
-        1,
-        transact(&partition_namespace(1), FLOW, &[input("b", "")]),
-    );
     call(&mut cluster, "a", "bank", "step");
     assert_eq!(cluster.messages(0, "bank").len(), 2);
-    assert_eq!(cluster.state("b"), RunState::Running);
-    for _ in 0..20 {
-        cluster.ok(1, send(1, 0, address(AddressKind::Signal, "b")));
+}
+
+#[test]
+fn relayed_starts_and_signals_have_a_bounded_reserve() {
+    for (mib, runs, signals) in [(2, 2, 20), (18, 1, RELAYED_SIGNALS_RESERVE)] {
+        let mut cluster = beyond_the_quota(mib);
+        for _ in 0..20 {
+            cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
+        }
+        cluster.drain();
+        assert_eq!(cluster.details(0, FLOW, "a").run.unread, signals);
+        let mut cluster = beyond_the_quota(mib);
+        cluster.ok(
+            1,
+            transact(&partition_namespace(1), FLOW, &[input("b", "")]),
+        );
+        cluster.drain();
+        assert_eq!(cluster.leased(0, FLOW).len(), runs);
     }
-    cluster.drain();
-    assert_eq!(
-        cluster.details(0, FLOW, "b").run.unread,
-        RELAYED_SIGNALS_RESERVE
-    );
+}
+
+#[test]
+fn children_leave_part_of_the_reserve_to_other_steps() {
+    let mut cluster = beyond_the_quota(0);
+    let mut accepted = |queue: &str| {
+        let attempts = (0..20).take_while(|number| {
+            let message = Message {
+                body: vec![1; 1_000_000].into(),
+                ..input(&format!("{queue}{number}"), "")
+            };
+            let record = recording(0, cluster.record("a", Then::Continue));
+            cluster.run(0, with_step(record, queue, message)).is_ok()
+        });
+        attempts.count()
+    };
+    assert_eq!([accepted(FLOW), accepted("bank")], [8, 8]);
+}
+
+#[test]
+fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
+    for (republishes, length) in [(false, 1), (true, 2)] {
+        let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+        cluster.start("a", "");
+        cluster.ok(0, publish("", "bank", &[input("chosen", "")]));
+        let step = Address {
+            name: "bank#1".into(),
+            id: "generated".into(),
+            republishes,
+            ..Address::default()
+        };
+        let record = recording(0, cluster.record("a", Then::Suspend));
+        cluster.ok(0, with_message(record, "bank", input("chosen", ""), step));
+        assert_eq!(cluster.messages(0, "bank").len(), length);
+    }
 }
 
 #[test]
