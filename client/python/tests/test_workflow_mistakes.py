@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import sys
 from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 from functools import partial
@@ -151,6 +152,93 @@ def test_a_mistake_parks_the_run_with_its_cause(client, code, problem):
     assert_parks(client.workflow("w")(code), problem)
 
 
+async def typo(run):
+    await run.step(same, 1)
+    raise KeyError("typo")
+
+
+async def bug_beside_a_wait(run):
+    await run.all(run.event("never"), typo(run))
+
+
+async def bug_before_a_deadline(run):
+    await run.any(bug_beside_a_wait(run), run.sleep(1))
+
+
+async def bug_behind_a_failure(run):
+    async def fail():
+        raise Fail("no")
+
+    with suppress(Fail):
+        await run.all(fail(), typo(run))
+
+
+async def bug_beside_a_long_cleanup(run):
+    async def stubborn():
+        try:
+            await run.event("never")
+        finally:
+            await run.event("never")
+
+    await run.all(stubborn(), typo(run))
+
+
+async def bug_in_a_cleanup(run):
+    async def careless():
+        try:
+            await run.event("never")
+        finally:
+            raise KeyError("typo")
+
+    await run.any(run.all(careless()), run.sleep(0))
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        bug_beside_a_wait,
+        bug_before_a_deadline,
+        bug_behind_a_failure,
+        bug_beside_a_long_cleanup,
+        bug_in_a_cleanup,
+    ],
+)
+def test_all_does_not_hold_back_a_bug(client, code):
+    assert_parks(client.workflow("w")(code), "KeyError: 'typo'")
+
+
+def test_a_bug_in_all_stops_the_other_branches(client):
+    @client.workflow("w")
+    async def flow(run):
+        async def listener():
+            await run.event("e")
+
+        with pytest.raises(KeyError):
+            await run.all(run.event("e"), listener(), typo(run))
+        await run.step(lambda: flow.signal(run.id, "e", 1), name="signal")
+        return await run.event("e")
+
+    assert outcome(flow) == 1
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="asyncio.timeout is new in Python 3.11")
+@pytest.mark.parametrize("operation", [lambda run: run.event("never"), lambda run: run.step(same, 1)])
+def test_asyncio_timeout_parks_the_run(client, operation):
+    async def limited():
+        async with asyncio.timeout(PATIENCE):
+            await asyncio.sleep(0)
+
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(limited)
+        with suppress(Exception):
+            async with asyncio.timeout(0.5):
+                await operation(run)
+
+    assert_parks(flow, "uses asyncio.timeout.*run.any with run.sleep")
+    assert "limited#1" in [entry.name for entry in flow.show(next(iter(flow.runs())).id).timeline]
+
+
 async def step_with_one_attempt(run):
     await run.step(lambda: run.now(), name="inner", attempts=1)
 
@@ -220,6 +308,7 @@ async def test_the_guards_leave_the_event_loop_as_it_was(settings):
             with pytest.raises(errors.RunParkedError, match="calls the client"):
                 await flow.result(await flow.start())
     assert asyncio.get_running_loop().get_task_factory() is factory
+    assert "call_at" not in vars(asyncio.get_running_loop())
 
 
 def test_waits_and_the_steps_of_losers_may_stay_unused(client):

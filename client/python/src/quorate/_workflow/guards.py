@@ -17,6 +17,8 @@ F = TypeVar("F", bound=Callable[..., Any])
 SCHEDULER = f"{__package__}.scheduler"
 # The modules that call logging handlers and sinks.
 LOGGERS = ("logging", "loguru._handler")
+# Their timers would cancel the worker's own task, and only until the run suspends.
+TIMEOUTS = ("asyncio.timeouts", "async_timeout")
 
 _in_workflow = ContextVar("quorate_in_workflow", default=False)
 
@@ -75,6 +77,15 @@ def _create_task(factory: Any, loop: asyncio.AbstractEventLoop, coroutine: Any, 
     raise Misuse("the workflow's code starts an asyncio task; use run.all or run.any, or move it into a step")
 
 
+def _call_at(call_at: Callable[..., Any], *arguments: Any, **options: Any) -> Any:
+    if sys._getframe(1).f_globals.get("__name__") in TIMEOUTS and _is_own_code():
+        raise Misuse(
+            "the workflow's code uses asyncio.timeout; "
+            "use the `timeout` of the event or the step, or run.any with run.sleep"
+        )
+    return call_at(*arguments, **options)
+
+
 @contextmanager
 def workflow_code() -> Iterator[None]:
     """Surrounds a turn of the code. Nothing else runs on the event loop meanwhile."""
@@ -82,7 +93,11 @@ def workflow_code() -> Iterator[None]:
         loop = asyncio.get_running_loop()
     except RuntimeError:
         loop = None
+    # A native loop may have no attributes to override.
+    attributes = getattr(loop, "__dict__", {})
+    overridden = attributes.get("call_at")
     if loop:
+        attributes["call_at"] = functools.partial(_call_at, loop.call_at)
         factory = loop.get_task_factory()
         loop.set_task_factory(functools.partial(_create_task, factory))
     token = _in_workflow.set(True)
@@ -92,3 +107,6 @@ def workflow_code() -> Iterator[None]:
         _in_workflow.reset(token)
         if loop:
             loop.set_task_factory(factory)
+            del attributes["call_at"]
+            if overridden:
+                attributes["call_at"] = overridden

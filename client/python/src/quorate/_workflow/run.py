@@ -254,6 +254,7 @@ class Run:
         """Runs operations or coroutines concurrently, and returns their results in order.
 
         If some fail, it raises once all have ended: `Cancelled`, or else the error of the first.
+        A bug, which is neither that nor a `Fail`, is raised at once, and the others stop as in `any`.
         """
         return All(self._execution.scheduler, "run.all", listed("run.all", branches))
 

@@ -14,7 +14,7 @@ from types import FrameType
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from ..errors import ConfigError
-from .failures import Cancelled
+from .failures import Cancelled, Fail
 from .guards import Misuse, callers, warn_once, workflow_code
 
 T_co = TypeVar("T_co", covariant=True)
@@ -37,6 +37,10 @@ class Result(NamedTuple):
     value: Any = None
     error: BaseException | None = None
 
+    @property
+    def is_bug(self) -> bool:
+        return not isinstance(self.error, Fail | Cancelled | Abandoned | None)
+
 
 class Task:
     """The workflow's function, or one branch of it."""
@@ -52,7 +56,7 @@ class Task:
 
 class Scheduler:
     def __init__(self, on_bug: Callable[[BaseException], None]) -> None:
-        self._on_bug = on_bug
+        self.on_bug = on_bug
         self._tasks: dict[Task, None] = {}
         self._ready: deque[Task] = deque()
         self._current: tuple[Task, int] | None = None
@@ -96,12 +100,12 @@ class Scheduler:
         except KeyboardInterrupt:
             raise
         except Misuse as error:  # a group might hide it behind another branch's error
-            return self._on_bug(error)
+            return self.on_bug(error)
         except BaseException as error:
             result, task.has_raised = Result(error=error), True
         else:
             if awaited is not self:
-                self._on_bug(Misuse(_foreign_await(task.coroutine)))
+                self.on_bug(Misuse(_foreign_await(task.coroutine)))
             return
         finally:
             self._current = None
@@ -113,7 +117,7 @@ class Scheduler:
 
     def _check_forgotten(self) -> None:
         if self.forgotten and not self.is_stopped:
-            self._on_bug(Misuse(f"{self.forgotten} is never awaited, so it does nothing; add `await`"))
+            self.on_bug(Misuse(f"{self.forgotten} is never awaited, so it does nothing; add `await`"))
 
     def owe(self, label: str) -> None:
         """The newest operation has effects, so it is worth a warning if the code never awaits it."""
@@ -282,6 +286,8 @@ class Group(Operation[T_co]):
             del running[index]
             self._results[index] = result
             self._review()
+        elif result.error and result.is_bug:  # in the cleanup of a branch, which nothing awaits any more
+            self._scheduler.on_bug(result.error)
 
     def _review(self) -> None:
         """Settles the group if it is complete."""
@@ -290,7 +296,12 @@ class Group(Operation[T_co]):
 
 class All(Group[list[Any]]):
     def _review(self) -> None:
-        if not self._running:
+        latest = next(reversed(self._results.values()), None)
+        if latest and latest.is_bug:
+            # The other branches may never end, or hide it behind their failure.
+            self._pause()
+            self._settle(latest)
+        elif not self._running:
             results = [self._results[index] for index in range(len(self._branches))]
             # Code that handles another branch's error must not miss the cancellation.
             cancelled = next((result for result in results if isinstance(result.error, Cancelled)), None)
