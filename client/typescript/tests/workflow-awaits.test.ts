@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { type Run, StepFailed } from '@quorate/client';
 import { node } from './server';
-import { gate, test } from './support';
+import { eventually, gate, setUp, test } from './support';
 import { awaitEvent, DAY, decline, define, outcome, same } from './workflow-support';
 
 test('a wait that loses takes no signal, and can be awaited again', async (t) => {
@@ -167,6 +167,11 @@ test('a wait that could be left open parks the run, which keeps its signal', asy
     (run) => Promise.race([run.all([() => listen(run)]), run.step('a', Date)]),
     (run) => run.any([same.bind(null, listen(run)), run.sleep(0)]),
     (run) => run.all([() => void listen(run)]),
+    (run) => Promise.race([run.event('e'), sleep(50)]),
+    (run) => run.all([() => Promise.any([run.event('e').then(same), gate().opened])]),
+    (run) => run.sleep(0).then(() => Promise.all([run.event('e').then(same), run.step('a', decline)])),
+    (run) => run.all([listen(run), Promise.reject(new TypeError('bug'))]).catch(same),
+    (run) => Promise.race([run.all([listen(run)]), run.sleep(0)]),
   ];
   const attempt = async (leak: (run: Run) => Promise<unknown>) => {
     const workflow = await define(t, async (run) => {
@@ -176,10 +181,130 @@ test('a wait that could be left open parks the run, which keeps its signal', asy
     const { id } = await workflow.start();
     await workflow.signal(id, 'e', 1);
     workflow.worker();
-    await assert.rejects(workflow.result(id), { reason: 'RUN_PARKED', message: /could lose a signal/ });
+    const message = /could lose a signal.*Pass functions, not started promises: .*\]\)/;
+    await assert.rejects(workflow.result(id), { reason: 'RUN_PARKED', message });
     assert.equal((await workflow.show(id)).unread, 1);
   };
   await Promise.all(leaks.map(attempt));
+});
+
+test('a function may await an event while its other work goes on', async (t) => {
+  // It has no consumer, so its steps stay open.
+  const { queue } = await setUp(t);
+  type Code = (run: Run, slow: () => Promise<unknown>) => Promise<unknown>;
+  const listen = async (run: Run) => await run.event('e');
+  const afterFailure: Code = async (run, slow) => {
+    await assert.rejects(Promise.all([run.step('a', decline), slow()]), StepFailed);
+    return await run.event('e');
+  };
+  const cases: Code[] = [
+    afterFailure,
+    (run, slow) => run.any([() => afterFailure(run, slow), run.sleep(DAY)]),
+    async (run, slow) => (await Promise.race([slow(), run.step('a', Date)]), run.event('e')),
+    async (run, slow) => (void slow().catch(same), await run.any([run.event('e'), run.sleep(DAY)])),
+    async (run, slow) => (void slow().catch(same), (await run.all([() => listen(run)]))[0]),
+    async (run) => (void run.sleep(DAY).then(same), await run.event('e').catch(same)),
+  ];
+  const attempt = async (code: Code) => {
+    const workflow = await define(t, (run) => code(run, () => run.step(queue, 1)));
+    const started = await workflow.start();
+    await workflow.signal(started, 'e', 1);
+    workflow.worker();
+    assert.equal(await workflow.result(started, { timeout: 30_000 }), 1);
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('started functions in run.all may await events', async (t) => {
+  const workflow = await define(t, (run) =>
+    run.all([
+      ...['a', 'b'].map(async (name) => (await run.step('ask', same, name), run.event(name))),
+      (async () => await run.event('c'))(),
+      run.event('d'),
+    ]),
+  );
+  workflow.worker({ replayAlways: true });
+  const started = await workflow.start();
+  for (const name of 'dcba') await workflow.signal(started, name, name);
+  assert.deepEqual(await workflow.result(started, { timeout: 30_000 }), [...'abcd']);
+});
+
+const typo = (run: Run) => async () => {
+  await run.step('a', Date);
+  throw new TypeError('typo');
+};
+
+test('run.all does not hold back a bug', async (t) => {
+  const cases: ((run: Run) => Promise<unknown>)[] = [
+    (run) => run.all([run.event('never'), typo(run)]),
+    (run) => run.all([run.event('never'), typo(run)()]),
+    (run) => run.any([run.all([run.event('never'), typo(run)]), run.sleep(DAY)]),
+    (run) => run.all([decline, typo(run)]),
+  ];
+  const attempt = async (code: (typeof cases)[number]) =>
+    assert.rejects(outcome(await define(t, code), undefined), { reason: 'RUN_PARKED', message: /typo/ });
+  await Promise.all(cases.map(attempt));
+});
+
+test('a bug in run.all stops the other branches', async (t) => {
+  const workflow = await define(t, async (run): Promise<unknown> => {
+    await assert.rejects(run.all([run.event('e'), async () => await run.event('e'), typo(run)]), TypeError);
+    await run.step('signal', () => workflow.signal(run.id, 'e', 1));
+    return run.event('e');
+  });
+  assert.equal(await outcome(workflow, undefined), 1);
+});
+
+test('a branch that nothing can wake parks the run', async (t) => {
+  const remind = async (run: Run, branch: () => unknown) => {
+    for (;;) await run.any([branch, run.sleep(50).then(same)]);
+  };
+  async function* inbox(run: Run) {
+    for (;;) yield await run.event('e');
+  }
+  const [foreign, frozen] = [/move that into a step/, /a branch that has lost.*run\.all/];
+  const cases: [(run: Run) => Promise<unknown>, RegExp][] = [
+    [(run) => run.any([run.event('never'), () => sleep(500)]), foreign],
+    [(run) => run.any([run.sleep(DAY).then(same), run.step('a', Date).then(() => sleep(500))]), foreign],
+    [(run) => run.all([run.event('never'), () => sleep(500), () => sleep(500)]), foreign],
+    [(run, shared?: unknown) => remind(run, () => (shared ??= (async () => await run.event('e'))())), frozen],
+    [(run, signals = inbox(run)) => remind(run, () => signals.next()), frozen],
+  ];
+  const attempt = async ([code, message]: (typeof cases)[number]) => {
+    const workflow = await define(t, (run) => code(run));
+    await assert.rejects(outcome(workflow, undefined), { reason: 'RUN_PARKED', message });
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('a branch may await a promise that other code resolves', async (t) => {
+  const cases: ((run: Run, wait: () => unknown, open: () => void) => Promise<unknown>)[] = [
+    (run, wait, open) => run.all([wait, run.sleep(50).then(open)]),
+    (run, wait, open) => run.all([wait, run.any([run.sleep(50).then(open), run.event('never')])]),
+    (run, wait, open) => run.all([wait, async () => (await run.all([() => 0, run.sleep(50)]), open())]),
+    (run, wait, open) => run.any([wait, async () => (await run.sleep(50), open(), run.event('never'))]),
+    (run, wait, open) => (void run.step('a', Date).then(open), run.any([wait, run.event('never')])),
+  ];
+  const attempt = async (code: (typeof cases)[number]) => {
+    const workflow = await define(t, (run) => {
+      const { opened, open } = gate();
+      return code(run, () => opened, open).then(() => 'done');
+    });
+    assert.equal(await outcome(workflow, undefined), 'done');
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('code that a plain promise wakes after the run has suspended is logged', async (t) => {
+  const [warnings, foreign] = [[] as string[], gate()];
+  const code = (run: Run) => run.any([() => foreign.opened, async () => await run.event('never')]);
+  const workflow = await define(t, code, warnings);
+  const { id } = await workflow.start();
+  const worker = workflow.worker();
+  await awaitEvent(workflow, id, 'never');
+  await worker.stop();
+  foreign.open();
+  await eventually(() => assert.match(warnings.join(), /not one of its operations/));
 });
 
 test('concurrent waits for one event each get a signal, in order', async (t) => {

@@ -188,19 +188,72 @@ test('data may look like options if the function can take it', async (t) => {
   assert.deepEqual(await outcome(workflow, undefined), [[{ attempts: 3 }], 3]);
 });
 
-test('replays compare the data in an argument, but not an instance of a class', async (t) => {
+test('replays compare the data in an argument, but not a service', async (t) => {
   const mailer = new (class {
     sent = 0;
+    send() {
+      return ++this.sent;
+    }
   })();
   const mail = (to: () => unknown) =>
     define(t, async (run) => {
-      await run.step('mail', (it) => ++it.mailer.sent, { mailer, to: to() }, { undo: same });
+      await run.step('mail', (it) => it.mailer.send(), { mailer, to: to() }, { undo: same });
       await run.sleep(50);
     });
   const [constant, changing] = [await mail(() => 'anna'), await mail(randomUUID)];
   await outcome(constant, undefined);
   assert.equal(mailer.sent, 1);
   await assert.rejects(outcome(changing, undefined), { message: /another argument/ });
+});
+
+class Item {
+  constructor(public sku: string) {}
+}
+
+class Labelled extends Item {
+  readonly #prefix = 'a box of ';
+  get label() {
+    return this.#prefix + this.sku;
+  }
+}
+
+class Code {
+  readonly #text: string;
+  constructor(text: string) {
+    this.#text = text;
+  }
+  toJSON() {
+    return this.#text;
+  }
+}
+
+test('replays compare an instance of a data class', async (t) => {
+  const cases: [make: (sku: string) => unknown, read: (made: never) => unknown, expected: unknown][] = [
+    [(sku) => new Item(sku), (it: Item) => it instanceof Item && it.sku, 'tea'],
+    [(sku) => new Labelled(sku), (it: Labelled) => it.label, 'a box of tea'],
+    [(sku) => ({ codes: [new Code(sku)] }), same, { codes: ['tea'] }],
+  ];
+  const attempt = async ([make, read, expected]: (typeof cases)[number]) => {
+    const reserve = (sku: () => string) =>
+      define(t, async (run) => {
+        const result = await run.step('reserve', read, make(sku()) as never, { undo: same });
+        await run.sleep(50);
+        return result;
+      });
+    assert.deepEqual(await outcome(await reserve(() => 'tea'), undefined), expected);
+    await assert.rejects(outcome(await reserve(randomUUID), undefined), { message: /another argument/ });
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('a step changes only its copy of an instance that has nothing but fields', async (t) => {
+  const workflow = await define(t, async (run) => {
+    const item = new Item('tea');
+    await run.step('change', (it) => (it.sku += '!'), item);
+    return run.step('change', (it) => (it.sku += '?'), item);
+  });
+  workflow.worker();
+  assert.equal(await workflow.result(await workflow.start()), 'tea?');
 });
 
 test('parallel steps replay in the order in which they ended', async (t) => {

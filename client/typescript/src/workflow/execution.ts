@@ -6,6 +6,7 @@ import { ignore, invalid } from '../failure';
 import type { Job } from '../job';
 import type { Span } from '../packer';
 import { Cancelled, Fail, report } from './failures';
+import type { OpenTask } from './operation';
 import { currentScope, guardPromises, Scope } from './scope';
 import { type Report, runningStep, Step } from './step';
 import type { Body, Prepared } from './steps';
@@ -33,10 +34,10 @@ const PAUSED_BRANCH =
   'the workflow awaits work of a branch that has lost in run.any, or something that is not one of its operations; ' +
   'share such work as an operation: const shared = run.all([() => helper()])';
 
-/** A wait that is left open would take a signal that nothing reads. */
+/** A wait that is left open would take a signal that nothing reads. A journal keeps 256 bytes of this. */
 const sharedWait = (event: string) =>
-  `the event "${event}" is awaited beside other work, as in Promise.all or Promise.race, and could lose a signal; ` +
-  'use run.any or run.all, with a function for each helper';
+  `the event "${event}" could lose a signal beside other work; use run.any or run.all, with run.sleep as a timer. ` +
+  'Pass functions, not started promises: await run.all([() => helper(), () => run.event(name).then(f)])';
 
 /** Limits the memory for warnings, whose text may have names that depend on the input. */
 const WARNINGS_MAX = 100;
@@ -47,6 +48,7 @@ export class Execution {
   readonly scope = new Scope();
   /** The open waits for events, with the names of those. */
   readonly waits = new Map<{ readonly canBeLeftOpen: boolean }, string>();
+  readonly tasks = new Set<OpenTask>();
   id = '';
   key: Uint8Array = new Uint8Array();
   readonly #bodies = new Map<number, Body>();
@@ -81,6 +83,8 @@ export class Execution {
 
   #mayContinue(): boolean {
     if (runningStep.getStore()) throw invalid("only the workflow's own code can use `run`; a step cannot");
+    // A run that has suspended can no longer be parked.
+    if (!this.#isTurn && this.#isStopped) this.warn(FOREIGN_AWAIT);
     if (!this.#isTurn) this.endWithBug(invalid(FOREIGN_AWAIT));
     return !this.#isStopped && this.#ending?.kind !== 'restart';
   }
@@ -161,6 +165,7 @@ export class Execution {
       if (!this.#ending) {
         for (const [wait, event] of this.waits) if (wait.canBeLeftOpen) throw invalid(sharedWait(event));
         if (this.listeners.size === 0 && this.scope.hasPausedBranch) throw invalid(PAUSED_BRANCH);
+        if (this.#hasStuckBranch()) throw invalid(this.scope.hasPausedBranch ? PAUSED_BRANCH : FOREIGN_AWAIT);
         return;
       }
       const { kind, data } = this.#ending;
@@ -175,6 +180,16 @@ export class Execution {
     }
   }
 
+  /** A branch may await a plain promise, such as a lock, only while other code is left to resolve it. */
+  #hasStuckBranch(): boolean {
+    let isAnyIdle = false;
+    for (const task of this.tasks) {
+      if (task.mayWakeOthers) return false;
+      isAnyIdle ||= task.isIdle;
+    }
+    return isAnyIdle;
+  }
+
   async #runCode(): Promise<void> {
     type Described = { id: string; key: Span; input: Span } | 'stopped';
     const { value: run, data } = this.engine.callNow<Described>('run', [this.handle, 'describe']);
@@ -183,7 +198,7 @@ export class Execution {
     this.key = data.subarray(...run.key);
     try {
       const input = decode(this.code.input, data.subarray(...run.input), 'the input');
-      this.endWith('return', await this.code.start(this, input));
+      this.endWith('return', await this.scope.call(() => this.code.start(this, input)));
     } catch (thrown) {
       if (!this.#mayContinue()) return;
       if (thrown instanceof Cancelled) this.#end('cancelled');

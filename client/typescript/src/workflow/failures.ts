@@ -41,6 +41,9 @@ export class Cancelled extends Error {
   }
 }
 
+/** @internal */
+export const isBug = (thrown: unknown) => !(thrown instanceof Fail || thrown instanceof Cancelled);
+
 /** @internal The reason and the stack trace for a journal. */
 export function report(thrown: unknown): [reason: string, stack: string] {
   const { reason, stack } = diagnose(thrown);

@@ -204,7 +204,10 @@ export class Run {
     return new Wait(this.#execution, check.nonEmpty(name, 'name'), codec, timeout ?? null);
   }
 
-  /** Returns the results in order. If some branches fail, it rejects like the first, once all have ended. */
+  /**
+   * Returns the results in order. After a `Fail` or `Cancelled`, it rejects like the first such branch, once all
+   * have ended. Any other error is a bug: it rejects at once, and the other branches stop as in `any`.
+   */
   all<const B extends readonly unknown[]>(
     branches: B,
   ): Operation<{ -readonly [K in keyof B]: ResultOf<B[K]> }> {

@@ -8,6 +8,19 @@ interface Held {
   release(holder: object): void;
 }
 
+/** An operation that may have promises as its branches. */
+interface Blocker {
+  waitsFor?(promise: unknown): boolean;
+}
+
+/** One `await` of an operation. Where V8 tells nothing, it has no promises and is no race. */
+export interface Await {
+  /** Among them is that of the function which awaits or returns the operation. */
+  readonly promises: readonly unknown[];
+  /** Whether it comes from `Promise.race` or `Promise.any`. */
+  isRace(): boolean;
+}
+
 interface LooseEnd {
   scope: Scope;
   text: string;
@@ -21,6 +34,10 @@ export class Scope {
   /** What nothing has awaited, in all scopes of the execution. */
   readonly #looseEnds: Map<object, LooseEnd>;
   readonly #awaited = new Set<Held>();
+  /** The promises that end with the function. */
+  readonly #results: unknown[] = [];
+  /** What the function itself awaits, as opposed to its helpers and callbacks. */
+  #blocker: Blocker | undefined;
   #isActive = true;
 
   /** `owner` is the operation that runs the function. */
@@ -29,6 +46,28 @@ export class Scope {
     readonly owner?: object,
   ) {
     this.#looseEnds = parent ? parent.#looseEnds : new Map<object, LooseEnd>();
+  }
+
+  /** Calls the function, which must happen within this scope. */
+  call(body: () => unknown): Promise<unknown> {
+    const result = new Promise((resolve) => {
+      const returned = body();
+      this.#results.push(returned);
+      resolve(returned);
+    });
+    this.#results.push(result);
+    return result;
+  }
+
+  noteAwait(operation: Blocker, { promises }: Await): void {
+    if (promises.some((it) => this.#results.includes(it))) this.#blocker = operation;
+  }
+
+  /** Whether the function may go on while this `await` is open. */
+  mayPass(awaiting: Await | undefined): boolean {
+    const blocks = (it: unknown) => this.#results.includes(it) || this.#blocker?.waitsFor?.(it);
+    if (awaiting?.promises.some(blocks)) return false;
+    return this.#awaited.size > 1 || !!awaiting?.isRace();
   }
 
   /** Holds an operation whenever this scope is active. */
@@ -41,8 +80,8 @@ export class Scope {
     if (this.#awaited.delete(operation)) operation.release(this);
   }
 
-  get awaitsSeveral(): boolean {
-    return this.#awaited.size > 1;
+  get awaitsNothing(): boolean {
+    return this.#awaited.size === 0;
   }
 
   setActive(isActive: boolean): void {
@@ -98,9 +137,28 @@ function init(promise: Promise<unknown>, parent: Promise<unknown> | undefined): 
   isInHook = false;
 }
 
+/** The number of promise jobs so far, and the promise of the latest. */
+let jobs = 0;
+let running: Promise<unknown> | undefined;
+
 function before(promise: Promise<unknown>): void {
+  jobs++;
+  running = promise;
   const found = parents.get(promise);
   found?.[0].removeLooseEnd(found[1]);
+}
+
+/**
+ * Call this when `then` is read, and its result when `then` is called. Unlike the code, V8 calls it in a later
+ * job: that of the function's promise for `return`, and that of a child of this promise for `await`.
+ */
+export function traceAwait(): () => Await {
+  const [readIn, site] = [jobs, new Error()];
+  return () => ({
+    promises: jobs === readIn ? [] : [running, parents.get(running!)?.[1]].filter(Boolean),
+    // No hook sees the other contenders, which may be timers.
+    isRace: () => /\.(race|any) \(<anonymous>\)/.test(site.stack ?? ''),
+  });
 }
 
 let guards = 0;

@@ -90,26 +90,40 @@ function fingerprint(value: unknown): string | undefined {
   try {
     // Refuses what is not data, also inside an instance.
     stringify(value);
-    return stringify(withoutInstances(value));
+    return stringify(withoutServices(value));
   } catch {
     return undefined;
   }
 }
 
-/** An instance of a class may be a service, whose state differs in each replay. */
-function withoutInstances(value: unknown): unknown {
-  if (Array.isArray(value)) return value.map(withoutInstances);
-  if (!value || typeof value !== 'object' || isDate(value)) return value;
-  const prototype: unknown = Object.getPrototypeOf(value);
-  if (prototype && Object.getPrototypeOf(prototype)) return '(an instance)';
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutInstances(item)]));
+/** The properties of an object and of its classes. */
+function membersOf(value: object): PropertyDescriptor[] {
+  const names = Reflect.ownKeys(value).filter((name) => name !== 'constructor');
+  const own = names.map((name) => Object.getOwnPropertyDescriptor(value, name) ?? {});
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  return prototype && Object.getPrototypeOf(prototype) ? [...own, ...membersOf(prototype)] : own;
+}
+
+const isMethod = (member: PropertyDescriptor) => typeof member.value === 'function';
+
+/** An object with methods may be a service, whose state differs in each replay. `toJSON` marks it as data. */
+function withoutServices(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(withoutServices);
+  if (!value || typeof value !== 'object' || 'toJSON' in value) return value;
+  if (membersOf(value).some(isMethod)) return '(an instance)';
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutServices(item)]));
 }
 
 function copyOf(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(copyOf);
   if (isDate(value)) return new Date(+value);
-  if (!value || Object.getPrototypeOf(value) !== Object.prototype) return value;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyOf(item)]));
+  if (!value || typeof value !== 'object') return value;
+  const prototype = Object.getPrototypeOf(value) as object | null;
+  // Methods and getters may need private fields, which cannot be copied.
+  const hasCode = () => 'toJSON' in value || membersOf(value).some((it) => isMethod(it) || 'get' in it);
+  if (prototype !== Object.prototype && hasCode()) return value;
+  const copy = Object.fromEntries(Object.entries(value).map(([name, item]) => [name, copyOf(item)]));
+  return Object.setPrototypeOf(copy, prototype);
 }
 
 /** Each attempt gets its own copy of data, because a replay would not repeat the changes that it makes. */
