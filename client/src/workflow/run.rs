@@ -9,7 +9,9 @@ use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all, select_all};
+use futures::StreamExt as _;
+use futures::future::{BoxFuture, select_all};
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -182,7 +184,7 @@ impl Run {
     /// Runs branches concurrently, and returns their results in order.
     ///
     /// # Errors
-    /// That of the first failed branch, once all have ended.
+    /// That of the first failed branch, once all have ended. A [`RunError::Bug`] does not wait.
     // Boxed, because a type that names the caller's closure keeps the workflow from being `Send`.
     pub fn all<'a, T: Send + 'a, B>(
         &self,
@@ -191,8 +193,21 @@ impl Run {
     where
         B: IntoFuture<Output = Result<T, RunError>, IntoFuture: Send + 'a>,
     {
-        let all = join_all(branches.into_iter().map(IntoFuture::into_future));
-        Box::pin(async { all.await.into_iter().collect() })
+        let mut open = FuturesUnordered::new();
+        for (index, branch) in branches.into_iter().enumerate() {
+            let branch = branch.into_future();
+            open.push(async move { (index, branch.await) });
+        }
+        Box::pin(async move {
+            let mut results = BTreeMap::new();
+            while let Some((index, result)) = open.next().await {
+                if let Err(bug @ RunError::Bug(_)) = result {
+                    return Err(bug);
+                }
+                results.insert(index, result);
+            }
+            results.into_values().collect()
+        })
     }
 
     /// Runs branches concurrently, and returns the result of the first one to end. The others are

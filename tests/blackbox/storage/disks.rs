@@ -92,6 +92,10 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     let lines = cluster.file("lines", format!("{}\n", "b".repeat(8_000)).repeat(500));
     let mut tries = 0;
     for round in 0..3 {
+        let run = format!("run-{round}");
+        cluster
+            .quorate(&["workflow", "start", "w", "--id", &run, "1"])
+            .ok();
         // The log drops purged data only when space runs low, so the first rejection may be
         // temporary. Keep publishing to fill that space too.
         let [publish, create] = until(
@@ -122,6 +126,9 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
         );
         cluster
             .quorate(&["queue", "create", "q", "--compression", "none"])
+            .ok();
+        cluster
+            .quorate(&["workflow", "cancel", "w", &run, "--force"])
             .ok();
         fail_first_message(&cluster, "failing goes on");
         cluster.quorate(&["queue", "purge", "q"]).ok();

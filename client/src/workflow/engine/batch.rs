@@ -171,10 +171,13 @@ impl Replay {
                 address.name = name.into();
                 address.id.clone_from(&step.id);
                 address.subscription.clone_from(&call.subscription);
-                address.republishes = step.called_queue.is_some();
+                address.republishes = step.called.is_some();
             } else if self.cancels_child(step) && self.held_up(step).is_none() {
                 batch.push(new_entry(JournalKind::CancelSent, name));
                 address.set_kind(RunAddressKind::CancelChild);
+                if let Some((_, id)) = &step.called {
+                    call.message.meta.id.clone_from(id);
+                }
                 address.run.clone_from(&call.message.meta.id);
                 call.message.value.clear();
             } else {
@@ -186,11 +189,8 @@ impl Replay {
 
     /// The queue of a step's next message.
     pub(super) fn queue_of<'a>(&self, step: &'a Step, call: &'a Call) -> &'a String {
-        let of_child = step
-            .called_queue
-            .as_ref()
-            .filter(|_| self.cancels_child(step));
-        of_child.unwrap_or(&call.queue)
+        let of_child = step.called.as_ref().filter(|_| self.cancels_child(step));
+        of_child.map_or(&call.queue, |(queue, _)| queue)
     }
 
     pub(super) fn cancels_child(&self, step: &Step) -> bool {

@@ -181,7 +181,7 @@ impl Replay {
             has_returned: false,
             may_have_returned: false,
             postponements: 0,
-            called_queue: None,
+            called: None,
             is_cancel_sent: false,
             conflicts: (0, String::new()),
         }

@@ -264,7 +264,7 @@ impl Replay {
         match entry.kind() {
             JournalKind::Called => {
                 step.stage = Stage::Called;
-                step.called_queue = Some(entry.queue.clone());
+                step.called = Some((entry.queue.clone(), entry.id.clone()));
                 step.is_cancel_sent = false;
             }
             JournalKind::StepRetry => {
@@ -323,7 +323,7 @@ impl Replay {
         let step = self.step_mut(id).filter(|step| step.id == entry.id)?;
         // A result may overtake, or follow, the report that its message is missing.
         let is_late_result = entry.kind() == JournalKind::Returned
-            && step.called_queue.is_some()
+            && step.called.is_some()
             && step.stage != Stage::Running;
         if !step.is_published() && !is_late_result {
             return None;
@@ -399,9 +399,8 @@ impl Replay {
 
     fn on_compensating(&mut self, entry: &JournalEntry) {
         // The run may have been cancelled for a bug. The corrected code issues further steps.
-        let is_unrecorded = |step: &Step| {
-            step.stage == Stage::New && step.failures == 0 && step.called_queue.is_none()
-        };
+        let is_unrecorded =
+            |step: &Step| step.stage == Stage::New && step.failures == 0 && step.called.is_none();
         if self.is_cancelled && self.steps().all(|(.., step)| is_unrecorded(step)) {
             for id in Vec::from_iter(self.steps().map(|(id, ..)| id)) {
                 self.close(id);

@@ -50,8 +50,8 @@ pub(super) struct Step {
     pub(super) may_have_returned: bool,
     /// How often it was repeated without counting an attempt.
     pub(super) postponements: u32,
-    /// Where its message was last published. The code may name another queue by now.
-    pub(super) called_queue: Option<String>,
+    /// The queue and id of its last message. The code may name others by now.
+    pub(super) called: Option<(String, String)>,
     pub(super) is_cancel_sent: bool,
     /// The number of conflicts in a row, and the last one.
     pub(super) conflicts: (u32, String),

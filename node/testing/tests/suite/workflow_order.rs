@@ -9,7 +9,7 @@ use quorate_client::{
 use quorate_testing::TestCluster;
 
 use crate::workflow_edges::suspend;
-use crate::workflows::{Calls, DAY, await_suspension, same};
+use crate::workflows::{Calls, DAY, await_suspension, parks_at_once, same};
 
 async fn state<I, O>(workflow: &Workflow<I, O>, id: &str) -> Result<RunState, Error> {
     Ok(workflow.wait(id, DAY).await?.run.state)
@@ -89,6 +89,23 @@ async fn a_run_that_is_cancelled_for_a_bug_is_only_undone_by_the_fixed_code() ->
         );
         assert_eq!(calls.all(), ["release 1"]);
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_bug_in_one_branch_does_not_wait_for_the_others() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            let bug = async { Err(RunError::Bug("a typo".into())) };
+            run.all([run.event::<()>("never", None).boxed(), bug.boxed()])
+                .await
+        });
+    workflow.create(&parks_at_once()).await?;
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    assert_eq!(state(&workflow, "a").await?, RunState::Parked);
     Ok(())
 }
 
