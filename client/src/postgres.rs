@@ -6,7 +6,12 @@ use serde::Serialize;
 use tokio_postgres::Transaction;
 use tokio_postgres::types::Type;
 
-use crate::{Codec, Message, Meta, Queue, RunId, Signal, Workflow};
+use crate::codec::Codec;
+use crate::error::Error as ClientError;
+use crate::message::{Message, Meta};
+use crate::queue::Queue;
+use crate::runs::RunId;
+use crate::workflow::{Signal, Workflow};
 
 /// Why a row was not written.
 #[derive(Debug, thiserror::Error)]
@@ -14,7 +19,7 @@ use crate::{Codec, Message, Meta, Queue, RunId, Signal, Workflow};
 pub enum Error {
     /// The message cannot be encoded, or has a field that the table lacks.
     #[error(transparent)]
-    Message(#[from] crate::Error),
+    Message(#[from] ClientError),
     /// The statement has failed.
     #[error(transparent)]
     Database(#[from] tokio_postgres::Error),
@@ -23,7 +28,8 @@ pub enum Error {
 /// Adds messages that `quorate outbox run` publishes once the transaction has committed.
 pub mod outbox {
     use super::{
-        Codec, Error, Message, Meta, Queue, RunId, Serialize, Signal, Transaction, Workflow, insert,
+        ClientError, Codec, Error, Message, Meta, Queue, RunId, Serialize, Signal, Transaction,
+        Workflow, insert,
     };
 
     const JSON: &str = "application/json";
@@ -39,7 +45,7 @@ pub mod outbox {
         message: impl Into<Message<T>>,
     ) -> Result<(), Error> {
         let Message { value, meta } = message.into();
-        let value = queue.codec.encode(&value).map_err(crate::Error::Encode)?;
+        let value = queue.codec.encode(&value).map_err(ClientError::Encode)?;
         let content_type = queue.codec.content_type();
         insert(
             transaction,
@@ -99,7 +105,7 @@ pub mod outbox {
 
 /// Makes a handler's database writes happen once.
 pub mod inbox {
-    use super::{Error, Transaction, Type};
+    use super::{ClientError, Error, Transaction, Type};
 
     /// Records an id, such as [`Delivery::idempotency_key`](crate::Delivery::idempotency_key).
     /// Returns false if a committed transaction already has. It waits for an open one.
@@ -109,7 +115,7 @@ pub mod inbox {
     pub async fn claim(transaction: &Transaction<'_>, id: &str) -> Result<bool, Error> {
         const CLAIM: &str = "INSERT INTO quorate_inbox (id) VALUES ($1) ON CONFLICT DO NOTHING";
         if id.is_empty() {
-            return Err(crate::Error::Config("the id for the inbox is empty".into()).into());
+            return Err(ClientError::Config("the id for the inbox is empty".into()).into());
         }
         Ok(transaction
             .execute_typed(CLAIM, &[(&id, Type::TEXT)])
@@ -140,7 +146,7 @@ async fn insert(
             $1, nullif($2, ''), $3, $4, $5, nullif($6, ''), nullif($7, ''), nullif($8, '{}')::jsonb,
             nullif($9, 0), $10 * interval '1 second', $11, $12
         )";
-    let unsupported = |what: &str| crate::Error::Config(format!("the outbox cannot store {what}"));
+    let unsupported = |what: &str| ClientError::Config(format!("the outbox cannot store {what}"));
     if meta.ttl.is_some() || meta.deliver_at.is_some() {
         return Err(unsupported("a time to live or a due time").into());
     }

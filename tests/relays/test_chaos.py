@@ -35,7 +35,7 @@ def chaos(shop, postgres, *options):
 
 def test_the_application_survives_kills_and_lost_responses(shop, postgres):
     report = chaos(shop, postgres, "--faults=lose-response@2,kill-before-ack@5,kill-leader@20")
-    assert report["passed"], json.dumps(report)
+    assert report["passed"], report["output"]["check"]
     assert report["faults_injected"] == 3
 
 
@@ -44,12 +44,13 @@ def test_the_check_fails_without_the_inbox(shop, postgres):
     worker.write_text(worker.read_text().replace("inbox.claim(connection, job)", "True"))
     bank = shop / "bank.py"
     bank.write_text(bank.read_text().replace('self.headers["webhook-id"]', "os.urandom(8).hex()"))
-    assert not chaos(shop, postgres, "--no-reduce", "--faults=kill-before-ack@1")["passed"]
+    report = chaos(shop, postgres, "--no-reduce", "--faults=kill-before-ack@1")
+    assert "assert ledger ==" in report["output"]["check"]
 
 
 @pytest.mark.full
 @pytest.mark.timeout(3600)
 def test_the_application_survives_every_seed(shop, postgres, pytestconfig):
     report = chaos(shop, postgres, f"--seeds={pytestconfig.getoption('--seeds')}")
-    assert report["passed"], json.dumps(report)
+    assert report["passed"], report["output"]["check"]
     assert report["faults_injected"] > 0

@@ -29,6 +29,6 @@ with quorate.Client() as client, psycopg.connect(URL) as connection:
         "SELECT customer, number, kind FROM ledger ORDER BY customer, serial"
     ).fetchall()
     assert ledger == sorted(expected), ledger
-    assert all(run.unread == 0 for run in checkout.list())
+    assert all(run.unread == 0 for run in checkout.runs())
     failed = connection.execute("SELECT error FROM quorate_outbox WHERE attempts > 0").fetchall()
     assert not failed, failed
