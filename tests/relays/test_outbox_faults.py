@@ -2,6 +2,7 @@
 
 import itertools
 import random
+import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -67,6 +68,24 @@ def test_a_copy_of_the_database_has_its_own_marker(commands, postgres, database)
     with killed_before_its_delete(commands, database):
         commands.outbox(copy.url).await_log("relaying")
     assert values(orders) == [1]
+
+
+def test_a_row_that_cannot_be_deleted_is_published_once(commands, database, relay):
+    orders = commands.create("orders")
+    database.sql("""
+        CREATE FUNCTION keep() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+        CREATE TRIGGER keep BEFORE DELETE ON quorate_outbox FOR EACH ROW EXECUTE FUNCTION keep()""")
+    database.insert("orders", body="1")
+    relay.await_log("keeps published rows")
+    database.sql("DROP TRIGGER keep ON quorate_outbox")
+    database.await_rows(0)
+    assert values(orders) == [1]
+
+
+def test_a_host_that_is_silent_is_passed_over(commands, database):
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        url = database.url.replace("@", f"@127.0.0.1:{silent.getsockname()[1]},")
+        commands.outbox(f"{url}?connect_timeout=1&target_session_attrs=primary").await_log("relaying")
 
 
 def test_a_relay_that_is_frozen_with_rows_in_hand_is_fenced(commands, database, relay):

@@ -6,6 +6,7 @@ import time
 import psycopg
 import pytest
 from conformance.harness.common import until
+from conformance.harness.layout import KEYS
 
 import quorate
 
@@ -97,7 +98,7 @@ def test_bytes_in_the_text_column_are_refused(database):
         ({"headers": json.dumps({"a": "x" * 500_000})}, "headers exceed"),
         ({"priority": -1}, "priority"),
         ({"priority": 1}, "priorit"),
-        ({"delay": "178000000 years"}, "delay"),
+        ({"delay": "178000000 years"}, "deliver_at"),
     ],
     ids=lambda it: it if isinstance(it, str) else "",
 )
@@ -130,18 +131,76 @@ def test_a_bad_row_without_a_key_holds_nothing_and_can_be_corrected(commands, da
     assert sorted(values(orders)) == [1, 2, 3]
 
 
-def test_editing_a_failed_row_in_an_open_transaction_holds_no_other(commands, database, relay):
-    orders = commands.create("orders")
-    database.insert("ordres", body="1")
+def test_a_failed_row_that_an_open_transaction_edits_waits_and_holds_no_other(commands, database, relay):
+    other = commands.create("other")
+    database.insert("orders", body="1")
     held(database, 1)
     with database.connect() as operator:
-        operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
-        failures = relay.metric("outbox_failures_total")
-        until("retries", lambda: relay.metric("outbox_failures_total") > failures + 2)
-        database.insert("orders", body="2")
+        operator.execute("UPDATE quorate_outbox SET body = '2'")
+        orders = commands.create("orders")
+        time.sleep(2)  # its retry is due
+        database.insert("other", body="0")
         database.await_rows(1)
     database.await_rows(0)
-    assert values(orders) == [2, 1]
+    assert (values(other), values(orders)) == ([0], [2])
+
+
+def test_rows_whose_queue_is_corrected_stay_ahead_of_later_ones(commands, database, relay):
+    orders = commands.create("orders")
+    for body in "12":
+        database.insert("ordres", key="a", body=body)
+    held(database, 2)
+    database.sql("""
+        UPDATE quorate_outbox SET queue = 'orders';
+        INSERT INTO quorate_outbox (queue, key, body) VALUES ('orders', 'a', '3')""")
+    database.await_rows(0)
+    assert values(orders) == [1, 2, 3]
+
+
+def test_a_held_row_that_is_put_back_is_retried(commands, database, relay):
+    orders = commands.create("orders")
+    time.sleep(1)  # the relay has found no held rows
+    database.insert("orders", body="1", list=-5)
+    database.await_rows(0)
+    assert values(orders) == [1]
+
+
+def test_large_rows_of_missing_queues_do_not_starve_other_held_rows(database, relay):
+    rows = "SELECT 'q' || n, repeat('x', 3 << 20) FROM generate_series(1, 12) n"
+    database.sql(f"INSERT INTO quorate_outbox (queue, body) {rows}")
+    until("retries of all", lambda: database.sql("SELECT min(attempts) > 5 FROM quorate_outbox") == [(True,)])
+
+
+def test_a_full_partition_holds_only_its_own_keys(commands, database, relay):
+    orders = commands.create("orders", "--partitions=2", "--shards=1", "--max-length=5")
+    for number in range(8):
+        database.insert("orders", key=KEYS[0], body=str(number))
+    database.insert("orders", key=KEYS[2], body="8")
+    database.insert("orders", key=KEYS[1], body="9")
+    assert [error == BEHIND for error in held(database, 4)] == [False, True, True, False]
+    until("the other partition", lambda: sorted(values(orders)) == [0, 1, 2, 3, 4, 9])
+
+
+def test_rows_with_the_same_delay_are_due_in_order(commands, database, relay):
+    commands.create("orders", "--order=total")
+    rows = "SELECT 'orders', n, '3 s' FROM generate_series(1, 1300) n"
+    database.sql(f"INSERT INTO quorate_outbox (queue, body, delay) {rows}")
+    received = commands.run("receive", "orders", "--count=1300", "--body")
+    assert received.split() == list(map(str, range(1, 1301)))
+
+
+def test_text_that_is_not_utf_8_is_refused_or_held(commands, postgres):
+    orders = commands.create("orders")
+    database = postgres.create_database("TEMPLATE template0 ENCODING SQL_ASCII")
+    commands.run("outbox", "init", "--postgres", database.url)
+    database.url += "?client_encoding=UTF8"
+    with pytest.raises(psycopg.errors.CharacterNotInRepertoire):
+        database.sql(r"INSERT INTO quorate_outbox (queue, body) VALUES ('orders', E'caf\351')")
+    database.insert("orders", key="é" * 600, body="1")
+    database.insert("orders", key="é", body='"é"')
+    commands.outbox(database.url.split("?")[0])
+    assert "key" in held(database, 1)[0]
+    assert values(orders) == ["é"]
 
 
 def test_the_rows_of_a_missing_queue_wait_in_order_and_hold_no_other(commands, database, relay):

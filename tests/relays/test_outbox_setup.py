@@ -24,8 +24,11 @@ def role(database):
 
 def test_the_printed_sql_is_what_init_runs(commands, postgres):
     database = postgres.create_database()
+    printed = commands.run("outbox", "init", "--print")
+    assert not set(printed) & set("\\%`"), "it must survive being pasted into a string"
     for _ in range(2):
-        database.sql(commands.run("outbox", "init", "--print"))
+        database.sql(printed)
+    database.sql("DROP TRIGGER quorate_outbox_notify ON quorate_outbox")
     with database.connect() as open_transaction:
         open_transaction.execute("INSERT INTO quorate_outbox (queue) VALUES ('q')")
         assert "already exists" in commands.run("outbox", "init", "--postgres", database.url)
@@ -72,6 +75,8 @@ def test_the_password_has_several_sources(commands, database, role, source):
 
 def test_mistakes_end_the_relay_with_their_cause(commands, postgres, database, role):
     server = f"127.0.0.1:{database.port}"
+    pairs = f"host=127.0.0.1 port={database.port} dbname={database.name}"
+    database.sql("ALTER TABLE quorate_outbox ENABLE ROW LEVEL SECURITY")
     for arguments, cause in [
         ([f"--postgres=postgres://{role}:wrong-s3cret@{server}/{database.name}"], "authentication failed"),
         ([f"--postgres=postgres://{role}@{server}/{database.name}"], "password missing"),
@@ -81,6 +86,8 @@ def test_mistakes_end_the_relay_with_their_cause(commands, postgres, database, r
         ([f"--postgres={database.url}?sslmode=on"], "sslmode must be"),
         ([f"--postgres={database.url}", "--namespace=nothing"], "UNKNOWN_NAMESPACE"),
         ([f"postgres://postgres:s3cret@{server}/x"], "--postgres"),
+        (["--postgres", "host=h", "password=s3cret"], "in quotes"),
+        ([f"--postgres=user={role} password='{PASSWORD}' {pairs}"], "row security"),
         ([], "no database is given"),
     ]:
         done = commands.attempt("outbox", "run", *arguments)

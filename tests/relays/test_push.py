@@ -1,7 +1,6 @@
 """`quorate push`: requests, responses and outages."""
 
 import base64
-import json
 import os
 import random
 import ssl
@@ -17,6 +16,7 @@ from standardwebhooks import Webhook, WebhookVerificationError
 
 import quorate
 from harness.endpoint import Response
+from harness.postgres import free_port
 from quorate.errors import RunFailedError
 
 QUICK = ["--order=key", "--max-attempts=2", "--backoff=10ms..10ms"]
@@ -76,13 +76,25 @@ def test_the_headers_of_a_message_stay_text(commands, endpoint):
 
 def test_the_response_is_the_result(commands, endpoint):
     queue = commands.create("q", "--keep-status=1h")
-    bodies = {"json": b'{"n": 9007199254740993}', "text": b"OK", "empty": b"", "large": b"1" * (9 << 20)}
-    endpoint.respond = lambda request: Response(200, bodies[request.value])
+    bodies = {
+        "id": b"12e3",
+        "json": b'{"n": 9007199254740993}',
+        "text": b"OK",
+        "empty": b"",
+        "large": b"1" * (9 << 20),
+    }
+    endpoint.respond = lambda request: Response(200, bodies[request.value], {"content-type": "text/plain"})
     for name in bodies:
         queue.publish(name, id=name)
     push(commands, endpoint)
     drained(queue)
-    assert [queue.status(name).result for name in bodies] == [{"n": 9007199254740993}, "OK", None, None]
+    assert [queue.status(name).result for name in bodies] == [
+        "12e3",
+        {"n": 9007199254740993},
+        "OK",
+        None,
+        None,
+    ]
 
 
 @pytest.mark.parametrize(("status", "requests"), [(400, 1), (404, 1), (422, 1), (408, 2), (500, 2), (502, 2)])
@@ -96,6 +108,67 @@ def test_a_failing_message_is_parked_with_the_response(commands, endpoint, statu
     assert ": no wayno way" in reason
     until("the other key", lambda: queue.stats().length == 1)
     assert len(endpoint.requests) == requests + 1
+
+
+@pytest.mark.parametrize("status", [302, 401, 429, 503])
+def test_messages_that_are_always_refused_do_not_stop_the_others(commands, endpoint, status):
+    queue = commands.create("q", *QUICK)
+    endpoint.respond = lambda request: Response(status if request.value < 3 else 200)
+    queue.publish_many(quorate.Message(number, key=str(number)) for number in range(10))
+    push(commands, endpoint, "--concurrency=1")
+    until("the others", lambda: queue.stats().length == 3)
+    if status in (302, 401):
+        parked(queue, 3)
+
+
+@pytest.mark.parametrize(("status", "probed"), [(404, 404), (502, 403)])
+def test_an_endpoint_that_refuses_everything_parks_only_a_few(commands, endpoint, status, probed):
+    queue = commands.create("q", "--order=key", "--max-attempts=1")
+    endpoint.respond, endpoint.probe = lambda _: Response(status), lambda: Response(probed)
+    queue.publish_many(quorate.Message(number, key=str(number)) for number in range(100))
+    relay = push(commands, endpoint)
+    until("several rounds", lambda: relay.metric('push_requests_total{outcome="postponed"}') >= 40)
+    endpoint.respond = lambda _: Response()
+    until("the rest", lambda: queue.stats().length == 5)
+    assert queue.stats().parked == 5
+
+
+def test_a_long_pause_leaves_the_messages_to_other_commands(commands, endpoint):
+    queue = commands.create("q")
+    endpoint.respond = lambda _: Response(503, headers={"retry-after": "3600"})
+    queue.publish(0)
+    push(commands, endpoint).await_log("paused")
+    endpoint.respond = lambda _: Response()
+    queue.publish_many(range(50))
+    push(commands, endpoint)
+    until("all but the first", lambda: queue.stats().length == 1)
+
+
+@pytest.mark.parametrize("delay", ["NaN", "0", "-1", "soon"])
+def test_a_retry_after_without_a_delay_keeps_the_backoff(commands, endpoint, delay):
+    queue = commands.create("q", "--backoff=2s..2s")
+    times = []
+    endpoint.respond = lambda _: times.append(time.time()) or Response(500, headers={"retry-after": delay})
+    queue.publish(1)
+    push(commands, endpoint)
+    until("a retry", lambda: len(times) > 1)
+    assert times[1] - times[0] > 1
+
+
+def test_the_same_position_in_another_namespace_has_another_id(commands):
+    queue = commands.create("q")
+    queue.publish(1)
+    with queue.consumer() as consumer:
+        key = next(iter(consumer)).idempotency_key
+    assert key.startswith(f"{commands.environment['QUORATE_NAMESPACE']}/q/default/0/1/")
+
+
+def test_it_is_not_ready_without_a_cluster(commands, endpoint):
+    relay = push(commands, endpoint, QUORATE_ENDPOINT=f"127.0.0.1:{free_port()}")
+    until("the cause", lambda: "no leader" in relay.get("/readyz")[1])
+    commands.create("q")
+    relay = push(commands, endpoint)
+    until("readiness", lambda: relay.get("/readyz")[0] == 200)
 
 
 def test_a_message_that_hangs_its_handler_is_parked(commands, endpoint):
@@ -245,10 +318,12 @@ def test_mistakes_end_the_command_with_their_cause(commands, endpoint):
         (["orders", to, "--secret-file", commands.file("a", "whsec_s3cret!")], "Base64"),
         (["orders", to, "--secret-file", commands.file("b", "whsec_AAAA")], "24 bytes"),
         (["orders", to, "--secret-file", commands.file("c", "\n")], "empty"),
+        (["orders", to, "--secret-file", "whsec_s3cret"], "not the secret itself"),
+        (["orders", "https://user:s3cret@127.0.0.1"], "--to"),
         (["orders", to, "--headers-file", commands.file("d", "Bearer s3cret")], "Name: value"),
         (["orders", to, "--headers-file", commands.file("e", "Webhook-Id: 1")], "cannot be set"),
     ]:
-        done = commands.attempt("push", *arguments, "-o", "json")
+        done = commands.attempt("push", *arguments)
         assert done.returncode in (1, 2)
-        assert cause in json.dumps(json.loads(done.stderr.splitlines()[-1]))
+        assert cause in done.stderr.partition("error:")[2]
         assert "s3cret" not in done.stderr

@@ -9,7 +9,10 @@ use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_na
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, OtherError, RootCertStore,
+    SignatureScheme,
+};
 
 use crate::Error;
 
@@ -64,6 +67,14 @@ pub(crate) fn config(
         .map_err(invalid)
 }
 
+fn is_ca(error: &rustls::Error) -> bool {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error
+    else {
+        return false;
+    };
+    cause.downcast_ref() == Some(&webpki::Error::CaUsedAsEndEntity)
+}
+
 #[derive(Debug)]
 struct Verifier {
     check: Check,
@@ -81,15 +92,18 @@ impl ServerCertVerifier for Verifier {
         _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        // A self-signed certificate is usually marked as a CA, which the chain check refuses.
-        if self.check >= Check::Issuer && !self.trusted.contains(certificate) {
-            verify_server_cert_signed_by_trust_anchor(
+        if self.check >= Check::Issuer {
+            let verified = verify_server_cert_signed_by_trust_anchor(
                 &ParsedCertificate::try_from(certificate)?,
                 &self.roots,
                 intermediates,
                 now,
                 self.algorithms.all,
-            )?;
+            );
+            // A self-signed certificate is usually marked as a CA. Its dates are checked first.
+            if !(self.trusted.contains(certificate) && verified.as_ref().is_err_and(is_ca)) {
+                verified?;
+            }
         }
         if self.check == Check::Name {
             verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;

@@ -122,7 +122,9 @@ impl<T> Delivery<T> {
     pub fn idempotency_key(&self) -> String {
         let id = &self.meta.id;
         let is_uuid = id.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
-        let place = format!("{}/{}", self.queue(), self.subscription());
+        let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
+        let namespace = namespace.unwrap_or("default");
+        let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
         match self.meta.header(STEP_HEADER) {
             // A workflow may publish a step again.
             Some(step) if is_uuid => format!("{place}/{}/{id}", String::from_utf8_lossy(step)),

@@ -194,6 +194,7 @@ impl Group {
             .map_or_else(Default::default, Into::into);
         let shared = Arc::new(SessionBuffer::of(
             Place {
+                namespace: split(&namespace).0.into(),
                 queue,
                 subscription,
                 partition,

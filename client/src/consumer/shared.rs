@@ -31,6 +31,8 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The queue and the subscription that deliveries come from.
 #[derive(Debug, Default)]
 pub(crate) struct Place {
+    /// Without a partition. Empty means `default`.
+    pub(crate) namespace: String,
     pub(crate) queue: String,
     pub(crate) subscription: String,
     /// Set later if an unpartitioned queue gets partitions.

@@ -186,12 +186,14 @@ export abstract class Message<T = unknown> {
   /** @internal */
   protected idempotencyKeyIn(queue: string, subscription: string): string {
     const [position, , , publishedAt, , , id, , , headers] = this.#fields;
+    const namespace = this.held()[0].callNow<string>('namespace', null).value;
+    const place = `${namespace}/${queue}/${subscription}`;
     const step = headers.find(([name]) => name === STEP);
     const lengths = id.split('-').map((part) => Buffer.byteLength(part));
     // A workflow may publish a step again, with the same UUID.
     return step && lengths.join() === '8,4,4,4,12'
-      ? `${queue}/${subscription}/${Buffer.from(this.#blob(step[1])).toString()}/${id}`
-      : `${queue}/${subscription}/${this.partition ?? 0}/${position}/${publishedAt}`;
+      ? `${place}/${Buffer.from(this.#blob(step[1])).toString()}/${id}`
+      : `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
   }
 
   #blob(blob: string | Span): string | Uint8Array {

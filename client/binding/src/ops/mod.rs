@@ -128,6 +128,7 @@ pub(crate) fn start(
         "inspect" => inspect::run(state, parse(json)?, data).boxed(),
         "reader.close" => now(Ok(log::close(&state, parse(json)?))),
         "schedules" => schedules::run(state, parse(json)?, data).boxed(),
+        "namespace" => now(Ok(Reply::of(&state.client.namespace()))),
         "kv" => kv::read(state, parse(json)?).boxed(),
         "admin" => admin::run(state, parse(json)?, data).boxed(),
         _ => return Err(Error::Config(format!("unknown operation {op:?}"))),

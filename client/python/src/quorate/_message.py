@@ -169,7 +169,8 @@ class Received(BaseMessage[T]):
 
         Unlike `id`, it always exists and is never reused.
         """
-        place = f"{self.queue}/{self.subscription}"
+        namespace = self._source._link.post("namespace", "null").value()
+        place = f"{namespace}/{self.queue}/{self.subscription}"
         steps = [value for name, value in self._row[9] if name == STEP]
         # A workflow may publish a step again, with the same UUID.
         if steps and [len(part) for part in self.id.encode().split(b"-")] == [8, 4, 4, 4, 12]:

@@ -44,9 +44,8 @@ pub(super) struct Batch {
 
 impl Batch {
     pub(super) fn new(rows: Vec<(Row, Result<Part, String>)>, existing: HashSet<List>) -> Self {
-        let is_retry = rows.first().is_some_and(|(row, _)| row.attempts > 0);
         Self {
-            size: if is_retry { 1 } else { rows.len() },
+            size: rows.len(),
             rows: rows.into(),
             existing,
             stopped: HashSet::new(),
@@ -102,6 +101,25 @@ impl Batch {
             attempts: row.attempts.saturating_add(1),
             delay: Some(delay.min(scope.longest_delay())),
         });
+    }
+
+    /// Holds a row, and without an attempt the later ones that are `alike`. Rows of one key must all
+    /// be alike or not.
+    pub(super) fn fail_all(
+        &mut self,
+        row: &Row,
+        scope: Scope,
+        error: &str,
+        alike: impl Fn(&Row) -> bool,
+    ) {
+        self.fail(row, scope, error.into());
+        for (other, part) in std::mem::take(&mut self.rows) {
+            match self.list_ahead_of(&other) {
+                _ if !alike(&other) => self.rows.push_back((other, part)),
+                Some(list) => self.follow(&other, list),
+                None => self.fail(&other, scope, error.into()),
+            }
+        }
     }
 
     /// The list whose rows must be published before this one.

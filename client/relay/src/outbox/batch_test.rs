@@ -55,6 +55,9 @@ impl Table {
                 ([], _) => break,
                 ([(row, _)], 2) => batch.fail(row, Scope::Queue, String::new()),
                 ([(row, _)], 3) => batch.fail(row, Scope::Row, String::new()),
+                ([(row, _)], 4) => batch.fail_all(row, Scope::Key, "", |other| {
+                    (other.key == "0") == (row.key == "0")
+                }),
                 ([_, _, ..], 2..) => batch.split(rows),
                 _ => {
                     for (row, _) in rows {

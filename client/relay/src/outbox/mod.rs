@@ -41,14 +41,13 @@ const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 pub async fn init(server: &Server) -> Result<bool, Error> {
     // Running the script again would wait for the application's transactions, and block new ones.
     const EXISTS: &str = "
-        SELECT FROM pg_trigger
-        WHERE tgrelid = to_regclass('quorate_outbox') AND tgname = 'quorate_outbox_notify'
-            AND to_regclass('quorate_outbox_relay') IS NOT NULL
-            AND to_regclass('quorate_inbox') IS NOT NULL";
+        SELECT FROM pg_class
+        WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema())
+            AND relname IN ('quorate_outbox_list', 'quorate_outbox_relay', 'quorate_inbox')";
     // `IF NOT EXISTS` fails if two sessions race.
     const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtext('quorate outbox init'));";
     let connection = Connection::open(server).await?;
-    let is_missing = connection.query(EXISTS, &[]).await?.is_empty();
+    let is_missing = connection.query(EXISTS, &[]).await?.len() < 3;
     if is_missing {
         connection.script(&format!("{LOCK}{SCHEMA}")).await?;
     }

@@ -1,15 +1,18 @@
 //! A row of the outbox, and the message that it stands for.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use quorate_client::{Client, Codec, Message, Meta, RunId, Signal, Transaction};
+use quorate_client::{Client, Codec, Message, Meta, RunId, Signal, Transaction, partition_of};
 use quorate_terms::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, PRIORITY_MAX};
 use ring::digest::{SHA256, digest};
 use serde_json::value::RawValue;
 
 /// Longer headers are not read. JSON may need six bytes for one.
 pub(super) const HEADERS_JSON_MAX: usize = 6 * HEADER_BYTES_MAX;
+
+/// Later due times are cut to this, in Unix seconds. The cluster still refuses them.
+const LATEST: f64 = 1e11;
 
 /// Names a sequence of rows that are published in the order of their serial numbers.
 ///
@@ -43,7 +46,7 @@ pub(super) struct Row {
     pub(super) subject: String,
     pub(super) content_type: Option<String>,
     pub(super) priority: i32,
-    /// The seconds that are left of its delay.
+    /// In seconds.
     pub(super) delay: Option<f64>,
     pub(super) body: Option<String>,
     pub(super) body_bytes: Option<Vec<u8>>,
@@ -80,6 +83,14 @@ impl Codec<Bytes> for ContentType {
 impl Row {
     pub(super) fn is_signal(&self) -> bool {
         !self.event.is_empty() || !self.run.is_empty()
+    }
+
+    /// `None` if any partition may get it.
+    pub(super) fn partition(&self, count: u32) -> Option<u32> {
+        let name = [&self.key, &self.message_id]
+            .into_iter()
+            .find(|name| !name.is_empty())?;
+        Some(partition_of(name.as_bytes(), count))
     }
 
     pub(super) fn run_id(&self) -> RunId {
@@ -148,13 +159,19 @@ impl Row {
     fn meta(&self) -> Result<Meta, String> {
         let priority = u8::try_from(self.priority)
             .map_err(|_| format!("the priority must be 0 to {PRIORITY_MAX}"))?;
-        let delay = self.delay.filter(|seconds| *seconds > 0.0);
+        // A due time, unlike a delay, does not depend on how long the row's batch takes.
+        let due = self
+            .delay
+            .filter(|seconds| *seconds > 0.0)
+            .map(|seconds| self.id.created_at + seconds);
+        let due =
+            due.map(|due| Duration::try_from_secs_f64(due.clamp(0.0, LATEST)).unwrap_or_default());
         Ok(Meta {
             id: self.message_id.clone(),
             key: self.key.clone().into(),
             subject: self.subject.clone(),
             headers: self.headers.as_deref().map_or(Ok(Vec::new()), headers)?,
-            delay: delay.map(|it| Duration::try_from_secs_f64(it).unwrap_or(Duration::MAX)),
+            deliver_at: due.map(|due| UNIX_EPOCH + due),
             priority,
             ..Meta::default()
         })

@@ -1,4 +1,7 @@
--- Messages that `quorate outbox run` publishes and deletes.
+-- One statement, because some migration tools take no more.
+DO $outbox$ BEGIN
+
+-- Messages that "quorate outbox run" publishes and deletes.
 CREATE TABLE IF NOT EXISTS quorate_outbox (
     queue text NOT NULL,
     key text,
@@ -20,24 +23,44 @@ CREATE TABLE IF NOT EXISTS quorate_outbox (
     retry_at timestamptz,
     list bigint NOT NULL DEFAULT 0,
     -- PostgreSQL would silently store bytes as hexadecimal text.
-    CONSTRAINT binary_data_belongs_in_body_bytes CHECK (body !~ E'^\\\\x([0-9a-f]{2})+$')
+    CONSTRAINT binary_data_belongs_in_body_bytes
+        CHECK (left(body, 2) <> chr(92) || 'x' OR substr(body, 3) !~ '^[0-9a-f]+$'),
+    -- In other encodings, one such row would make every read fail.
+    CONSTRAINT text_converts_to_utf8 CHECK (
+        getdatabaseencoding() = 'UTF8' OR convert_to(
+            concat_ws(' ', queue, key, body, content_type, id, subject, headers, run, event), 'UTF8'
+        ) IS NOT NULL
+    )
 );
 
 CREATE INDEX IF NOT EXISTS quorate_outbox_list ON quorate_outbox (list, serial);
 
 -- Wakes the relay. NOTIFY serialises commits, so only one of several concurrent ones sends it.
-CREATE OR REPLACE FUNCTION quorate_outbox_notify() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION quorate_outbox_notify() RETURNS trigger LANGUAGE plpgsql AS $notify$
 BEGIN
     IF pg_try_advisory_xact_lock(31935690917966949) THEN
         NOTIFY quorate_outbox;
     END IF;
     RETURN NULL;
 END
-$$;
+$notify$;
 
 DROP TRIGGER IF EXISTS quorate_outbox_notify ON quorate_outbox;
 CREATE CONSTRAINT TRIGGER quorate_outbox_notify AFTER INSERT ON quorate_outbox
     DEFERRABLE INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION quorate_outbox_notify();
+
+-- A row with another queue or key no longer waits with its old ones.
+CREATE OR REPLACE FUNCTION quorate_outbox_release() RETURNS trigger LANGUAGE plpgsql AS $release$
+BEGIN
+    NEW.list = 0; NEW.attempts = 0; NEW.error = NULL; NEW.retry_at = NULL;
+    RETURN NEW;
+END
+$release$;
+
+DROP TRIGGER IF EXISTS quorate_outbox_release ON quorate_outbox;
+CREATE TRIGGER quorate_outbox_release BEFORE UPDATE OF queue, key, run ON quorate_outbox FOR EACH ROW
+    WHEN ((OLD.queue, OLD.key, OLD.run) IS DISTINCT FROM (NEW.queue, NEW.key, NEW.run))
+    EXECUTE FUNCTION quorate_outbox_release();
 
 -- The lease of the active relay.
 CREATE TABLE IF NOT EXISTS quorate_outbox_relay (
@@ -53,3 +76,5 @@ CREATE TABLE IF NOT EXISTS quorate_inbox (
     id text PRIMARY KEY,
     created_at timestamptz NOT NULL DEFAULT now()
 );
+
+END $outbox$;

@@ -14,14 +14,14 @@ use crate::Error;
 use crate::postgres::Connection;
 
 /// The rows of one read.
-const ROWS_MAX: usize = 1000;
+pub(super) const ROWS_MAX: usize = 1000;
 /// Their size, unless the first one is larger.
 const BYTES_MAX: usize = 4 << 20;
 /// The lists of one page.
 pub(super) const LISTS_MAX: usize = 100;
 /// Counts stop here, which bounds their cost.
 const COUNT_MAX: usize = 100_000;
-/// Longer text is cut when it is read, and is then still too long for the cluster.
+/// Longer text is read as this many dots, which the cluster also refuses.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
 
 /// Moves a row to a list.
@@ -32,6 +32,13 @@ pub(super) struct Hold {
     pub(super) attempts: i32,
     /// The wait before the next attempt, if the row itself has failed.
     pub(super) delay: Option<Duration>,
+}
+
+/// The first row of a list.
+pub(super) struct Head {
+    pub(super) list: List,
+    pub(super) is_due: bool,
+    pub(super) has_failed: bool,
 }
 
 pub(super) struct Backlog {
@@ -47,76 +54,130 @@ pub(super) struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Reads the first rows of each list, by serial number. It always starts at the beginning,
-    /// because a transaction with an early number may commit late.
-    pub(super) async fn read(&self, lists: &[List]) -> Result<Vec<Row>, Error> {
-        let per_list = ROWS_MAX / lists.len().max(1);
+    /// Reads up to so many rows of each list. It always starts at the beginning, because a
+    /// transaction with an early serial number may commit late.
+    pub(super) async fn read(&self, wanted: &[(List, usize)]) -> Result<Vec<Row>, Error> {
+        let texts = ["queue", "key", "run", "event", "id", "subject", "content_type"].map(|name| {
+            format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN repeat('.', {TEXT_MAX}) ELSE {name} END")
+        });
+        let texts = texts.join(", ");
         let statement = format!(
             "WITH next AS (
                 SELECT first.*,
                     coalesce(octet_length(body), 0)::int8
                         + coalesce(octet_length(body_bytes), 0) AS body_size,
                     coalesce(octet_length(headers::text), 0)::int8 AS headers_size
-                FROM unnest($2) AS wanted, LATERAL (
-                    SELECT * FROM quorate_outbox WHERE list >= wanted
-                    ORDER BY list, serial LIMIT {per_list}
+                FROM unnest($2, $3) AS given (wanted, most), LATERAL (
+                    SELECT * FROM (
+                        SELECT * FROM quorate_outbox WHERE list >= wanted
+                        ORDER BY list, serial LIMIT {ROWS_MAX}
+                    ) AS planned LIMIT most
                 ) AS first
                 WHERE list = wanted AND EXISTS (SELECT FROM quorate_outbox_relay WHERE owner = $1)
             ), summed AS (
-                SELECT *, sum(body_size + headers_size) OVER (ORDER BY serial) AS total FROM next
+                SELECT *, sum(body_size + headers_size) OVER (ORDER BY list, serial) AS total
+                FROM next
             )
-            SELECT serial, date_part('epoch', created_at), list, attempts,
-                left(queue, {TEXT_MAX}), left(key, {TEXT_MAX}), left(run, {TEXT_MAX}),
-                left(event, {TEXT_MAX}), left(id, {TEXT_MAX}), left(subject, {TEXT_MAX}),
-                left(content_type, {TEXT_MAX}), coalesce(priority, 0),
-                date_part('epoch', delay) + date_part('epoch', created_at)
-                    - date_part('epoch', now()),
+            SELECT serial, date_part('epoch', created_at), list, attempts, {texts},
+                coalesce(priority, 0), date_part('epoch', delay),
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body END,
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body_bytes END,
                 CASE WHEN headers_size <= {HEADERS_JSON_MAX} THEN headers::text END,
                 body_size, headers_size
             FROM summed WHERE total <= {BYTES_MAX} OR total = body_size + headers_size
-            ORDER BY serial"
+            ORDER BY list, serial"
         );
+        let (lists, limits): (Vec<List>, Vec<i64>) = wanted
+            .iter()
+            .map(|(list, most)| (*list, *most as i64))
+            .unzip();
         let parameters = [
             (&self.owner as _, Type::TEXT),
             (&lists as _, Type::INT8_ARRAY),
+            (&limits as _, Type::INT8_ARRAY),
         ];
         let rows = self.connection.query(&statement, &parameters).await?;
         Ok(rows.iter().map(decode).collect::<Result<_, _>>()?)
     }
 
+    /// Leaves out the rows that an operator is editing, and those after them in their lists.
+    pub(super) async fn without_locked(&self, mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
+        const FREE: &str =
+            "SELECT serial FROM quorate_outbox WHERE serial = ANY($1) FOR UPDATE SKIP LOCKED";
+        let serials = Vec::from_iter(rows.iter().map(|row| row.id.serial));
+        let parameters = [(&serials as _, Type::INT8_ARRAY)];
+        let free = self.connection.query(FREE, &parameters).await?;
+        let free = HashSet::<i64>::from_iter(free.iter().map(|row| row.get::<_, i64>(0)));
+        let mut stopped = None;
+        rows.retain(|row| {
+            if !free.contains(&row.id.serial) {
+                stopped = Some(row.list);
+            }
+            stopped != Some(row.list)
+        });
+        Ok(rows)
+    }
+
     /// Deletes published rows. That is safe without the lease.
     pub(super) async fn delete(&self, rows: &[RowId]) -> Result<(), Error> {
+        let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
+        let wanted = format!(
+            "quorate_outbox WHERE serial = ANY($1) AND serial {}
+                AND date_part('epoch', created_at) = ANY($2)",
+            range_of(&serials)
+        );
         // A deletion that a crash rolls back would publish its rows again.
-        const DELETE: &str = "
-            DELETE FROM quorate_outbox
-            WHERE serial = ANY($1) AND date_part('epoch', created_at) = ANY($2) AND (
+        let delete = format!(
+            "DELETE FROM {wanted} AND (
                 SELECT CASE current_setting('synchronous_commit')
                     WHEN 'off' THEN set_config('synchronous_commit', 'on', true) ELSE 'on' END
-            ) = 'on'";
-        let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
+            ) = 'on' RETURNING true"
+        );
         let times = Vec::from_iter(rows.iter().map(|row| row.created_at));
         let parameters = [
             (&serials as _, Type::INT8_ARRAY),
             (&times as _, Type::FLOAT8_ARRAY),
         ];
-        self.connection.query(DELETE, &parameters).await.map(drop)
+        if self.connection.query(&delete, &parameters).await?.len() == rows.len() {
+            return Ok(());
+        }
+        let left = format!("SELECT FROM {wanted}");
+        match self.connection.query(&left, &parameters).await?.is_empty() {
+            true => Ok(()),
+            false => Err(Error::Config(
+                "a trigger, rule or policy keeps published rows in quorate_outbox".into(),
+            )),
+        }
+    }
+
+    /// Row security would hide rows without an error.
+    pub(super) async fn check_visibility(&self) -> Result<(), Error> {
+        const HIDES: &str = "SELECT WHERE row_security_active('quorate_outbox')";
+        match self.connection.query(HIDES, &[]).await?.is_empty() {
+            true => Ok(()),
+            false => Err(Error::Config(
+                "row security restricts quorate_outbox; connect as its owner, or with BYPASSRLS"
+                    .into(),
+            )),
+        }
     }
 
     pub(super) async fn hold(&self, holds: &[Hold]) -> Result<(), Error> {
         // A row that stays in its list is skipped while an operator edits it.
-        const HOLD: &str = "
-            UPDATE quorate_outbox AS stored
+        let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
+        let range = range_of(&serials);
+        let statement = format!(
+            "UPDATE quorate_outbox AS stored
             SET list = given.list, error = given.error, attempts = given.attempts,
                 retry_at = now() + given.delay * interval '1 second'
             FROM unnest($2, $3, $4, $5, $6) AS given (serial, list, error, attempts, delay)
-            WHERE stored.serial = ANY($2) AND stored.serial = given.serial
+            WHERE stored.serial = ANY($2) AND stored.serial {range} AND stored.serial = given.serial
                 AND (stored.list <> given.list OR stored.serial IN (
-                    SELECT serial FROM quorate_outbox WHERE serial = ANY($2) FOR UPDATE SKIP LOCKED
+                    SELECT serial FROM quorate_outbox WHERE serial = ANY($2) AND serial {range}
+                    FOR UPDATE SKIP LOCKED
                 ))
-                AND EXISTS (SELECT FROM quorate_outbox_relay WHERE owner = $1 FOR SHARE)";
-        let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
+                AND EXISTS (SELECT FROM quorate_outbox_relay WHERE owner = $1 FOR SHARE)"
+        );
         let lists = Vec::from_iter(holds.iter().map(|hold| hold.list));
         let errors = Vec::from_iter(holds.iter().map(|hold| hold.error.as_str()));
         let attempts = Vec::from_iter(holds.iter().map(|hold| hold.attempts));
@@ -129,7 +190,10 @@ impl Table<'_> {
             (&attempts as _, Type::INT4_ARRAY),
             (&delays as _, Type::FLOAT8_ARRAY),
         ];
-        self.connection.query(HOLD, &parameters).await.map(drop)
+        self.connection
+            .query(&statement, &parameters)
+            .await
+            .map(drop)
     }
 
     /// Returns those of the lists that have rows.
@@ -144,23 +208,29 @@ impl Table<'_> {
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
-    /// Returns a page of the lists of held rows, each with whether its first row is due.
-    pub(super) async fn lists_after(&self, after: List) -> Result<Vec<(List, bool)>, Error> {
+    /// Returns a page of the lists of held rows.
+    pub(super) async fn lists_after(&self, after: List) -> Result<Vec<Head>, Error> {
         // The recursion skips from one list to the next, however long they are.
         let statement = format!(
-            "WITH RECURSIVE heads (list, retry_at) AS (
-                SELECT $1, NULL::timestamptz
+            "WITH RECURSIVE heads (list, retry_at, attempts) AS (
+                SELECT $1, NULL::timestamptz, 0
                 UNION ALL
                 SELECT next.* FROM heads, LATERAL (
-                    SELECT list, retry_at FROM quorate_outbox WHERE list > heads.list AND list < 0
-                    ORDER BY list, serial LIMIT 1
+                    SELECT list, retry_at, attempts FROM quorate_outbox
+                    WHERE list > heads.list AND list < 0 ORDER BY list, serial LIMIT 1
                 ) AS next
             )
-            SELECT list, coalesce(retry_at <= now(), true) FROM heads OFFSET 1 LIMIT {LISTS_MAX}"
+            SELECT list, coalesce(retry_at <= now(), true), attempts > 0
+            FROM heads OFFSET 1 LIMIT {LISTS_MAX}"
         );
         let parameters = [(&after as _, Type::INT8)];
         let rows = self.connection.query(&statement, &parameters).await?;
-        Ok(rows.iter().map(|row| (row.get(0), row.get(1))).collect())
+        let head = |row: &tokio_postgres::Row| Head {
+            list: row.get(0),
+            is_due: row.get(1),
+            has_failed: row.get(2),
+        };
+        Ok(rows.iter().map(head).collect())
     }
 
     pub(super) async fn backlog(&self) -> Result<Backlog, Error> {
@@ -186,6 +256,15 @@ impl Table<'_> {
             oldest_age_seconds: rows[0].get(2),
         })
     }
+}
+
+/// A condition that makes the planner use the index for these numbers.
+fn range_of(serials: &[i64]) -> String {
+    let first = serials.iter().min().unwrap_or(&0);
+    format!(
+        "BETWEEN {first} AND {}",
+        serials.iter().max().unwrap_or(first)
+    )
 }
 
 fn decode(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {

@@ -1,6 +1,6 @@
 //! The work of the active relay.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -12,7 +12,7 @@ use super::Metrics;
 use super::batch::{Batch, Scope};
 use super::marker::Marker;
 use super::row::{FRESH, List, Part, Row};
-use super::table::{LISTS_MAX, Table};
+use super::table::{Head, LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
 use crate::postgres::Connection;
 
@@ -60,6 +60,7 @@ impl<'a> Term<'a> {
         table: Table<'a>,
         outbox: &str,
     ) -> Result<Self, Error> {
+        table.check_visibility().await?;
         Ok(Self {
             marker: Marker::recover(client, &table, outbox).await?,
             client,
@@ -78,12 +79,17 @@ impl<'a> Term<'a> {
         let mut pause = POLL_FIRST;
         let mut backlog_due = Instant::now();
         while !stop.is_cancelled() {
-            let rows = self.table.read(&[FRESH]).await?;
+            let rows = self.table.read(&[(FRESH, ROWS_MAX)]).await?;
             let is_idle = rows.is_empty();
             self.relay(rows).await?;
             self.retry_held_rows().await?;
             if backlog_due <= Instant::now() {
-                self.metrics.set_backlog(&self.table.backlog().await?);
+                let backlog = self.table.backlog().await?;
+                self.metrics.set_backlog(&backlog);
+                // An operator may have put a held row back.
+                if backlog.held > 0 {
+                    self.begin_pass();
+                }
                 backlog_due = Instant::now() + BACKLOG_INTERVAL;
             }
             if !is_idle {
@@ -105,6 +111,11 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
+    fn begin_pass(&mut self) {
+        self.pass
+            .get_or_insert_with(|| Pass::after_pause(PASS_PAUSE));
+    }
+
     async fn retry_held_rows(&mut self) -> Result<(), Error> {
         let Some(pass) = self.pass.as_ref().filter(|it| it.due <= Instant::now()) else {
             return Ok(());
@@ -112,15 +123,39 @@ impl<'a> Term<'a> {
         let is_first_page = pass.after == List::MIN;
         let mut has_published = pass.has_published;
         let page = self.table.lists_after(pass.after).await?;
-        let due = Vec::from_iter(page.iter().filter(|(_, is_due)| *is_due).map(|it| it.0));
-        if !due.is_empty() {
-            let rows = self.table.read(&due).await?;
+        let due = Vec::from_iter(page.iter().filter(|head| head.is_due));
+        let mut last = page
+            .last()
+            .filter(|_| page.len() == LISTS_MAX)
+            .map(|head| head.list);
+        if let Some(last_due) = due.last() {
+            let limit = |head: &&Head| {
+                (
+                    head.list,
+                    if head.has_failed {
+                        1
+                    } else {
+                        ROWS_MAX / due.len()
+                    },
+                )
+            };
+            let rows = self
+                .table
+                .read(&Vec::from_iter(due.iter().map(limit)))
+                .await?;
+            // The size of the rows may have cut the page short.
+            last = rows
+                .last()
+                .map(|row| row.list)
+                .filter(|list| *list < last_due.list)
+                .or(last);
+            let rows = self.table.without_locked(rows).await?;
             has_published |= self.relay(rows).await?;
         }
-        self.pass = match page.last() {
-            None if is_first_page => None,
-            Some((last, _)) if page.len() == LISTS_MAX => Some(Pass {
-                after: *last,
+        self.pass = match last {
+            None if is_first_page && page.is_empty() => None,
+            Some(after) => Some(Pass {
+                after,
                 has_published,
                 ..Pass::after_pause(if due.is_empty() {
                     PAGE_PAUSE
@@ -139,7 +174,7 @@ impl<'a> Term<'a> {
         let existing = self.lists_ahead_of(&rows).await?;
         let rows = join_all(rows.into_iter().map(|row| prepare(self.client, row))).await;
         let mut batch = Batch::new(rows, existing);
-        let mut partitioned = HashMap::new();
+
         let mut has_published = false;
         loop {
             let rows = batch.next();
@@ -152,8 +187,7 @@ impl<'a> Term<'a> {
                     batch.published();
                 }
                 (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
-                    let scope = self.scope_of(&error, row, &mut partitioned).await;
-                    batch.fail(row, scope, describe(&error));
+                    self.fail(&mut batch, row, &error).await;
                 }
                 (Err(Error::Cluster(error)), _) if is_refusal(&error) => batch.split(rows),
                 (Err(error), _) => return Err(error),
@@ -189,30 +223,26 @@ impl<'a> Term<'a> {
         self.table.delete(&ids).await
     }
 
-    async fn scope_of(
-        &self,
-        error: &ClusterError,
-        row: &Row,
-        partitioned: &mut HashMap<String, bool>,
-    ) -> Scope {
+    /// Holds a row, and the others that would be refused for the same reason.
+    async fn fail(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
+        let text = describe(error);
         if matches!(
             error.reason(),
             Some(Reason::UnknownQueue | Reason::PermissionDenied)
         ) {
-            return Scope::Queue;
+            return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
-        if !error.is_backpressure() && !error.retryable() {
-            return Scope::Row;
+        if !error.is_backpressure() && !error.retryable() || row.is_signal() {
+            return batch.fail(row, Scope::Row, text);
         }
-        if !partitioned.contains_key(&row.queue) {
-            let count = self.client.queues().partitions(&row.queue).await;
-            partitioned.insert(row.queue.clone(), count.is_ok_and(|count| count > 0));
-        }
-        // The other partitions may have space.
-        if partitioned[&row.queue] {
-            Scope::Key
-        } else {
-            Scope::Queue
+        match self.client.queues().partitions(&row.queue).await {
+            Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
+            // The other partitions may have space.
+            Ok(count) => batch.fail_all(row, Scope::Key, &text, |other| {
+                other.queue == row.queue
+                    && !other.is_signal()
+                    && other.partition(count) == row.partition(count)
+            }),
         }
     }
 
@@ -220,8 +250,7 @@ impl<'a> Term<'a> {
         if batch.holds.is_empty() {
             return Ok(());
         }
-        self.pass
-            .get_or_insert_with(|| Pass::after_pause(PASS_PAUSE));
+        self.begin_pass();
         self.table.hold(&batch.holds).await?;
         let failed = batch.holds.iter().filter(|hold| hold.attempts > 0);
         self.metrics.failures.inc_by(failed.clone().count() as u64);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{AsyncMessage, Row};
+use tokio_postgres::{AsyncMessage, Config, Row};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -28,9 +28,25 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    /// Tries each host in turn.
     pub(crate) async fn open(server: &Server) -> Result<Self, Error> {
-        let (config, tls) = server.configure()?;
-        let connecting = timeout(STATEMENT_TIMEOUT, Box::pin(config.connect(tls.clone())));
+        let (configs, tls) = server.configure()?;
+        let mut opened = Err(Error::Timeout);
+        for config in configs {
+            opened = Box::pin(Self::open_at(&config, tls.clone())).await;
+            if !opened.as_ref().is_err_and(Error::is_transient) {
+                break;
+            }
+        }
+        opened
+    }
+
+    async fn open_at(config: &Config, tls: MakeRustlsConnect) -> Result<Self, Error> {
+        // The driver applies its timeout to each address of the host, and only until TCP connects.
+        let limit = config
+            .get_connect_timeout()
+            .map_or(STATEMENT_TIMEOUT, |it| it.saturating_mul(2));
+        let connecting = timeout(limit, config.connect(tls.clone()));
         let (client, mut connection) = connecting.await.map_err(|_| Error::Timeout)??;
         let notified = Arc::new(Notify::new());
         let notify = notified.clone();

@@ -15,13 +15,13 @@ const VARIABLES: [(&str, &str); 18] = [
     ("PGCHANNELBINDING", "channel_binding"),
     ("PGCONNECT_TIMEOUT", "connect_timeout"),
     ("PGDATABASE", "dbname"),
+    ("PGGSSENCMODE", "gssencmode"),
     ("PGHOST", "host"),
     ("PGHOSTADDR", "hostaddr"),
     ("PGOPTIONS", "options"),
     ("PGPASSFILE", "passfile"),
     ("PGPASSWORD", "password"),
     ("PGPORT", "port"),
-    ("PGSERVICE", "service"),
     ("PGSSLCERT", "sslcert"),
     ("PGSSLKEY", "sslkey"),
     ("PGSSLMODE", "sslmode"),
@@ -32,12 +32,18 @@ const VARIABLES: [(&str, &str); 18] = [
 ];
 
 /// Parameters without a variable.
-const OTHERS: [&str; 5] = [
-    "keepalives",
-    "keepalives_idle",
-    "keepalives_interval",
-    "load_balance_hosts",
-    "gssencmode",
+const OTHERS: [&str; 3] = ["keepalives", "keepalives_idle", "keepalives_interval"];
+
+/// Ignoring these would connect elsewhere, or less securely than asked.
+const UNSUPPORTED: [&str; 8] = [
+    "PGREQUIREAUTH",
+    "PGREQUIREPEER",
+    "PGREQUIRESSL",
+    "PGSERVICE",
+    "PGSSLCERTMODE",
+    "PGSSLCRL",
+    "PGSSLCRLDIR",
+    "PGSSLMINPROTOCOLVERSION",
 ];
 
 /// Parses a URL or `name=value` pairs, and fills the gaps from the variables.
@@ -45,6 +51,13 @@ pub(super) fn parse(
     text: &str,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Result<Parameters, Error> {
+    let variable = |name| variable(name).filter(|value| !value.is_empty());
+    if let Some(name) = UNSUPPORTED
+        .into_iter()
+        .find(|name| variable(name).is_some())
+    {
+        return Err(invalid(&format!("the variable {name} is not supported")));
+    }
     let text = text.trim();
     let url = text
         .split_once("://")
@@ -59,13 +72,12 @@ pub(super) fn parse(
     };
     found.retain(|_, value| !value.is_empty());
     for (name, parameter) in VARIABLES {
-        if let Some(value) = variable(name).filter(|value| !value.is_empty()) {
+        if let Some(value) = variable(name) {
             found.entry(parameter.into()).or_insert(value);
         }
     }
-    let is_known = |name: &str| {
-        name != "service" && VARIABLES.iter().any(|(_, it)| *it == name) || OTHERS.contains(&name)
-    };
+    let is_known =
+        |name: &str| VARIABLES.iter().any(|(_, it)| *it == name) || OTHERS.contains(&name);
     match found.keys().find(|name| !is_known(name)) {
         Some(name) if name.chars().all(|it| it.is_ascii_alphabetic() || it == '_') => {
             Err(invalid(&format!("the parameter {name} is not supported")))
@@ -96,12 +108,10 @@ fn of_url(url: &str) -> Result<Parameters, Error> {
             _ => (server.trim_matches(['[', ']']), ""),
         })
         .unzip();
-    if !ports
-        .iter()
-        .all(|it| it.is_empty() || it.parse::<u16>().is_ok())
-    {
+    let is_port = |port: &&str| port.is_empty() || port.parse::<u16>().is_ok();
+    if login.contains('/') || !ports.iter().all(is_port) {
         return Err(invalid(
-            "a port is not a number; percent-encode special characters in the password",
+            "the host or port is unclear; percent-encode special characters in the other parts",
         ));
     }
     let given = [
@@ -194,7 +204,7 @@ mod tests {
             ("", "user=env"),
             ("postgres:///shop\n", "dbname=shop user=env"),
             (
-                "postgresql+psycopg://a%20b:p@s/s@[::1]:5,h/d?sslmode=verify-full",
+                "postgresql+psycopg://a%20b:p@s%2Fs@[::1]:5,h/d?sslmode=verify-full",
                 "dbname=d host=::1,h password=p@s/s port=5, sslmode=verify-full user=a b",
             ),
             (
@@ -215,6 +225,7 @@ mod tests {
         for (text, cause) in [
             ("mysql://a:secret@h", "postgres://"),
             ("postgres://a:secret?x@h/d", "percent-encode"),
+            ("postgres://a:secret@h/d@other", "percent-encode"),
             ("postgres://a:secret@h/d?schema=public", "schema is not"),
             ("a:secret@h/d?sslmode=require", "unknown parameter"),
             ("password='secret", "not closed"),

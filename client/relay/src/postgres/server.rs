@@ -48,21 +48,40 @@ impl Server {
         Ok(server)
     }
 
-    pub(super) fn configure(&self) -> Result<(Config, MakeRustlsConnect), Error> {
+    /// Returns one configuration for each host. The driver's own loop would give them all one
+    /// password, and would wait for ever at a host that is frozen.
+    pub(super) fn configure(&self) -> Result<(Vec<Config>, MakeRustlsConnect), Error> {
         let mut parameters = self.parameters.clone();
         let tls = take_tls(&mut parameters)?;
         if parameters.remove("gssencmode").as_deref() == Some("require") {
             return Err(invalid("GSSAPI is not supported"));
         }
-        let passwords = parameters.remove("passfile").map(PathBuf::from);
-        let password = match (&self.password_file, parameters.remove("password")) {
-            (Some(file), _) => Some(quorate_tls::secret_line(file)?),
-            (None, None) => look_up_password(passwords, &parameters)?,
-            (None, given) => given,
+        if let Some(role) = parameters
+            .get_mut("target_session_attrs")
+            .filter(|it| *it == "primary")
+        {
+            *role = "read-write".into();
+        }
+        if let Some(file) = &self.password_file {
+            parameters.insert("password".into(), quorate_tls::secret_line(file)?);
+        }
+        let file = parameters
+            .remove("passfile")
+            .map(PathBuf::from)
+            .or_else(|| in_home(".pgpass"));
+        let file = file.filter(|file| file.exists() && !parameters.contains_key("password"));
+        let passwords = file.as_deref().map(quorate_tls::secret).transpose()?;
+        let configure = |mut own: Parameters| {
+            let password = passwords
+                .as_ref()
+                .and_then(|all| look_up_password(all, &own));
+            own.extend(password.map(|password| ("password".into(), password)));
+            to_pairs(&own)
+                .parse()
+                .map_err(|error| invalid(&with_causes(&error)))
         };
-        parameters.extend(password.map(|password| ("password".into(), password)));
-        let config = to_pairs(&parameters).parse();
-        Ok((config.map_err(|error| invalid(&with_causes(&error)))?, tls))
+        let configs = by_host(&parameters)?.into_iter().map(configure);
+        Ok((configs.collect::<Result<_, _>>()?, tls))
     }
 }
 
@@ -70,28 +89,45 @@ fn in_home(name: &str) -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(name)).filter(|path| path.exists())
 }
 
-fn look_up_password(
-    file: Option<PathBuf>,
-    parameters: &Parameters,
-) -> Result<Option<String>, Error> {
-    let Some(file) = file.or_else(|| in_home(".pgpass")) else {
-        return Ok(None);
-    };
-    let first = |name| {
-        let value = parameters.get(name)?.split(',').next();
-        value.filter(|value| !value.is_empty())
+fn by_host(parameters: &Parameters) -> Result<Vec<Parameters>, Error> {
+    let lists = ["host", "hostaddr", "port"]
+        .into_iter()
+        .filter_map(|name| Some((name, Vec::from_iter(parameters.get(name)?.split(',')))));
+    let count = lists
+        .clone()
+        .map(|(_, values)| values.len())
+        .max()
+        .unwrap_or(0);
+    let mut all = vec![parameters.clone(); count];
+    for (name, values) in lists {
+        if values.len() != count && (name, values.len()) != ("port", 1) {
+            return Err(invalid("the numbers of hosts and ports differ"));
+        }
+        for (own, value) in all.iter_mut().zip(values.into_iter().cycle()) {
+            own.insert(name.into(), value.into());
+        }
+    }
+    Ok(all)
+}
+
+fn look_up_password(file: &str, parameters: &Parameters) -> Option<String> {
+    let given = |name| {
+        parameters
+            .get(name)
+            .map(String::as_str)
+            .filter(|it| !it.is_empty())
     };
     let login = std::env::var("USER").unwrap_or_default();
-    let user = first("user").unwrap_or(&login);
-    let host = first("host").or_else(|| first("hostaddr"));
+    let user = given("user").unwrap_or(&login);
+    let host = given("host").or_else(|| given("hostaddr"));
     let wanted = [
         host.filter(|host| !host.starts_with('/'))
             .unwrap_or("localhost"),
-        first("port").unwrap_or("5432"),
-        first("dbname").unwrap_or(user),
+        given("port").unwrap_or("5432"),
+        given("dbname").unwrap_or(user),
         user,
     ];
-    Ok(find_password(&quorate_tls::secret(&file)?, wanted))
+    find_password(file, wanted)
 }
 
 /// Replaces the TLS parameters with the `sslmode` that the driver knows.
@@ -109,6 +145,11 @@ fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
         (None, None) => None,
         _ => return Err(invalid("sslcert and sslkey must be given together")),
     };
+    if trusted.is_some() && in_home(".postgresql/root.crl").is_some() {
+        return Err(invalid(
+            "the revocation list ~/.postgresql/root.crl is not supported",
+        ));
+    }
     let uses_system = trusted.as_deref() == Some(Path::new("system"));
     let trusted = trusted.filter(|_| !uses_system);
     let default = if uses_system { "verify-full" } else { "prefer" };

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::RETRY_AFTER;
+use http::header::{CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use quorate_terms::limits::RESULT_BYTES_MAX;
 use reqwest::{Response, Url, redirect, retry};
@@ -18,7 +18,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Below the five seconds after which Node.js and Uvicorn close an idle connection.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
-const RETRY_AFTER_MAX: Duration = Duration::from_secs(24 * 60 * 60);
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// The URL that messages are posted to.
 pub struct Endpoint {
@@ -31,20 +31,41 @@ pub struct Endpoint {
 /// The outcome of a request. Each text is the reason of a failure.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// A 2xx with its body, or with `None` if that is too large for a result.
-    Accepted(Option<Bytes>),
+    /// A 2xx with its body, and whether that is declared as plain text.
+    Accepted(Bytes, bool),
     /// A 2xx whose body did not arrive.
     Truncated(String),
     /// The handler has decided against the message.
     Declined(String),
     /// Repeating the request cannot help.
-    Rejected(String),
+    Rejected(String, StatusCode),
     /// The handler has failed.
     Failed(String, Option<Duration>),
-    /// The endpoint takes no requests at all.
-    Unavailable(String, Option<Duration>),
+    /// The request was not sent.
+    Unreachable(String),
+    /// The endpoint asks for a pause.
+    Busy(String, Option<Duration>),
+    /// The credentials or the URL are wrong, probably for all messages.
+    Denied(String, Option<Duration>),
     /// No handler has answered. Either the endpoint or the message is the cause.
     Unanswered(String),
+}
+
+impl Reply {
+    /// The reason of a failure, and its `Retry-After`.
+    pub(super) fn failure(&self) -> (&str, Option<Duration>) {
+        match self {
+            Self::Accepted(..) => ("", None),
+            Self::Failed(reason, after)
+            | Self::Busy(reason, after)
+            | Self::Denied(reason, after) => (reason, *after),
+            Self::Truncated(reason)
+            | Self::Declined(reason)
+            | Self::Rejected(reason, _)
+            | Self::Unreachable(reason)
+            | Self::Unanswered(reason) => (reason, None),
+        }
+    }
 }
 
 impl Endpoint {
@@ -91,7 +112,7 @@ impl Endpoint {
         let request = request.headers(headers).headers(self.headers.clone());
         match request.body(body).send().await {
             Ok(response) => self.read(response).await,
-            Err(error) if error.is_connect() => Reply::Unavailable(describe(error), None),
+            Err(error) if error.is_connect() => Reply::Unreachable(describe(error)),
             Err(error) if error.is_timeout() => {
                 Reply::Unanswered(format!("no response within {:?}", self.timeout))
             }
@@ -99,8 +120,8 @@ impl Endpoint {
         }
     }
 
-    /// Whether anything but a failing proxy answers at the URL.
-    pub(super) async fn is_alive(&self) -> bool {
+    /// The status of a `HEAD` request, if it is answered.
+    pub(super) async fn probe(&self) -> Option<StatusCode> {
         let request = self
             .client
             .head(self.url.clone())
@@ -109,7 +130,13 @@ impl Endpoint {
             .timeout(PROBE_TIMEOUT.min(self.timeout))
             .send()
             .await;
-        response.is_ok_and(|response| !matches!(response.status().as_u16(), 502..=504 | 520..=530))
+        response.ok().map(|response| response.status())
+    }
+
+    /// Whether anything but a failing proxy answers at the URL.
+    pub(super) async fn is_alive(&self) -> bool {
+        let status = self.probe().await;
+        status.is_some_and(|status| !matches!(status.as_u16(), 502..=504 | 520..=530))
     }
 
     async fn read(&self, mut response: Response) -> Reply {
@@ -123,27 +150,30 @@ impl Endpoint {
                 Ok(None) | Err(_) => break,
             }
         }
-        classify(status, retry_after, body.freeze())
+        if !status.is_success() {
+            return classify(status, retry_after, &body);
+        }
+        let content_type = response.headers().get(CONTENT_TYPE);
+        let is_text = content_type.is_some_and(|it| it.as_bytes().starts_with(b"text/"));
+        Reply::Accepted(body.freeze(), is_text)
     }
 }
 
-fn classify(status: StatusCode, retry_after: Option<Duration>, body: Bytes) -> Reply {
-    if status.is_success() {
-        return Reply::Accepted(Some(body).filter(|body| body.len() <= RESULT_BYTES_MAX));
-    }
-    let text = String::from_utf8_lossy(&body).replace(char::is_control, " ");
+fn classify(status: StatusCode, retry_after: Option<Duration>, body: &[u8]) -> Reply {
+    let text = String::from_utf8_lossy(body).replace(char::is_control, " ");
     let reason = format!("{status}: {}", text.trim());
     let reason = quorate_terms::failure::cut_reason(reason.trim_end_matches([':', ' '])).to_owned();
     match (status.as_u16(), retry_after) {
-        (300..400, _) => Reply::Unavailable(format!("{status}: redirects are not followed"), None),
-        (401 | 407 | 429 | 503, _) | (502 | 504, Some(_)) => {
-            Reply::Unavailable(reason, retry_after)
+        (300..400, _) => {
+            Reply::Denied(format!("{status}: redirects are not followed"), retry_after)
         }
+        (401 | 407, _) => Reply::Denied(reason, retry_after),
+        (429 | 503, _) | (502 | 504, Some(_)) => Reply::Busy(reason, retry_after),
         // The codes from 520 are Cloudflare's.
         (502 | 504 | 520..=530, _) => Reply::Unanswered(reason),
         (408 | 425, _) | (_, Some(_)) => Reply::Failed(reason, retry_after),
         (402 | 422, _) => Reply::Declined(reason),
-        (400..500, _) => Reply::Rejected(reason),
+        (400..500, _) => Reply::Rejected(reason, status),
         _ => Reply::Failed(reason, None),
     }
 }
@@ -152,13 +182,14 @@ fn classify(status: StatusCode, retry_after: Option<Duration>, body: Bytes) -> R
 fn delay(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?.trim();
     let delay = match text.parse::<f64>() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds.min(u32::MAX.into())).ok()?,
+        Ok(seconds) => Duration::try_from_secs_f64(seconds.clamp(0.0, u32::MAX.into())).ok()?,
         Err(_) => {
             let time = httpdate::parse_http_date(text).ok()?;
             time.duration_since(wall_clock()).unwrap_or_default()
         }
     };
-    Some(delay.min(RETRY_AFTER_MAX))
+    // Without a delay, the usual backoff applies.
+    Some(delay.min(RETRY_AFTER_MAX)).filter(|delay| !delay.is_zero())
 }
 
 /// Formats an error without the URL, which may be secret.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 const FIRST: Duration = Duration::from_millis(100);
-const LONGEST: Duration = Duration::from_secs(10);
+pub(super) const LONGEST: Duration = Duration::from_secs(2);
 
 pub(super) struct Pause {
     /// When the last pause began.
@@ -55,17 +55,14 @@ mod tests {
     async fn the_pause_doubles_once_per_round_and_retry_after_extends_it() {
         let mut pause = Pause::new();
         let mut lengths = Vec::new();
-        for _ in 0..9 {
+        for _ in 0..7 {
             let sent = Instant::now();
             (0..16).for_each(|_| pause.begin(sent, None));
             let until = pause.until().unwrap();
             lengths.push((until - sent).as_millis());
             tokio::time::sleep_until(until).await;
         }
-        assert_eq!(
-            lengths,
-            [100, 200, 400, 800, 1600, 3200, 6400, 10_000, 10_000]
-        );
+        assert_eq!(lengths, [100, 200, 400, 800, 1600, 2000, 2000]);
         pause.reset();
         let sent = Instant::now();
         pause.begin(sent, None);

@@ -90,6 +90,13 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
     let ContextValue::String(word) = error.get(context)? else {
         return None;
     };
+    // The parser's own error would print it.
+    if word.contains("://") || word.contains("password=") {
+        return Some(Failure::usage(
+            "unexpected URL or password among the arguments",
+            "give it as the value of its option, such as --endpoint, --postgres or --to, in quotes",
+        ));
+    }
     if let Some(option) = misplaced(word, error) {
         let action = format!("put it after the subcommand, as in `quorate queue list {option} …`");
         return Some(Failure::usage(

@@ -73,19 +73,10 @@ pub(crate) struct Database {
     /// Read the database password from the first line of this file.
     #[arg(long, value_name = "FILE")]
     postgres_password_file: Option<PathBuf>,
-    /// A URL without its option. The parser's own error would print the password.
-    #[arg(hide = true)]
-    misplaced: Option<String>,
 }
 
 impl Database {
     fn server(self) -> Result<Server, Failure> {
-        if self.misplaced.is_some() {
-            return Err(Failure::usage(
-                "unexpected argument",
-                "give the database as --postgres URL",
-            ));
-        }
         let connection = self.postgres.unwrap_or_default();
         Ok(Server::new(&connection, self.postgres_password_file)?)
     }

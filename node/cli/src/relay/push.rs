@@ -1,6 +1,6 @@
 //! `quorate push`: posts a queue's messages to an HTTP endpoint.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use quorate_relay::Error;
@@ -45,7 +45,7 @@ pub(crate) struct Args {
     /// CA certificates for verifying the endpoint, instead of the system trust store.
     #[arg(long, value_name = "FILE")]
     to_ca_cert: Option<PathBuf>,
-    /// Maximum number of requests at once. The subscription's order may allow fewer.
+    /// Maximum number of requests at once. Keep it within what the endpoint serves at once.
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=4096))]
     concurrency: u16,
     /// Timeout for each request to the endpoint, including its response.
@@ -59,7 +59,7 @@ pub(crate) struct Args {
 
 impl Args {
     fn settings(&self) -> Result<push::Settings, Error> {
-        let read = |file: &Option<PathBuf>| file.as_deref().map(quorate_tls::secret).transpose();
+        let read = |file: &Option<PathBuf>| file.as_deref().map(read_secret).transpose();
         let secrets = read(&self.secret_file)?.or_else(|| std::env::var(SECRET_VARIABLE).ok());
         let secrets = secrets.as_deref().map(Secrets::parse).transpose()?;
         Ok(push::Settings {
@@ -75,6 +75,16 @@ impl Args {
             secrets: secrets.unwrap_or_default(),
         })
     }
+}
+
+fn read_secret(file: &Path) -> Result<String, Error> {
+    if file.to_string_lossy().starts_with("whsec_") && !file.exists() {
+        return Err(Error::Config(format!(
+            "expected a file, not the secret itself; or set {SECRET_VARIABLE}"
+        )));
+    }
+    let text = Some(quorate_tls::secret(file)?).filter(|text| !text.trim().is_empty());
+    text.ok_or_else(|| Error::Config(format!("{} is empty", file.display())))
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {

@@ -1,0 +1,186 @@
+//! Settles each message by the endpoint's reply.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use quorate_client::{Handled, Job, Outcome};
+use quorate_terms::limits::RESULT_BYTES_MAX;
+use quorate_terms::workflows::STEP_HEADER;
+use serde_json::value::{RawValue, to_raw_value};
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use super::endpoint::Reply;
+use super::history::{History, Postponed};
+use super::pause::{LONGEST, Pause};
+use super::{Settings, headers};
+use crate::Monitor;
+
+/// How much longer than the pause a message waits that is refused again and again. Should it be the
+/// cause, the others are delivered meanwhile.
+const EXTRA_WAIT_MAX: Duration = Duration::from_secs(20);
+
+pub(super) struct Pusher {
+    pub(super) settings: Settings,
+    pause: Mutex<Pause>,
+    history: Mutex<History>,
+    requests: Family<[(&'static str, &'static str); 1], Counter>,
+    is_down: Gauge,
+}
+
+impl Pusher {
+    pub(super) fn new(settings: Settings, monitor: &Monitor) -> Self {
+        Self {
+            settings,
+            pause: Pause::new().into(),
+            history: Mutex::default(),
+            requests: monitor.register("push_requests", "Requests, by what became of the message"),
+            is_down: monitor.register(
+                "push_endpoint_down",
+                "1 if the last request found it unavailable",
+            ),
+        }
+    }
+
+    pub(super) fn paused_until(&self) -> Option<Instant> {
+        self.pause.lock().until()
+    }
+
+    /// Cancels `detach` at a long pause, so that other commands can have the messages.
+    pub(super) async fn handle(
+        self: Arc<Self>,
+        job: Job<Bytes>,
+        detach: CancellationToken,
+    ) -> Handled {
+        if let Some(until) = self.paused_until() {
+            if until > Instant::now() + LONGEST {
+                detach.cancel();
+            }
+            detach.run_until_cancelled(sleep_until(until)).await;
+            // It is leased again, so that the end of a pause keeps to the rate limit.
+            return Outcome::release().into();
+        }
+        let id = headers::webhook_id(&job);
+        let before = self.history.lock().take(&id);
+        let sent = Instant::now();
+        let (outcome, handled) = match self.send(&job, &id, before).await {
+            Reply::Accepted(body, is_text) => {
+                self.history.lock().succeeded();
+                ("acknowledged", accept(&job, &body, is_text))
+            }
+            Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
+            Reply::Declined(reason) if is_step(&job) => ("declined", job.fail(&reason).into()),
+            Reply::Declined(reason) | Reply::Rejected(reason, _) => {
+                tracing::warn!("the message is parked: {reason}");
+                ("parked", Outcome::park(reason).into())
+            }
+            Reply::Truncated(reason) => ("retried", Handled::Fail(reason)),
+            Reply::Failed(reason, after) => {
+                tracing::warn!("the request has failed: {reason}");
+                ("retried", Outcome::Retry { after, reason }.into())
+            }
+            reply => {
+                self.count("postponed");
+                return Outcome::snooze(self.postpone(id, before, &reply, sent)).into();
+            }
+        };
+        self.pause.lock().reset();
+        if self.is_down.set(0) == 1 {
+            tracing::info!("the endpoint is available again");
+        }
+        self.count(outcome);
+        handled
+    }
+
+    fn count(&self, outcome: &'static str) {
+        self.requests.get_or_create(&[("outcome", outcome)]).inc();
+    }
+
+    /// Posts a message, and decides between it and the endpoint where either may be the cause.
+    async fn send(&self, job: &Job<Bytes>, id: &str, before: Postponed) -> Reply {
+        let Settings {
+            endpoint, secrets, ..
+        } = &self.settings;
+        let is_singled_out = || self.history.lock().is_singled_out(before);
+        let blame = || self.history.lock().blame(id) || is_singled_out();
+        let was_alive = before.is_suspect && endpoint.is_alive().await;
+        let headers = headers::of(job, id, secrets);
+        match endpoint.post(headers, job.value.clone()).await {
+            Reply::Unanswered(reason) if (was_alive || endpoint.is_alive().await) && blame() => {
+                Reply::Failed(reason, None)
+            }
+            // A wrong URL, or an ingress without its service, refuses everything.
+            Reply::Rejected(reason, status)
+                if matches!(status.as_u16(), 403 | 404 | 405 | 410)
+                    && !blame()
+                    && endpoint.probe().await == Some(status) =>
+            {
+                Reply::Denied(reason, None)
+            }
+            Reply::Denied(reason, after) if is_singled_out() => {
+                // Its next denial must count too, even if no other message comes.
+                self.history.lock().put(id.into(), before);
+                Reply::Failed(reason, after)
+            }
+            reply => reply,
+        }
+    }
+
+    /// Pauses delivery if the endpoint seems to be the cause. Returns how long the message waits.
+    fn postpone(&self, id: String, before: Postponed, reply: &Reply, sent: Instant) -> Duration {
+        let (reason, retry_after) = reply.failure();
+        let mut history = self.history.lock();
+        let mut pause = self.pause.lock();
+        if !(matches!(reply, Reply::Busy(..)) && history.is_singled_out(before)) {
+            pause.begin(sent, retry_after);
+            if self.is_down.set(1) == 0 {
+                tracing::warn!("delivery is paused, because the endpoint is unavailable: {reason}");
+            }
+        }
+        let paused = pause.until().map(|until| until - Instant::now());
+        let wait = paused.max(retry_after).unwrap_or_default();
+        if matches!(reply, Reply::Unreachable(_)) {
+            return wait;
+        }
+        history.postpone(id, before.times + 1, matches!(reply, Reply::Unanswered(_)));
+        wait + Duration::from_secs((1 << before.times.min(8)) - 1).min(EXTRA_WAIT_MAX)
+    }
+}
+
+fn is_step(job: &Job<Bytes>) -> bool {
+    job.meta.header(STEP_HEADER).is_some()
+}
+
+/// Acknowledges a message with the response as its result.
+fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Handled {
+    if body.is_empty() || job.meta.id.is_empty() {
+        return ().into();
+    }
+    match result_of(body, is_text) {
+        Some(result) => job.result(&result).into(),
+        // The workflow must not continue with a wrong result.
+        None if is_step(job) => Outcome::park(format!(
+            "the step has succeeded, but its response is not text of at most {RESULT_BYTES_MAX} bytes"
+        ))
+        .into(),
+        None => ().into(),
+    }
+}
+
+/// JSON stays as it is, and other text becomes a string. Servers often declare JSON as text, but a
+/// bare number there may be an id.
+fn result_of(body: &[u8], is_text: bool) -> Option<Box<RawValue>> {
+    let text = str::from_utf8(body)
+        .ok()
+        .filter(|text| text.len() <= RESULT_BYTES_MAX)?;
+    let text = text.trim_start_matches('\u{feff}');
+    let json = RawValue::from_string(text.into()).ok();
+    let json = json.filter(|json| !is_text || json.get().starts_with(['{', '[', '"']));
+    let result = json.or_else(|| to_raw_value(text).ok());
+    result.filter(|json| json.get().len() <= RESULT_BYTES_MAX)
+}
