@@ -117,7 +117,8 @@ impl WorkflowWorker {
         self
     }
 
-    /// See [`Worker::prefetch`].
+    /// See [`Worker::prefetch`]. Default 0, because a run that is released unopened counts as
+    /// interrupted.
     pub fn prefetch(mut self, runs: u32) -> Self {
         self.worker = self.worker.prefetch(runs);
         self

@@ -51,9 +51,6 @@ pub const LONG_ROW_BYTES: usize = 4096;
 /// A run without unread signals accepts one of this size beyond the byte quota.
 pub const SIGNAL_RESERVE_BYTES: u64 = 4096;
 
-/// How many such signals a run accepts from other partitions, whose outboxes they would hold up.
-pub const RELAYED_SIGNALS_RESERVE: u64 = 16;
-
 /// Once an entry has copied this many bytes of a namespace's inputs into journals, it postpones
 /// further commands for its runs.
 pub const ENTRY_INPUT_BYTES: u64 = 8 << 20;

@@ -7,7 +7,8 @@ use std::str::FromStr;
 pub const RUN_HEADER: &str = "quorate-run";
 /// The header of a step's message that names the step, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
-/// The header of a child's message from which the child derives its step ids and random values.
+/// The header with a step's id, if its message is a child's or has another id. A child derives its
+/// step ids and random values from it.
 pub const SEED_HEADER: &str = "quorate-seed";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";

@@ -232,11 +232,8 @@ impl Replay {
                 }
                 _ => StepResult::Retry(text, None),
             };
-            // After a failed requirement, the step may still run out of attempts.
+            // A failed requirement is the step's own verdict, like an exception.
             let has_returned = !matches!(result, StepResult::Conflict(_));
-            if let Some(step) = self.step_mut(completion.op) {
-                step.may_have_returned = true;
-            }
             self.conclude_attempt(completion.op, result, has_returned);
             return true;
         }

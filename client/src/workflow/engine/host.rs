@@ -22,7 +22,7 @@ const ARGUMENT_BYTES_SHOWN: usize = 256;
 const CONFLICTS_MAX: u32 = 20;
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
 /// A cancelled run that issues this many operations is ignoring the cancellation in a loop.
-const REJECTIONS_MAX: u64 = 100_000;
+const REJECTIONS_MAX: u64 = 100;
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
@@ -80,6 +80,7 @@ impl Replay {
                 duration_ms: duration.map(millis),
                 is_recorded: false,
                 deadline_ms: None,
+                closes_ms: 0,
             })
         };
         let kind = match action {
@@ -92,6 +93,12 @@ impl Replay {
             Action::Event(timeout) => wait(Some(name.into()), timeout, 0),
         };
         self.last_op += 1;
+        if let OpKind::Wait(Wait {
+            event: Some(event), ..
+        }) = &kind
+        {
+            self.waiters.insert((event.clone(), self.last_op));
+        }
         self.by_name.insert(full_name.clone(), self.last_op);
         self.ops.insert(
             self.last_op,
@@ -108,6 +115,7 @@ impl Replay {
         *count += 1;
         let name = format!("{base}#{count}");
         if self.is_cancelled {
+            self.has_seen_cancel = true;
             self.rejections += 1;
             if self.rejections < REJECTIONS_MAX {
                 return Err(Rejection::Cancelled);
@@ -156,6 +164,7 @@ impl Replay {
                     &meta.key,
                 ]));
             }
+            let has_seed = *is_child || !meta.id.is_empty();
             if meta.id.is_empty() {
                 meta.id.clone_from(&id);
             }
@@ -167,7 +176,7 @@ impl Replay {
             meta.headers
                 .push((STEP_HEADER.into(), name.to_owned().into()));
             meta.headers
-                .extend(is_child.then(|| (SEED_HEADER.into(), id.clone().into())));
+                .extend(has_seed.then(|| (SEED_HEADER.into(), id.clone().into())));
         }
         Step {
             fingerprint: hashed,
@@ -234,15 +243,25 @@ impl Replay {
         self.identity.random(&self.last_result, kind, *count)
     }
 
+    /// What an ending amounts to in a cancelled run. A child that has done all its work and has no
+    /// undo still returns, because only then does its parent undo it.
+    pub(super) fn after_cancel(&self, ending: Ending) -> Ending {
+        match ending {
+            Ending::Return(_)
+                if self.is_child && self.to_undo.is_empty() && !self.has_seen_cancel =>
+            {
+                ending
+            }
+            Ending::Return(_) | Ending::Restart(_) if self.is_cancelled => Ending::Cancelled,
+            other => other,
+        }
+    }
+
     pub(super) fn end(&mut self, ending: Ending) {
         if self.is_stopped {
             return;
         }
-        let ending = if self.is_cancelled {
-            ending.cancelled()
-        } else {
-            ending
-        };
+        let ending = self.after_cancel(ending);
         let too_large = match &ending {
             Ending::Return(value) => oversize("the run's result", value),
             Ending::Restart(value) => oversize("the input of the restart", value),

@@ -135,13 +135,3 @@ pub enum Ending {
     /// It raised any other error. The run is retried, and then parked.
     Bug(String),
 }
-
-impl Ending {
-    /// What it amounts to in a cancelled run, whether or not the code has noticed that.
-    pub(super) fn cancelled(self) -> Self {
-        match self {
-            Self::Return(_) | Self::Restart(_) => Self::Cancelled,
-            other => other,
-        }
-    }
-}

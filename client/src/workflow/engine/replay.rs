@@ -73,12 +73,14 @@ impl Replay {
             waiters: BTreeSet::new(),
             signals: BTreeMap::new(),
             follows_wait: false,
-            new_waits_ms: None,
+            applied_ms: 0,
             notes: VecDeque::new(),
             now_ms: start.time_ms,
             last_result: String::new(),
             draws: [0; 2],
             is_cancelled: false,
+            has_seen_cancel: false,
+            is_child: !start.name.is_empty(),
             rejections: 0,
             cancels_waits: false,
             ending: None,
@@ -129,14 +131,14 @@ impl Replay {
             if !is_among_waits
                 && let Some(event) = self
                     .cancel_wait()
-                    .or_else(|| self.take_early_signal())
-                    .or_else(|| self.expire_wait())
+                    .or_else(|| self.end_wait())
                     .or_else(|| self.begin_undo())
             {
                 return Some(event);
             }
             let entry = self.pending.pop_front()?;
             self.follows_wait = is_wait(&entry);
+            self.applied_ms = entry.time_ms;
 
             if let Some(event) = self.apply(entry) {
                 return Some(event);
@@ -162,6 +164,7 @@ impl Replay {
         result: Resolution,
     ) -> Option<Event> {
         self.now_ms = self.now_ms.max(time_ms);
+        self.has_seen_cancel |= result == Resolution::Cancelled;
         self.last_result = name;
         self.draws = [0; 2];
         self.ending.is_none().then_some(Event::Resolved(id, result))
@@ -177,7 +180,7 @@ impl Replay {
             self.count(&entry);
         }
         match entry.kind() {
-            Kind::Signal => return self.on_signal(entry),
+            Kind::Signal => self.on_signal(entry),
             Kind::Waiting => return self.on_waiting(&entry),
             Kind::Returned | Kind::Rejected | Kind::Missing => return self.on_outcome(entry),
             Kind::StepDone
@@ -193,7 +196,7 @@ impl Replay {
             Kind::Cancel => {
                 self.now_ms = self.now_ms.max(entry.time_ms);
                 self.is_cancelled = true;
-                self.ending = self.ending.take().map(Ending::cancelled);
+                self.ending = self.ending.take().map(|ending| self.after_cancel(ending));
                 self.cancels_waits = true;
             }
             Kind::Resume | Kind::Parked => self.on_resume(&entry),
@@ -223,8 +226,11 @@ impl Replay {
 
     /// Checks a note against what this replay has derived.
     fn on_note(&mut self, entry: &JournalEntry) {
+        // A bug withdraws its waits. The corrected code may end them before it reaches the cancel.
+        let is_abandoned = self.is_cancelled && entry.kind() == JournalKind::Withdrawn;
         let is_same = |note: &JournalEntry| {
-            (note.kind, &note.name, note.link) == (entry.kind, &entry.name, entry.link)
+            note.name == entry.name
+                && (is_abandoned || (note.kind, note.link) == (entry.kind, entry.link))
         };
         let found = self.notes.iter().position(is_same);
         self.lacks_patch |=

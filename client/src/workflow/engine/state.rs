@@ -82,6 +82,9 @@ pub(super) struct Wait {
     /// Whether its `Waiting` entry was applied. Only then does it count.
     pub(super) is_recorded: bool,
     pub(super) deadline_ms: Option<u64>,
+    /// If it has a deadline: signals from this time on came after it. That is before the deadline
+    /// if a sleep was over when it began.
+    pub(super) closes_ms: u64,
 }
 
 /// The result of a local step that is not recorded yet.
@@ -124,14 +127,14 @@ pub(super) struct Replay {
     /// By step name, the mismatch to report if that name repeats.
     pub(super) changed_arguments: BTreeMap<String, String>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
-    /// The recorded waits, by event.
+    /// The waits, by event.
     pub(super) waiters: BTreeSet<(String, OpId)>,
     /// The unread signals, by event.
     pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
     /// Whether the last applied entry began a wait.
     pub(super) follows_wait: bool,
-    /// When the last wait for an event began, if an unread signal may still match one.
-    pub(super) new_waits_ms: Option<u64>,
+    /// The time of that entry.
+    pub(super) applied_ms: u64,
     /// Entries that only confirm what the journal implies. They go with the next record.
     pub(super) notes: VecDeque<JournalEntry>,
 
@@ -142,6 +145,9 @@ pub(super) struct Replay {
     pub(super) draws: [u64; 2],
 
     pub(super) is_cancelled: bool,
+    /// Whether the code has learnt of that.
+    pub(super) has_seen_cancel: bool,
+    pub(super) is_child: bool,
     /// The operations that were refused because of the cancellation.
     pub(super) rejections: u64,
     /// Whether a wait may still have to learn of the cancellation.

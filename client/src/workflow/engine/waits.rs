@@ -1,7 +1,5 @@
 //! Applies the entries of sleeps, events and signals.
 
-use std::collections::VecDeque;
-
 use bytes::Bytes;
 use quorate_proto::v1::{JournalEntry, JournalKind};
 use quorate_simpoint::{Bug, planted};
@@ -22,8 +20,50 @@ impl Replay {
         self.resolve(id, name, self.now_ms, Resolution::Cancelled)
     }
 
-    /// A wait expires just before the first entry that is stamped at or after its deadline.
-    pub(super) fn expire_wait(&mut self) -> Option<Event> {
+    /// Ends the wait whose signal or deadline came first. If that signal is for a wait which is not
+    /// recorded yet, the others stay open until it is.
+    pub(super) fn end_wait(&mut self) -> Option<Event> {
+        let due = self.due_wait();
+        let Some((signal, id)) = self.first_awaited_signal() else {
+            return self.expire(due?);
+        };
+        // A sleep that is awaited again may have no time left. Its branch then wins by its order.
+        let is_first = |due: &OpId| {
+            self.wait(*due).is_some_and(|wait| {
+                let is_spent = wait.event.is_none() && wait.deadline_ms < Some(wait.closes_ms);
+                wait.closes_ms <= signal.time_ms || is_spent && *due < id
+            })
+        };
+        if let Some(due) = due.filter(is_first) {
+            return self.expire(due);
+        }
+        self.wait(id).filter(|wait| wait.is_recorded)?;
+        let event = signal.name.clone();
+        let unread = self.signals.get_mut(&event)?;
+        let signal = unread.pop_front()?;
+        if unread.is_empty() {
+            self.signals.remove(&event);
+        }
+        self.receive(id, self.applied_ms, signal)
+    }
+
+    fn wait(&self, id: OpId) -> Option<&Wait> {
+        match &self.ops.get(&id)?.kind {
+            OpKind::Wait(wait) => Some(wait),
+            OpKind::Step(_) => None,
+        }
+    }
+
+    fn first_awaited_signal(&self) -> Option<(&JournalEntry, OpId)> {
+        let awaited = self.signals.iter().filter_map(|(event, unread)| {
+            let (awaited, id) = self.waiters.range((event.clone(), 0)..).next()?;
+            Some((unread.front().filter(|_| awaited == event)?, *id))
+        });
+        awaited.min_by_key(|(signal, _)| signal.number)
+    }
+
+    /// A wait is due just before the first entry that is stamped at or after its deadline.
+    fn due_wait(&self) -> Option<OpId> {
         let (deadline_ms, id) = *self.deadlines.first()?;
         let is_due = match self.pending.front() {
             Some(next) if !self.is_live && planted(Bug::ReplayBreaksTiesLate) => {
@@ -32,27 +72,27 @@ impl Replay {
             Some(next) if !planted(Bug::ReplayUsesCurrentTime) => deadline_ms <= next.time_ms,
             _ => deadline_ms <= self.clock_ms,
         };
-        let op = is_due.then(|| self.close(id))??;
-        self.notes
-            .push_back(new_entry(JournalKind::Elapsed, &op.name));
-        let resolution = match op.kind {
-            OpKind::Wait(wait) if wait.event.is_some() => Resolution::TimedOut,
-            _ => json(Bytes::new()),
-        };
-        self.resolve(id, op.name, deadline_ms, resolution)
+        is_due.then_some(id)
     }
 
-    pub(super) fn on_signal(&mut self, signal: JournalEntry) -> Option<Event> {
-        let event = signal.name.clone();
+    fn expire(&mut self, id: OpId) -> Option<Event> {
+        let wait = self.wait(id)?;
+        let deadline_ms = wait.deadline_ms?;
+        let resolution = match wait.event {
+            Some(_) => Resolution::TimedOut,
+            None => json(Bytes::new()),
+        };
+        let name = self.close(id)?.name;
+        self.notes.push_back(new_entry(JournalKind::Elapsed, &name));
+        self.resolve(id, name, deadline_ms, resolution)
+    }
+
+    pub(super) fn on_signal(&mut self, signal: JournalEntry) {
         self.unread = (self.unread.0 + 1, self.unread.1 + size(&signal));
-        let first = self.waiters.range((event.clone(), 0)..).next();
-        match first.filter(|(awaited, _)| *awaited == event) {
-            Some((_, id)) => self.receive(*id, signal.time_ms, signal),
-            None => {
-                self.signals.entry(event).or_default().push_back(signal);
-                None
-            }
-        }
+        self.signals
+            .entry(signal.name.clone())
+            .or_default()
+            .push_back(signal);
     }
 
     fn receive(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
@@ -88,37 +128,14 @@ impl Replay {
         };
         self.deadlines
             .extend(wait.deadline_ms.map(|deadline_ms| (deadline_ms, id)));
-        match wait.event.clone() {
-            Some(event) => {
-                self.waiters.insert((event, id));
-                self.new_waits_ms = Some(entry.time_ms);
-            }
-            None => self.check_sleep(id, entry),
+        wait.closes_ms = match entry.fingerprint {
+            0 => entry.time_ms.saturating_add(entry.duration_ms().max(1)),
+            until_ms => until_ms,
+        };
+        if wait.event.is_none() {
+            self.check_sleep(id, entry);
         }
         None
-    }
-
-    /// Gives new waits the signals that came before them, in the order of their arrival. A
-    /// `sleep_until` that was over before a signal arrived goes first.
-    pub(super) fn take_early_signal(&mut self) -> Option<Event> {
-        let recorded_ms = self.new_waits_ms?;
-        let available = self.waiters.iter().filter_map(|(event, id)| {
-            let signal = self.signals.get(event)?.front()?;
-            Some((signal.number, *id, signal.time_ms, event))
-        });
-        let Some((_, id, arrived_ms, event)) = available.min() else {
-            self.new_waits_ms = None;
-            return None;
-        };
-        let was_over = |wait: &Wait| wait.is_recorded && (1..=arrived_ms).contains(&wait.until_ms);
-        if self
-            .waits()
-            .any(|(.., wait)| was_over(wait) && wait.deadline_ms <= Some(recorded_ms))
-        {
-            return None;
-        }
-        let signal = self.signals.get_mut(event).and_then(VecDeque::pop_front)?;
-        self.receive(id, recorded_ms, signal)
     }
 
     /// Sleeps have no names, so only the duration shows that one was inserted.

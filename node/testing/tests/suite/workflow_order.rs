@@ -46,6 +46,37 @@ async fn a_cancel_during_the_last_step_undoes_it() -> Result<(), Error> {
     Ok(())
 }
 
+#[tokio::test]
+async fn a_parent_undoes_a_child_whose_last_step_outlasts_the_cancel() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    create(&client, "bank").await?;
+    let bank = client.queue::<u32>("bank");
+    let queue = bank.clone();
+    let child = client.workflow("pay", move |run: Run, cents: u32| async move {
+        run.call(&queue, cents).await
+    });
+    child.create(&QueueSpec::new()).await?;
+    let calls = Calls::default();
+    let own = calls.clone();
+    let kid = child.clone();
+    let parent = client.workflow("w", move |run: Run, (): ()| async move {
+        run.child(&kid, 5).id("k").undo(own.step("refund")).await
+    });
+    suspend(&parent).await?;
+    let _child = child.worker().start();
+    await_suspension(&child, "k").await?;
+    parent.cancel("a").await?;
+    suspend(&parent).await?;
+    let _workers = (
+        parent.worker().start(),
+        bank.worker().start(async |_: Job<u32>| {}),
+    );
+    assert_eq!(state(&parent, "a").await?, RunState::Cancelled);
+    assert_eq!(calls.all(), ["refund 5"]);
+    Ok(())
+}
+
 /// Without the fix, the workflow has a bug after its first step.
 fn buggy(client: &Client, calls: &Calls, is_fixed: bool) -> Workflow<(), u32> {
     let calls = calls.clone();
@@ -168,6 +199,70 @@ async fn early_signals_and_a_past_deadline_end_their_waits_in_the_order_of_time(
     workflow.signal("a", "checkout", &4).await?;
     let _worker = workflow.worker().replay_always().start();
     assert_eq!(workflow.result("a").await?, [1, 2, 3, 0]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_listener_gets_all_signals_that_came_before_the_end_of_its_rival() -> Result<(), Error> {
+    for (is_waiting, checks_out) in [(false, true), (true, true), (true, false)] {
+        let cluster = TestCluster::start().await;
+        let workflow = cluster
+            .client()
+            .workflow("w", |run: Run, (): ()| async move {
+                let mut items = Vec::new();
+                let collect = async {
+                    loop {
+                        items.push(run.event::<u32>("add", None).await?);
+                    }
+                };
+                let checkout = run.event::<()>("checkout", None);
+                run.any([collect.boxed(), checkout.boxed(), run.sleep(DAY).boxed()])
+                    .await?;
+                Ok(items)
+            });
+        workflow.start(Message::new(()).id("a")).await?;
+        if is_waiting {
+            suspend(&workflow).await?;
+        }
+        for item in 1..=3 {
+            workflow.signal("a", "add", &item).await?;
+        }
+        match checks_out {
+            true => drop(workflow.signal("a", "checkout", &()).await?),
+            false => cluster.advance(2 * DAY).await,
+        }
+        workflow.signal("a", "add", &4).await?;
+        let _worker = workflow.worker().replay_always().start();
+        assert_eq!(workflow.result("a").await?, [1, 2, 3]);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_with_a_chosen_id_has_an_idempotency_key_of_its_own() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    create(&client, "bank").await?;
+    let bank = client.queue::<u32>("bank");
+    let mut consumer = bank.consumer().attach().await?;
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.call(&bank, 1).id("order-7").await?;
+        run.call(&bank, 2).id("order-7").await
+    });
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    let first = consumer.next().await.expect("a step")?;
+    let key = first.idempotency_key();
+    client.queues().delete("bank").await?;
+    assert_eq!(state(&workflow, "a").await?, RunState::Parked);
+    create(&client, "bank").await?;
+    workflow.resume("a").await?;
+    let mut consumer = client.queue::<u32>("bank").consumer().attach().await?;
+    for is_repeat in [true, false] {
+        let step = consumer.next().await.expect("a step")?;
+        assert_eq!(step.idempotency_key() == key, is_repeat);
+        step.ack().await?;
+    }
     Ok(())
 }
 

@@ -134,7 +134,7 @@ impl Run {
                 )));
             }
             Then::Park | Then::Retry if has_command => return Ok(Some((Outcome::Release, 0))),
-            Then::Complete if has_command && self.has(EntryKind::Cancel) => {
+            Then::Complete | Then::Restart if has_command && self.has(EntryKind::Cancel) => {
                 return Ok(Some((Outcome::Release, 0)));
             }
             Then::Retry => return Ok(Some((Outcome::Retry, 0))),

@@ -171,7 +171,7 @@ fn conclude<S: Store>(
         // A cancel or resume that the worker has not seen would have redriven the parked run.
         Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
         // A confirmed cancel wins, so the next worker undoes the steps.
-        Then::Complete if has_unseen_command && journal.header.is_cancelled => {
+        Then::Complete | Then::Restart if has_unseen_command && journal.header.is_cancelled => {
             Some((Outcome::Release, 0))
         }
         Then::Park => {

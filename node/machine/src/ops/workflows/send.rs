@@ -11,7 +11,7 @@ use quorate_terms::workflows::{RunState, VALUE_BYTES_MAX, implicit_id};
 use super::require_workflow;
 use crate::command::{Address, AddressKind, Entry, EntryKind};
 use crate::error::Stop;
-use crate::limits::{RELAYED_SIGNALS_RESERVE, SIGNAL_RESERVE_BYTES, STEPS_RESERVE_BYTES};
+use crate::limits::{SIGNAL_RESERVE_BYTES, STEPS_RESERVE_BYTES};
 use crate::message::Message;
 use crate::ops::consume::cancel;
 use crate::ops::partitioned::split;
@@ -216,10 +216,7 @@ fn send_signal<S: Store>(
         )?;
     }
     // Waiting runs can fill the quota, and each may need a signal to finish.
-    let may_be_awaited = match can_refuse {
-        true => header.is_some_and(|it| it.records > 0 && it.unread == 0),
-        false => header.is_none_or(|it| it.unread < RELAYED_SIGNALS_RESERVE),
-    };
+    let may_be_awaited = header.is_some_and(|it| it.records > 0 && it.unread == 0);
     if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
         check_quota(tx, run.queue, &signal, !can_refuse)?;
     }

@@ -122,7 +122,7 @@ fn run_does_not_suspend_or_park_past_an_entry_that_it_has_not_seen() {
 
 #[test]
 fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen() {
-    for then in [Then::Complete, Then::Retry] {
+    for then in [Then::Complete, Then::Restart, Then::Retry] {
         let mut cluster = cluster();
         cluster.start("a", "");
         let record = cluster.record("a", then);
@@ -131,6 +131,7 @@ fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen(
             .expect("it is unfinished");
         cluster.ok(0, recording(0, record));
         assert_eq!(cluster.state("a"), RunState::Running);
+        assert_eq!(cluster.details(0, FLOW, "a").end, 2);
     }
 }
 

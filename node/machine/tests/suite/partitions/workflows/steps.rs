@@ -5,7 +5,6 @@ use quorate_machine::command::{
     Address, AddressKind, Attach, CreateSub, Entry, Op, Outcome, Purge, PutNamespace, Quotas,
     Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
 };
-use quorate_machine::limits::RELAYED_SIGNALS_RESERVE;
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, State};
 use quorate_machine::reply::Refusal;
@@ -355,7 +354,7 @@ fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
 
 #[test]
 fn relayed_starts_and_signals_have_a_bounded_reserve() {
-    for (mib, runs, signals) in [(2, 2, 20), (18, 1, RELAYED_SIGNALS_RESERVE)] {
+    for (mib, runs, signals) in [(2, 2, 20), (18, 1, 1)] {
         let mut cluster = beyond_the_quota(mib);
         for _ in 0..20 {
             cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
