@@ -7,6 +7,7 @@ use tokio_postgres::Transaction;
 use tokio_postgres::types::Type;
 
 use crate::codec::Codec;
+use crate::core::Core;
 use crate::error::Error as ClientError;
 use crate::message::{Message, Meta};
 use crate::queue::Queue;
@@ -49,6 +50,7 @@ pub mod outbox {
         let content_type = queue.codec.content_type();
         insert(
             transaction,
+            queue.core(),
             queue.name(),
             content_type,
             Message { value, meta },
@@ -68,7 +70,15 @@ pub mod outbox {
     ) -> Result<RunId, Error> {
         let message = workflow.encode_start(input.into())?;
         let run = RunId::from(&message.meta.id).key(message.meta.key.clone());
-        insert(transaction, workflow.name(), JSON, message, None).await?;
+        insert(
+            transaction,
+            workflow.queue().core(),
+            workflow.name(),
+            JSON,
+            message,
+            None,
+        )
+        .await?;
         Ok(run)
     }
 
@@ -94,6 +104,7 @@ pub mod outbox {
         let target = Some((&*run.id, &*event));
         insert(
             transaction,
+            workflow.queue().core(),
             workflow.name(),
             JSON,
             Message { value, meta },
@@ -134,6 +145,7 @@ fn as_text(bytes: &[u8]) -> Option<&str> {
 /// Inserts a message, or a signal for a run and an event.
 async fn insert(
     transaction: &Transaction<'_>,
+    core: &Core,
     queue: &str,
     content_type: &str,
     Message { value, meta }: Message<Bytes>,
@@ -141,10 +153,11 @@ async fn insert(
 ) -> Result<(), Error> {
     const INSERT: &str = "
         INSERT INTO quorate_outbox (
-            queue, key, body, body_bytes, content_type, id, subject, headers, priority, delay, run, event
+            queue, key, body, body_bytes, content_type, id, subject, headers, priority, delay, run, event,
+            namespace
         ) VALUES (
             $1, nullif($2, ''), $3, $4, $5, nullif($6, ''), nullif($7, ''), nullif($8, '{}')::jsonb,
-            nullif($9, 0), $10 * interval '1 second', $11, $12
+            nullif($9, 0), $10 * interval '1 second', $11, $12, coalesce(nullif($13, ''), 'default')
         )";
     let unsupported = |what: &str| ClientError::Config(format!("the outbox cannot store {what}"));
     if meta.ttl.is_some() || meta.deliver_at.is_some() {
@@ -177,6 +190,7 @@ async fn insert(
         ),
         (&run as _, Type::TEXT),
         (&event as _, Type::TEXT),
+        (&core.calls.base() as _, Type::TEXT),
     ];
     transaction.execute_typed(INSERT, &parameters).await?;
     Ok(())

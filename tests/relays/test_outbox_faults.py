@@ -148,6 +148,15 @@ def test_rows_wait_at_a_quota(commands, database, relay):
     assert commands.run("receive", "orders", "--count=30", "--body").split() == list(map(str, range(1, 31)))
 
 
+def test_a_row_that_exceeds_the_whole_quota_holds_only_its_key(commands, database, relay):
+    orders = commands.create("orders")
+    commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=1MiB")
+    database.insert("orders", key="a", body="1" * (2 << 20))
+    database.insert("orders", key="b", body="2")
+    database.await_rows(1)
+    assert values(orders) == [2]
+
+
 def test_a_shard_that_is_down_delays_only_its_partition(database, tmp_path):
     with ShardDown.running(3) as layout:
         endpoints = [node.client for node in layout.cluster.nodes]

@@ -97,6 +97,7 @@ def test_bytes_in_the_text_column_are_refused(database):
         ({"headers": '{"a": {}}'}, '"a" must be text'),
         ({"headers": json.dumps({"a": "x" * 500_000})}, "headers exceed"),
         ({"priority": -1}, "priority"),
+        ({"namespace": "other"}, 'the namespace "other"'),
         ({"priority": 1}, "priorit"),
         ({"delay": "178000000 years"}, "deliver_at"),
     ],

@@ -171,6 +171,15 @@ def test_it_is_not_ready_without_a_cluster(commands, endpoint):
     until("readiness", lambda: relay.get("/readyz")[0] == 200)
 
 
+def test_a_rejected_message_holds_up_later_ones_if_the_subscription_blocks(commands, endpoint):
+    queue = commands.create("q", *QUICK, "--on-exhausted=block")
+    endpoint.respond = lambda request: Response(400 if request.value == 0 else 200)
+    queue.publish_many(quorate.Message(number, key="a" if number < 2 else "b") for number in range(3))
+    push(commands, endpoint)
+    parked(queue)
+    assert "is parked; waiting behind it: 1" in commands.run("explain", "q")
+
+
 def test_a_message_that_hangs_its_handler_is_parked(commands, endpoint):
     queue, over = commands.create("q", *QUICK), threading.Event()
     endpoint.respond = lambda _: over.wait(PATIENCE) and None
@@ -256,6 +265,16 @@ def test_an_unreliable_endpoint_loses_and_reorders_nothing(commands, endpoint):
     assert accepted == {key: list(range(key, 300, 20)) for key in range(20)}
 
 
+def test_a_backlog_that_exceeds_the_quota_drains_without_its_results(commands, endpoint):
+    queue = commands.create("q", "--keep-status=1h")
+    queue.publish_many(quorate.Message("x" * 10_000, id=str(number)) for number in range(50))
+    commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=100KiB")
+    endpoint.respond = lambda _: Response(200, b'"%s"' % (b"x" * 50_000))
+    push(commands, endpoint)
+    drained(queue)
+    assert len(endpoint.requests) == 50
+
+
 def test_a_stop_waits_for_open_requests(commands, endpoint):
     queue = commands.create("q")
     queue.publish(1)
@@ -308,11 +327,13 @@ def test_the_certificate_of_the_endpoint_is_verified(commands, endpoint, tmp_pat
 
 def test_mistakes_end_the_command_with_their_cause(commands, endpoint):
     commands.create("orders")
+    commands.create("lossy", "--auto-ack")
     commands.run("workflow", "create", "checkout")
     to = f"--to={endpoint.url}"
     for arguments, cause in [
         (["ordres", to], "orders"),
         (["orders", to, "--sub=nothing"], "UNKNOWN_SUBSCRIPTION"),
+        (["lossy", to], "would lose"),
         (["checkout", to], "workflow"),
         (["orders", f"--to=localhost:{endpoint.port}"], "http://"),
         (["orders", to, "--secret-file", commands.file("a", "whsec_s3cret!")], "Base64"),

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_terms::workflows::STEP_HEADER;
+use quorate_terms::workflows::{SEED_HEADER, STEP_HEADER};
 
 use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
@@ -121,13 +121,15 @@ impl<T> Delivery<T> {
     /// from that of any other. Unlike the message's id, it always exists and is never reused.
     pub fn idempotency_key(&self) -> String {
         let id = &self.meta.id;
-        let is_uuid = id.split('-').map(str::len).eq([8, 4, 4, 4, 12]);
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
         let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
         match self.meta.header(STEP_HEADER) {
             // A workflow may publish a step again.
-            Some(step) if is_uuid => format!("{place}/{}/{id}", String::from_utf8_lossy(step)),
+            Some(_) if !id.is_empty() => {
+                let step = self.meta.header(SEED_HEADER).unwrap_or(id.as_bytes());
+                format!("{place}/{}", String::from_utf8_lossy(step))
+            }
             _ => {
                 let partition = self.partition().unwrap_or(0);
                 format!(

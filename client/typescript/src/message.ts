@@ -77,6 +77,7 @@ export type Source = readonly [queue: string, subscription: string];
 
 const EVENT = 'quorate-event';
 const STEP = 'quorate-step';
+const SEED = 'quorate-seed';
 const TIMEOUT = 'quorate-timeout';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
@@ -188,12 +189,11 @@ export abstract class Message<T = unknown> {
     const [position, , , publishedAt, , , id, , , headers] = this.#fields;
     const namespace = this.held()[0].callNow<string>('namespace', null).value;
     const place = `${namespace}/${queue}/${subscription}`;
-    const step = headers.find(([name]) => name === STEP);
-    const lengths = id.split('-').map((part) => Buffer.byteLength(part));
-    // A workflow may publish a step again, with the same UUID.
-    return step && lengths.join() === '8,4,4,4,12'
-      ? `${place}/${Buffer.from(this.#blob(step[1])).toString()}/${id}`
-      : `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+    if (!id || !headers.some(([name]) => name === STEP))
+      return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+    // A workflow may publish a step again.
+    const seed = headers.find(([name]) => name === SEED);
+    return `${place}/${seed ? Buffer.from(this.#blob(seed[1])).toString() : id}`;
   }
 
   #blob(blob: string | Span): string | Uint8Array {

@@ -59,6 +59,10 @@ function queueOf<I, O>(workflow: Workflow<I, O>): Queue<I> {
   return workflow instanceof Workflow ? workflow.queue : check.expected('workflow', 'a Workflow');
 }
 
+function place<T>(queue: Queue<T>): Row {
+  return { queue: queue.name, namespace: queue.engine.callNow<string>('namespace', null).value };
+}
+
 function messageRow<T>(queue: Queue<T>, value: T, options: unknown): Row {
   if (!(queue instanceof Queue)) check.expected('queue', 'a Queue');
   const packer = new Packer();
@@ -76,7 +80,7 @@ function messageRow<T>(queue: Queue<T>, value: T, options: unknown): Row {
   ]);
   const [body, type] = [unpack(packer, wire.body), queue.codec.contentType];
   return {
-    queue: queue.name,
+    ...place(queue),
     key: key || undefined,
     ...(type === JSON_TYPE && isText(body) ? { body: body.toString() } : { body_bytes: body }),
     content_type: type,
@@ -153,7 +157,7 @@ export const outbox = {
     const packer = new Packer();
     const [id, key] = named(run, packer) as [string, Span | null];
     await insert(connection, 'quorate_outbox', {
-      queue: queueOf(workflow).name,
+      ...place(queueOf(workflow)),
       key: asText(unpack(packer, key), 'key') || undefined,
       body: encodeJson(value ?? null, 'the signal', VALUE_BYTES_MAX),
       content_type: JSON_TYPE,

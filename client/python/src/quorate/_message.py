@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 E = TypeVar("E")
 EVENT = "quorate-event"
 STEP = "quorate-step"
+SEED = "quorate-seed"
 TIMEOUT = "quorate-timeout"
 
 
@@ -171,10 +172,10 @@ class Received(BaseMessage[T]):
         """
         namespace = self._source._link.post("namespace", "null").value()
         place = f"{namespace}/{self.queue}/{self.subscription}"
-        steps = [value for name, value in self._row[9] if name == STEP]
-        # A workflow may publish a step again, with the same UUID.
-        if steps and [len(part) for part in self.id.encode().split(b"-")] == [8, 4, 4, 4, 12]:
-            return f"{place}/{self._bytes(steps[0]).decode(errors='replace')}/{self.id}"
+        headers = dict(reversed(self._row[9]))
+        if STEP in headers and self.id:  # a workflow may publish a step again
+            step = self._bytes(headers[SEED]).decode(errors="replace") if SEED in headers else self.id
+            return f"{place}/{step}"
         return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
 
     @property

@@ -161,6 +161,12 @@ def _workflow_name(workflow: BaseWorkflow[Any, Any]) -> str:
     return workflow.name
 
 
+def _namespace(queue: Any) -> str:
+    link = getattr(queue, "_core", queue)._link
+    link.renew()
+    return str(link.post("namespace", "null").value())
+
+
 def message(queue: BaseQueue[Any], value: object, options: Mapping[str, Any]) -> Row:
     name, data = queue_name(queue), bytearray()
     wire = outgoing(queue._codec, value, options, data)
@@ -183,6 +189,7 @@ def message(queue: BaseQueue[Any], value: object, options: Mapping[str, Any]) ->
             readable = _as_text("the body", body)
     columns = {
         "queue": name,
+        "namespace": _namespace(queue),
         "key": key or None,
         "body": readable,
         "body_bytes": body if readable is None else None,
@@ -218,6 +225,7 @@ def signal(
     blob("key", b"" if key is None else key, data := bytearray())
     columns = {
         "queue": _workflow_name(workflow),
+        "namespace": _namespace(workflow),
         "key": _as_text("the key", data) or None,
         "body": json_text(value, "the signal", VALUE_BYTES_MAX),
         "content_type": ANY.content_type,

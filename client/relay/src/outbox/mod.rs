@@ -4,6 +4,7 @@
 mod batch;
 mod lease;
 mod marker;
+mod pass;
 mod row;
 mod table;
 mod term;

@@ -1,5 +1,6 @@
 //! A row of the outbox, and the message that it stands for.
 
+use std::ops::Range;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -21,8 +22,12 @@ const LATEST: f64 = 1e11;
 /// rows of a key keep their order.
 pub(super) type List = i64;
 
-/// The list of new rows. All others are negative.
+/// The list of new rows.
 pub(super) const FRESH: List = 0;
+/// How many lists there are of either kind.
+const LISTS: List = 1 << 61;
+pub(super) const QUEUE_LISTS: Range<List> = -LISTS..FRESH;
+pub(super) const KEY_LISTS: Range<List> = -2 * LISTS..-LISTS;
 
 /// Identifies a row. Serial numbers repeat after a restore or `TRUNCATE … RESTART IDENTITY`.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -39,6 +44,7 @@ pub(super) struct Row {
     pub(super) list: List,
     pub(super) attempts: i32,
     pub(super) queue: String,
+    pub(super) namespace: String,
     pub(super) key: String,
     pub(super) run: String,
     pub(super) event: String,
@@ -99,27 +105,28 @@ impl Row {
 
     /// Signals have none, because they end the runs that a full workflow waits for.
     pub(super) fn queue_list(&self) -> Option<List> {
-        (!self.is_signal()).then(|| self.list_of("queue", ""))
+        (!self.is_signal()).then(|| QUEUE_LISTS.start + self.hash("queue", ""))
     }
 
     pub(super) fn key_list(&self) -> List {
-        if self.is_signal() {
-            self.list_of("run", &self.run)
+        let hash = if self.is_signal() {
+            self.hash("run", &self.run)
         } else if self.key.is_empty() {
-            self.list_of("row", &self.id.serial.to_string())
+            self.hash("row", &self.id.serial.to_string())
         } else {
-            self.list_of("key", &self.key)
-        }
+            self.hash("key", &self.key)
+        };
+        KEY_LISTS.start + hash
     }
 
     /// The result is stored, so it must not change between releases.
-    fn list_of(&self, kind: &str, name: &str) -> List {
+    fn hash(&self, kind: &str, name: &str) -> List {
         let hash = digest(
             &SHA256,
             format!("{kind}\0{}\0{name}", self.queue).as_bytes(),
         );
         let bits = i64::from_be_bytes(std::array::from_fn(|index| hash.as_ref()[index]));
-        bits | i64::MIN | 1
+        bits.rem_euclid(LISTS)
     }
 
     /// Moves the contents out of the row, or says why it is invalid.

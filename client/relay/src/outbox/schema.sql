@@ -15,6 +15,7 @@ CREATE TABLE IF NOT EXISTS quorate_outbox (
     delay interval,
     run text,
     event text,
+    namespace text,
     -- The database and the relay set the remaining columns.
     serial bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
     created_at timestamptz NOT NULL DEFAULT clock_timestamp(),
@@ -28,7 +29,8 @@ CREATE TABLE IF NOT EXISTS quorate_outbox (
     -- In other encodings, one such row would make every read fail.
     CONSTRAINT text_converts_to_utf8 CHECK (
         getdatabaseencoding() = 'UTF8' OR convert_to(
-            concat_ws(' ', queue, key, body, content_type, id, subject, headers, run, event), 'UTF8'
+            concat_ws(' ', queue, key, body, content_type, id, subject, headers, run, event, namespace),
+            'UTF8'
         ) IS NOT NULL
     )
 );

@@ -4,6 +4,7 @@
 //! of the index, so that no estimate makes a sequential scan look cheap.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use quorate_terms::limits::{BODY_BYTES_MAX, MESSAGE_KEY_BYTES_MAX};
@@ -57,7 +58,7 @@ impl Table<'_> {
     /// Reads up to so many rows of each list. It always starts at the beginning, because a
     /// transaction with an early serial number may commit late.
     pub(super) async fn read(&self, wanted: &[(List, usize)]) -> Result<Vec<Row>, Error> {
-        let texts = ["queue", "key", "run", "event", "id", "subject", "content_type"].map(|name| {
+        let texts = ["queue", "key", "run", "event", "id", "subject", "content_type", "namespace"].map(|name| {
             format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN repeat('.', {TEXT_MAX}) ELSE {name} END")
         });
         let texts = texts.join(", ");
@@ -209,7 +210,7 @@ impl Table<'_> {
     }
 
     /// Returns a page of the lists of held rows.
-    pub(super) async fn lists_after(&self, after: List) -> Result<Vec<Head>, Error> {
+    pub(super) async fn heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
         // The recursion skips from one list to the next, however long they are.
         let statement = format!(
             "WITH RECURSIVE heads (list, retry_at, attempts) AS (
@@ -217,13 +218,14 @@ impl Table<'_> {
                 UNION ALL
                 SELECT next.* FROM heads, LATERAL (
                     SELECT list, retry_at, attempts FROM quorate_outbox
-                    WHERE list > heads.list AND list < 0 ORDER BY list, serial LIMIT 1
+                    WHERE list > heads.list AND list < $2 ORDER BY list, serial LIMIT 1
                 ) AS next
             )
             SELECT list, coalesce(retry_at <= now(), true), attempts > 0
             FROM heads OFFSET 1 LIMIT {LISTS_MAX}"
         );
-        let parameters = [(&after as _, Type::INT8)];
+        let before = lists.start - 1;
+        let parameters = [(&before as _, Type::INT8), (&lists.end as _, Type::INT8)];
         let rows = self.connection.query(&statement, &parameters).await?;
         let head = |row: &tokio_postgres::Row| Head {
             list: row.get(0),
@@ -284,12 +286,13 @@ fn decode(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
         message_id: text(8)?,
         subject: text(9)?,
         content_type: row.try_get(10)?,
-        priority: row.try_get(11)?,
-        delay: row.try_get(12)?,
-        body: row.try_get(13)?,
-        body_bytes: row.try_get(14)?,
-        headers: row.try_get(15)?,
-        body_size: size(16)?,
-        headers_size: size(17)?,
+        namespace: text(11)?,
+        priority: row.try_get(12)?,
+        delay: row.try_get(13)?,
+        body: row.try_get(14)?,
+        body_bytes: row.try_get(15)?,
+        headers: row.try_get(16)?,
+        body_size: size(17)?,
+        headers_size: size(18)?,
     })
 }

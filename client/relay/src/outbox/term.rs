@@ -1,6 +1,7 @@
 //! The work of the active relay.
 
 use std::collections::HashSet;
+use std::ops::Range;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,8 +12,9 @@ use tokio_util::sync::CancellationToken;
 use super::Metrics;
 use super::batch::{Batch, Scope};
 use super::marker::Marker;
-use super::row::{FRESH, List, Part, Row};
-use super::table::{Head, LISTS_MAX, ROWS_MAX, Table};
+use super::pass::{Page, Pass};
+use super::row::{FRESH, KEY_LISTS, List, Part, QUEUE_LISTS, Row};
+use super::table::{LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
 use crate::postgres::Connection;
 
@@ -20,9 +22,6 @@ use crate::postgres::Connection;
 /// concurrent commits send only one notification.
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
-/// The pause between two passes over the held rows, and between pages with nothing due.
-const PASS_PAUSE: Duration = Duration::from_millis(200);
-const PAGE_PAUSE: Duration = Duration::from_millis(20);
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a partition that is down can delay a batch with a signal for it.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -32,25 +31,8 @@ pub(super) struct Term<'a> {
     metrics: &'a Metrics,
     table: Table<'a>,
     marker: Marker,
-    /// `None` while no row is held.
-    pass: Option<Pass>,
-}
-
-/// A pass over the lists of held rows. It alternates with new rows, so that neither starves.
-struct Pass {
-    after: List,
-    due: Instant,
-    has_published: bool,
-}
-
-impl Pass {
-    fn after_pause(pause: Duration) -> Self {
-        Self {
-            after: List::MIN,
-            due: Instant::now() + pause,
-            has_published: false,
-        }
-    }
+    /// Queues have a pass of their own, because any number of keys may be held for good.
+    passes: [Pass; 2],
 }
 
 impl<'a> Term<'a> {
@@ -66,7 +48,7 @@ impl<'a> Term<'a> {
             client,
             metrics,
             table,
-            pass: Some(Pass::after_pause(Duration::ZERO)),
+            passes: [QUEUE_LISTS, KEY_LISTS].map(Pass::new),
         })
     }
 
@@ -82,13 +64,18 @@ impl<'a> Term<'a> {
             let rows = self.table.read(&[(FRESH, ROWS_MAX)]).await?;
             let is_idle = rows.is_empty();
             self.relay(rows).await?;
-            self.retry_held_rows().await?;
+            for index in 0..self.passes.len() {
+                if let Some(lists) = self.passes[index].rest() {
+                    let page = self.retry_page(lists).await?;
+                    self.passes[index].advance(&page);
+                }
+            }
             if backlog_due <= Instant::now() {
                 let backlog = self.table.backlog().await?;
                 self.metrics.set_backlog(&backlog);
                 // An operator may have put a held row back.
                 if backlog.held > 0 {
-                    self.begin_pass();
+                    self.passes.iter_mut().for_each(Pass::wake);
                 }
                 backlog_due = Instant::now() + BACKLOG_INTERVAL;
             }
@@ -98,9 +85,10 @@ impl<'a> Term<'a> {
             }
             let polled = Instant::now() + pause.min(poll);
             let due = self
-                .pass
-                .as_ref()
-                .map_or(polled, |pass| pass.due.min(polled));
+                .passes
+                .iter()
+                .filter_map(|pass| pass.due)
+                .fold(polled, Instant::min);
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
@@ -111,62 +99,30 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    fn begin_pass(&mut self) {
-        self.pass
-            .get_or_insert_with(|| Pass::after_pause(PASS_PAUSE));
-    }
-
-    async fn retry_held_rows(&mut self) -> Result<(), Error> {
-        let Some(pass) = self.pass.as_ref().filter(|it| it.due <= Instant::now()) else {
-            return Ok(());
+    async fn retry_page(&mut self, lists: Range<List>) -> Result<Page, Error> {
+        let heads = self.table.heads(lists).await?;
+        let due = Vec::from_iter(heads.iter().filter(|head| head.is_due));
+        let mut page = Page {
+            is_empty: heads.is_empty(),
+            had_due_rows: !due.is_empty(),
+            has_published: false,
+            last: heads.get(LISTS_MAX - 1).map(|head| head.list),
         };
-        let is_first_page = pass.after == List::MIN;
-        let mut has_published = pass.has_published;
-        let page = self.table.lists_after(pass.after).await?;
-        let due = Vec::from_iter(page.iter().filter(|head| head.is_due));
-        let mut last = page
-            .last()
-            .filter(|_| page.len() == LISTS_MAX)
-            .map(|head| head.list);
-        if let Some(last_due) = due.last() {
-            let limit = |head: &&Head| {
-                (
-                    head.list,
-                    if head.has_failed {
-                        1
-                    } else {
-                        ROWS_MAX / due.len()
-                    },
-                )
-            };
-            let rows = self
-                .table
-                .read(&Vec::from_iter(due.iter().map(limit)))
-                .await?;
-            // The size of the rows may have cut the page short.
-            last = rows
-                .last()
-                .map(|row| row.list)
-                .filter(|list| *list < last_due.list)
-                .or(last);
-            let rows = self.table.without_locked(rows).await?;
-            has_published |= self.relay(rows).await?;
+        let Some(last_due) = due.last() else {
+            return Ok(page);
+        };
+        let wanted = due.iter().map(|head| match head.has_failed {
+            true => (head.list, 1),
+            false => (head.list, ROWS_MAX / due.len()),
+        });
+        let rows = self.table.read(&Vec::from_iter(wanted)).await?;
+        // The size of the rows may have cut the page short.
+        if let Some(row) = rows.last().filter(|row| row.list < last_due.list) {
+            page.last = Some(row.list);
         }
-        self.pass = match last {
-            None if is_first_page && page.is_empty() => None,
-            Some(after) => Some(Pass {
-                after,
-                has_published,
-                ..Pass::after_pause(if due.is_empty() {
-                    PAGE_PAUSE
-                } else {
-                    Duration::ZERO
-                })
-            }),
-            _ if has_published => Some(Pass::after_pause(Duration::ZERO)),
-            _ => Some(Pass::after_pause(PASS_PAUSE)),
-        };
-        Ok(())
+        let rows = self.table.without_locked(rows).await?;
+        page.has_published = self.relay(rows).await?;
+        Ok(page)
     }
 
     /// Publishes or holds each row. Returns whether it has published any.
@@ -198,7 +154,7 @@ impl<'a> Term<'a> {
     }
 
     async fn lists_ahead_of(&self, rows: &[Row]) -> Result<HashSet<List>, Error> {
-        if self.pass.is_none() || rows.is_empty() {
+        if self.passes.iter().all(|pass| pass.due.is_none()) || rows.is_empty() {
             return Ok(HashSet::new());
         }
         let lists = rows
@@ -232,7 +188,12 @@ impl<'a> Term<'a> {
         ) {
             return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
-        if !error.is_backpressure() && !error.retryable() || row.is_signal() {
+        let limit = error
+            .details()
+            .and_then(|it| it.get("limit")?.parse::<usize>().ok());
+        let never_fits = error.reason() == Some(&Reason::QuotaReached)
+            && limit.is_some_and(|it| it < row.body_size);
+        if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
             return batch.fail(row, Scope::Row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
@@ -250,7 +211,7 @@ impl<'a> Term<'a> {
         if batch.holds.is_empty() {
             return Ok(());
         }
-        self.begin_pass();
+        self.passes.iter_mut().for_each(Pass::wake);
         self.table.hold(&batch.holds).await?;
         let failed = batch.holds.iter().filter(|hold| hold.attempts > 0);
         self.metrics.failures.inc_by(failed.clone().count() as u64);
@@ -272,6 +233,12 @@ impl<'a> Term<'a> {
 /// transaction would wait for it.
 async fn prepare(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
     let mut part = row.take_part();
+    if !row.namespace.is_empty() && row.namespace != client.namespace() {
+        part = Err(format!(
+            "it is for the namespace {:?}, which this outbox does not serve",
+            row.namespace
+        ));
+    }
     if let Ok(Part::Signal(_)) = part {
         let client = client.with_timeout(LOCATE_TIMEOUT);
         let workflow = client.workflow_ref::<(), ()>(&row.queue);

@@ -10,7 +10,7 @@ mod signature;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::Client;
+use quorate_client::{Client, OnExhausted};
 use tokio::time::{sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -68,7 +68,11 @@ async fn push(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let settings = &pusher.settings;
-    while !stop.is_cancelled() {
+    while let Some(blocks) = stop
+        .run_until_cancelled(blocks_on_failure(client, settings))
+        .await
+    {
+        let blocks = blocks?;
         let worker = client
             .raw_queue(&settings.queue)
             .worker()
@@ -79,13 +83,35 @@ async fn push(
             .prefetch(0)
             .grace(settings.endpoint.timeout + GRACE_MARGIN);
         let detach = stop.child_token();
-        let handler = |job| pusher.clone().handle(job, detach.clone());
+        let handler = |job| pusher.clone().handle(job, blocks, detach.clone());
         worker.run_until(detach.cancelled(), handler).await?;
         if let Some(until) = pusher.paused_until() {
             stop.run_until_cancelled(sleep_until(until)).await;
         }
     }
     Ok(())
+}
+
+/// Whether a message that fails for good must hold up later ones. Waits for the cluster.
+async fn blocks_on_failure(client: &Client, settings: &Settings) -> Result<bool, Error> {
+    let subscriptions = client.subscriptions(&settings.queue);
+    let all = loop {
+        match Box::pin(subscriptions.list()).await.map_err(Error::from) {
+            Err(error) if error.is_transient() => tracing::warn!("{error}; retrying"),
+            other => break other?,
+        }
+        sleep(READINESS_INTERVAL).await;
+    };
+    // The worker reports a missing subscription.
+    let own = all.into_iter().find(|it| it.name == settings.subscription);
+    let own = own.map(|it| it.settings).unwrap_or_default();
+    if own.auto_ack {
+        return Err(Error::Config(
+            "the subscription acknowledges on delivery, so an outage would lose its messages"
+                .into(),
+        ));
+    }
+    Ok(own.on_exhausted == Some(OnExhausted::Block))
 }
 
 /// The command is ready while the cluster answers.

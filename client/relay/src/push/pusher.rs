@@ -55,6 +55,7 @@ impl Pusher {
     pub(super) async fn handle(
         self: Arc<Self>,
         job: Job<Bytes>,
+        blocks: bool,
         detach: CancellationToken,
     ) -> Handled {
         if let Some(until) = self.paused_until() {
@@ -71,10 +72,14 @@ impl Pusher {
         let (outcome, handled) = match self.send(&job, &id, before).await {
             Reply::Accepted(body, is_text) => {
                 self.history.lock().succeeded();
-                ("acknowledged", accept(&job, &body, is_text))
+                ("acknowledged", Box::pin(accept(&job, &body, is_text)).await)
             }
             Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
             Reply::Declined(reason) if is_step(&job) => ("declined", job.fail(&reason).into()),
+            // Only its last attempt parks a message in its place.
+            Reply::Declined(reason) | Reply::Rejected(reason, _) if blocks => {
+                ("retried", Handled::Fail(reason))
+            }
             Reply::Declined(reason) | Reply::Rejected(reason, _) => {
                 tracing::warn!("the message is parked: {reason}");
                 ("parked", Outcome::park(reason).into())
@@ -157,12 +162,19 @@ fn is_step(job: &Job<Bytes>) -> bool {
 }
 
 /// Acknowledges a message with the response as its result.
-fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Handled {
+async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Handled {
     if body.is_empty() || job.meta.id.is_empty() {
         return ().into();
     }
     match result_of(body, is_text) {
-        Some(result) => job.result(&result).into(),
+        Some(result) if is_step(job) => job.result(&result).into(),
+        Some(result) => {
+            // At the byte quota, the message must leave without its result, or none ever would.
+            if let Err(error) = job.result(&result).commit().await {
+                tracing::warn!("the result is not stored: {error}");
+            }
+            ().into()
+        }
         // The workflow must not continue with a wrong result.
         None if is_step(job) => Outcome::park(format!(
             "the step has succeeded, but its response is not text of at most {RESULT_BYTES_MAX} bytes"

@@ -1,0 +1,66 @@
+//! Schedules the retries of held rows.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::row::List;
+
+/// The pause between two passes, and between pages with nothing due.
+const PASS_PAUSE: Duration = Duration::from_millis(200);
+const PAGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Goes through a range of lists, one page at a time. Its pages alternate with new rows, so that
+/// neither starves.
+pub(super) struct Pass {
+    range: Range<List>,
+    /// Where the next page begins.
+    from: List,
+    /// `None` while the range has no rows.
+    pub(super) due: Option<Instant>,
+    has_published: bool,
+}
+
+/// What the retries of one page have done.
+pub(super) struct Page {
+    pub(super) is_empty: bool,
+    pub(super) had_due_rows: bool,
+    pub(super) has_published: bool,
+    /// Its last list, unless it ends the range.
+    pub(super) last: Option<List>,
+}
+
+impl Pass {
+    pub(super) fn new(range: Range<List>) -> Self {
+        Self {
+            from: range.start,
+            range,
+            due: Some(Instant::now()),
+            has_published: false,
+        }
+    }
+
+    /// The range may have got rows.
+    pub(super) fn wake(&mut self) {
+        self.due.get_or_insert_with(|| Instant::now() + PASS_PAUSE);
+    }
+
+    /// The rest of the range, if its next page is due.
+    pub(super) fn rest(&self) -> Option<Range<List>> {
+        let is_due = self.due? <= Instant::now();
+        is_due.then_some(self.from..self.range.end)
+    }
+
+    pub(super) fn advance(&mut self, page: &Page) {
+        self.has_published |= page.has_published;
+        let pause = match page.last {
+            None if page.is_empty && self.from == self.range.start => None,
+            Some(_) if !page.had_due_rows => Some(PAGE_PAUSE),
+            None if !std::mem::take(&mut self.has_published) => Some(PASS_PAUSE),
+            _ => Some(Duration::ZERO),
+        };
+        self.from = page.last.map_or(self.range.start, |last| last + 1);
+        self.due = pause.map(|pause| Instant::now() + pause);
+    }
+}
