@@ -525,6 +525,8 @@ fn every_json_command_has_a_pinned_schema() {
     pinned.insert("chaos".into());
     // `tests/kafka/protocol` has these.
     pinned.extend(["groups".into(), "transactions".into()]);
+    // `tests/relays` has the first. The others print only logs.
+    pinned.extend(["outbox init", "outbox run", "push"].map(Into::into));
     assert_eq!(found, pinned);
 }
 

@@ -158,6 +158,24 @@ def test_rows_whose_queue_is_corrected_stay_ahead_of_later_ones(commands, databa
     assert values(orders) == [1, 2, 3]
 
 
+def test_a_correction_between_the_read_and_the_hold_is_kept(commands, database):
+    orders = commands.create("orders")
+    for body in "12":
+        database.insert("ordres", key="a", body=body)
+    waiting = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+    database.sql("CREATE TABLE moved (list bigint)")
+    database.sql("""
+        CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO moved VALUES (NEW.list); RETURN NULL; END';
+        CREATE TRIGGER record AFTER UPDATE OF list ON quorate_outbox FOR EACH ROW EXECUTE FUNCTION record()""")
+    with database.connect() as operator:
+        operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
+        commands.outbox(database.url)
+        until("the hold", lambda: database.sql(waiting))
+    database.await_rows(0)
+    assert (values(orders), database.sql("SELECT * FROM moved")) == ([1, 2], [])
+
+
 def test_a_held_row_that_is_put_back_is_retried(commands, database, relay):
     orders = commands.create("orders")
     time.sleep(1)  # the relay has found no held rows

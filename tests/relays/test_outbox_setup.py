@@ -1,6 +1,8 @@
 """Creating the tables, connecting, and the ordinary mistakes."""
 
+import json
 import uuid
+
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -31,7 +33,9 @@ def test_the_printed_sql_is_what_init_runs(commands, postgres):
     database.sql("DROP TRIGGER quorate_outbox_notify ON quorate_outbox")
     with database.connect() as open_transaction:
         open_transaction.execute("INSERT INTO quorate_outbox (queue) VALUES ('q')")
-        assert "already exists" in commands.run("outbox", "init", "--postgres", database.url)
+        answer = commands.run("outbox", "init", "--postgres", database.url, "-o", "json")
+    assert json.loads(answer) == {"created": False}
+    assert json.loads(commands.run("outbox", "init", "--print", "-o", "json")) == {"sql": printed}
 
 
 def test_several_inits_may_race(commands, postgres):

@@ -112,7 +112,7 @@ def test_a_failing_message_is_parked_with_the_response(commands, endpoint, statu
 
 @pytest.mark.parametrize("status", [302, 401, 429, 503])
 def test_messages_that_are_always_refused_do_not_stop_the_others(commands, endpoint, status):
-    queue = commands.create("q", *QUICK)
+    queue = commands.create("q", "--order=key", "--max-attempts=1")
     endpoint.respond = lambda request: Response(status if request.value < 3 else 200)
     queue.publish_many(quorate.Message(number, key=str(number)) for number in range(10))
     push(commands, endpoint, "--concurrency=1")
@@ -133,13 +133,14 @@ def test_an_endpoint_that_refuses_everything_parks_only_a_few(commands, endpoint
     assert queue.stats().parked == 5
 
 
-def test_a_long_pause_leaves_the_messages_to_other_commands(commands, endpoint):
-    queue = commands.create("q")
+def test_a_long_pause_keeps_the_queue_and_leaves_its_messages_to_other_commands(commands, endpoint):
+    queue = commands.create("q", "--auto-delete")
     endpoint.respond = lambda _: Response(503, headers={"retry-after": "3600"})
     queue.publish(0)
     push(commands, endpoint).await_log("paused")
     endpoint.respond = lambda _: Response()
     queue.publish_many(range(50))
+    time.sleep(1)  # the paused command has taken some
     push(commands, endpoint)
     until("all but the first", lambda: queue.stats().length == 1)
 

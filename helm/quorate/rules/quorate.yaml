@@ -396,7 +396,13 @@ groups:
           runbook_url: docs/operations/runbooks/QuorateOutboxStalled.md
       - alert: QuoratePushEndpointDown
         # A replica reports 1 until its own next request, also after another has delivered all messages.
-        expr: min by (job, namespace, relay) (quorate_push_endpoint_down) == 1
+        # In total order, a standby makes no requests.
+        expr: |
+          min by (job, namespace, relay) (quorate_push_endpoint_down) == 1
+          or (
+            sum by (job, namespace, relay) (rate(quorate_push_requests_total{outcome="postponed"}[5m])) > 0
+            unless sum by (job, namespace, relay) (rate(quorate_push_requests_total{outcome!="postponed"}[5m])) > 0
+          )
         for: 10m
         labels:
           severity: warning

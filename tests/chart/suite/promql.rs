@@ -18,8 +18,8 @@ const RULES: &str = "helm/quorate/rules/quorate.yaml";
 const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/service/src/metrics/table.rs";
-/// Its section Relays has the metrics that no node serves.
-const RELAY_METRICS: &str = "docs/metrics.md";
+/// Its section Metrics has the metrics that no node serves.
+const RELAY_METRICS: &str = "docs/outbox.md";
 
 fn read(name: &str) -> String {
     fs::read_to_string(root().join(name)).unwrap_or_else(|error| panic!("{name}: {error}"))
@@ -125,7 +125,7 @@ fn metric_names_in(text: &str) -> BTreeSet<&str> {
 fn every_referenced_metric_is_documented() {
     let metrics = metrics();
     let page = read(RELAY_METRICS);
-    let section = page.split("\n## ").find(|part| part.starts_with("Relays"));
+    let section = page.split("\n## ").find(|part| part.starts_with("Metrics"));
     let mut of_relays = metric_names_in(section.expect("the metrics of relays"));
     // A runbook queries this SQL table.
     of_relays.insert("quorate_outbox");

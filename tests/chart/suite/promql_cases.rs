@@ -70,7 +70,7 @@ pub type Case = (
     &'static [(u32, &'static [&'static str])],
 );
 
-pub const CASES: [Case; 52] = [
+pub const CASES: [Case; 53] = [
     // The leader fails, and the others find no new one for a while.
     (
         &[
@@ -463,6 +463,15 @@ pub const CASES: [Case; 52] = [
             ("r3 quorate_push_endpoint_down relay=push-b", "0x60"),
         ],
         &[(18, &[]), (22, &["QuoratePushEndpointDown"]), (35, &[])],
+    ),
+    // The standby of a subscription in total order makes no requests.
+    (
+        &[
+            ("r1 quorate_push_endpoint_down", "1x60"),
+            ("r2 quorate_push_endpoint_down", "0x60"),
+            ("r1 quorate_push_requests_total outcome=postponed", "0+3x60"),
+        ],
+        &[(5, &[]), (15, &["QuoratePushEndpointDown"])],
     ),
     // A short outage.
     (

@@ -96,6 +96,7 @@ impl Batch {
         let delay = RETRY_FIRST * (1 << row.attempts.clamp(0, 16));
         self.holds.push(Hold {
             serial: row.id.serial,
+            target: row.target,
             list,
             error,
             attempts: row.attempts.saturating_add(1),
@@ -103,8 +104,8 @@ impl Batch {
         });
     }
 
-    /// Holds a row, and without an attempt the later ones that are `alike`. Rows of one key must all
-    /// be alike or not.
+    /// Holds a row, and without an attempt the later ones that are `alike`. Rows of one key must
+    /// all be alike or not.
     pub(super) fn fail_all(
         &mut self,
         row: &Row,
@@ -137,6 +138,7 @@ impl Batch {
         if list != row.list {
             self.holds.push(Hold {
                 serial: row.id.serial,
+                target: row.target,
                 list,
                 error: BEHIND.into(),
                 attempts: 0,

@@ -42,6 +42,8 @@ pub(super) struct RowId {
 pub(super) struct Row {
     pub(super) id: RowId,
     pub(super) list: List,
+    /// A hash of its queue, key and run.
+    pub(super) target: i32,
     pub(super) attempts: i32,
     pub(super) queue: String,
     pub(super) namespace: String,

@@ -25,9 +25,23 @@ const COUNT_MAX: usize = 100_000;
 /// Longer text is read as this many dots, which the cluster also refuses.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
 
+const TEXT_COLUMNS: [&str; 8] = [
+    "queue",
+    "key",
+    "run",
+    "event",
+    "id",
+    "subject",
+    "content_type",
+    "namespace",
+];
+/// Changes when an operator gives a row another queue, key or run.
+const TARGET: &str = "hashtext((queue, key, run)::text)";
+
 /// Moves a row to a list.
 pub(super) struct Hold {
     pub(super) serial: i64,
+    pub(super) target: i32,
     pub(super) list: List,
     pub(super) error: String,
     pub(super) attempts: i32,
@@ -58,10 +72,11 @@ impl Table<'_> {
     /// Reads up to so many rows of each list. It always starts at the beginning, because a
     /// transaction with an early serial number may commit late.
     pub(super) async fn read(&self, wanted: &[(List, usize)]) -> Result<Vec<Row>, Error> {
-        let texts = ["queue", "key", "run", "event", "id", "subject", "content_type", "namespace"].map(|name| {
-            format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN repeat('.', {TEXT_MAX}) ELSE {name} END")
-        });
-        let texts = texts.join(", ");
+        let bounded = |name| {
+            let dots = format!("repeat('.', {TEXT_MAX})");
+            format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN {dots} ELSE {name} END")
+        };
+        let texts = TEXT_COLUMNS.map(bounded).join(", ");
         let statement = format!(
             "WITH next AS (
                 SELECT first.*,
@@ -84,7 +99,7 @@ impl Table<'_> {
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body END,
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body_bytes END,
                 CASE WHEN headers_size <= {HEADERS_JSON_MAX} THEN headers::text END,
-                body_size, headers_size
+                body_size, headers_size, {TARGET}
             FROM summed WHERE total <= {BYTES_MAX} OR total = body_size + headers_size
             ORDER BY list, serial"
         );
@@ -163,16 +178,19 @@ impl Table<'_> {
         }
     }
 
+    /// Skips a row whose target was corrected since the read, and one that stays in its list while
+    /// an operator edits it.
     pub(super) async fn hold(&self, holds: &[Hold]) -> Result<(), Error> {
-        // A row that stays in its list is skipped while an operator edits it.
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
         let range = range_of(&serials);
         let statement = format!(
             "UPDATE quorate_outbox AS stored
             SET list = given.list, error = given.error, attempts = given.attempts,
                 retry_at = now() + given.delay * interval '1 second'
-            FROM unnest($2, $3, $4, $5, $6) AS given (serial, list, error, attempts, delay)
+            FROM unnest($2, $3, $4, $5, $6, $7)
+                AS given (serial, list, error, attempts, delay, target)
             WHERE stored.serial = ANY($2) AND stored.serial {range} AND stored.serial = given.serial
+                AND {TARGET} = given.target
                 AND (stored.list <> given.list OR stored.serial IN (
                     SELECT serial FROM quorate_outbox WHERE serial = ANY($2) AND serial {range}
                     FOR UPDATE SKIP LOCKED
@@ -181,6 +199,7 @@ impl Table<'_> {
         );
         let lists = Vec::from_iter(holds.iter().map(|hold| hold.list));
         let errors = Vec::from_iter(holds.iter().map(|hold| hold.error.as_str()));
+        let targets = Vec::from_iter(holds.iter().map(|hold| hold.target));
         let attempts = Vec::from_iter(holds.iter().map(|hold| hold.attempts));
         let delays = Vec::from_iter(holds.iter().map(|it| Some(it.delay?.as_secs_f64())));
         let parameters = [
@@ -190,6 +209,7 @@ impl Table<'_> {
             (&errors as _, Type::TEXT_ARRAY),
             (&attempts as _, Type::INT4_ARRAY),
             (&delays as _, Type::FLOAT8_ARRAY),
+            (&targets as _, Type::INT4_ARRAY),
         ];
         self.connection
             .query(&statement, &parameters)
@@ -294,5 +314,6 @@ fn decode(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
         headers: row.try_get(16)?,
         body_size: size(17)?,
         headers_size: size(18)?,
+        target: row.try_get(19)?,
     })
 }

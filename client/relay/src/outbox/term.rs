@@ -130,7 +130,6 @@ impl<'a> Term<'a> {
         let existing = self.lists_ahead_of(&rows).await?;
         let rows = join_all(rows.into_iter().map(|row| prepare(self.client, row))).await;
         let mut batch = Batch::new(rows, existing);
-
         let mut has_published = false;
         loop {
             let rows = batch.next();
@@ -200,7 +199,9 @@ impl<'a> Term<'a> {
             Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
             // The other partitions may have space.
             Ok(count) => batch.fail_all(row, Scope::Key, &text, |other| {
+                let may_fit = other.attempts > 0 && other.body_size < row.body_size;
                 other.queue == row.queue
+                    && !may_fit
                     && !other.is_signal()
                     && other.partition(count) == row.partition(count)
             }),

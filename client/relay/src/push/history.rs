@@ -1,18 +1,22 @@
 //! Remembers recent failures, to tell those of a message from those of the endpoint.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const POSTPONED_MAX: usize = 100_000;
 /// How many messages in a row may be blamed for a failure that the endpoint could also cause.
 const BLAMED_MAX: usize = 5;
+/// One more is blamed after this time, or an ordered subscription would stop for good.
+const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
 /// What is known of a message that the endpoint has not taken.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Postponed {
     /// How often it was refused or unanswered.
     pub(super) times: u32,
-    /// The successes of all messages before the last time.
-    successes: u64,
+    last: Option<Instant>,
     /// It was unanswered as the endpoint went down, and may have crashed it.
     pub(super) is_suspect: bool,
 }
@@ -20,15 +24,16 @@ pub(super) struct Postponed {
 /// Messages are named by their `webhook-id`.
 #[derive(Default)]
 pub(super) struct History {
-    successes: u64,
+    /// When the latest successful request was sent.
+    success: Option<Instant>,
     postponed: HashMap<String, Postponed>,
     /// Since the last success.
-    blamed: Vec<String>,
+    blamed: VecDeque<(String, Instant)>,
 }
 
 impl History {
-    pub(super) fn succeeded(&mut self) {
-        self.successes += 1;
+    pub(super) fn succeeded(&mut self, sent: Instant) {
+        self.success = self.success.max(Some(sent));
         self.blamed.clear();
     }
 
@@ -36,37 +41,74 @@ impl History {
         self.postponed.remove(id).unwrap_or_default()
     }
 
-    pub(super) fn postpone(&mut self, id: String, times: u32, is_suspect: bool) {
-        let successes = self.successes;
-        self.put(
-            id,
-            Postponed {
-                times,
-                successes,
-                is_suspect,
-            },
-        );
-    }
-
-    pub(super) fn put(&mut self, id: String, state: Postponed) {
+    /// Returns how many messages are postponed.
+    pub(super) fn postpone(&mut self, id: String, times: u32, is_suspect: bool) -> usize {
         if self.postponed.len() >= POSTPONED_MAX {
             self.postponed.clear();
         }
-        self.postponed.insert(id, state);
+        let last = Some(Instant::now());
+        self.postponed.insert(
+            id,
+            Postponed {
+                times,
+                last,
+                is_suspect,
+            },
+        );
+        self.postponed.len()
     }
 
-    /// Whether the endpoint has accepted another message since it last refused this one.
+    /// Whether the endpoint has accepted a request that began after its last refusal of a message.
     pub(super) fn is_singled_out(&self, state: Postponed) -> bool {
-        state.times > 0 && state.successes < self.successes
+        state.last.is_some() && state.last < self.success
     }
 
     /// Blames a message, unless so many have failed that the endpoint is the likely cause.
     pub(super) fn blame(&mut self, id: &str) -> bool {
-        let is_known = self.blamed.iter().any(|other| other == id);
-        if !is_known && self.blamed.len() < BLAMED_MAX {
-            self.blamed.push(id.into());
+        if self.blamed.iter().any(|(other, _)| other == id) {
             return true;
         }
-        is_known
+        if self
+            .blamed
+            .back()
+            .is_some_and(|(_, at)| at.elapsed() >= BLAME_INTERVAL)
+        {
+            self.blamed.pop_front();
+        }
+        let has_space = self.blamed.len() < BLAMED_MAX;
+        self.blamed
+            .extend(has_space.then(|| (id.into(), Instant::now())));
+        has_space
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn five_messages_in_a_row_are_blamed_and_then_one_a_minute() {
+        let mut history = History::default();
+        let mut blamed = |ids: &str| {
+            ids.matches(|id: char| history.blame(&id.to_string()))
+                .count()
+        };
+        assert_eq!(blamed("abcdefga"), 6);
+        tokio::time::advance(BLAME_INTERVAL).await;
+        assert_eq!(blamed("fgh"), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_request_that_began_after_a_refusal_singles_its_message_out() {
+        let mut history = History::default();
+        let early = Instant::now();
+        tokio::time::advance(Duration::from_secs(1)).await;
+        history.postpone("a".into(), 1, false);
+        let state = history.take("a");
+        tokio::time::advance(Duration::from_secs(1)).await;
+        history.succeeded(early);
+        assert!(!history.is_singled_out(state));
+        history.succeeded(Instant::now());
+        assert!(history.is_singled_out(state));
     }
 }

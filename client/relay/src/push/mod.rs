@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::{Client, OnExhausted};
-use tokio::time::{sleep, sleep_until};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Error, Monitor};
@@ -68,28 +68,24 @@ async fn push(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let settings = &pusher.settings;
-    while let Some(blocks) = stop
+    let Some(blocks) = stop
         .run_until_cancelled(blocks_on_failure(client, settings))
         .await
-    {
-        let blocks = blocks?;
-        let worker = client
-            .raw_queue(&settings.queue)
-            .worker()
-            .name("quorate push")
-            .subscription(&settings.subscription)
-            .concurrency(settings.concurrency)
-            // Rate limits count leases, so each request must follow its lease at once.
-            .prefetch(0)
-            .grace(settings.endpoint.timeout + GRACE_MARGIN);
-        let detach = stop.child_token();
-        let handler = |job| pusher.clone().handle(job, blocks, detach.clone());
-        worker.run_until(detach.cancelled(), handler).await?;
-        if let Some(until) = pusher.paused_until() {
-            stop.run_until_cancelled(sleep_until(until)).await;
-        }
-    }
-    Ok(())
+    else {
+        return Ok(());
+    };
+    let blocks = blocks?;
+    let worker = client
+        .raw_queue(&settings.queue)
+        .worker()
+        .name("quorate push")
+        .subscription(&settings.subscription)
+        .concurrency(settings.concurrency)
+        // Rate limits count leases, so each request must follow its lease at once.
+        .prefetch(0)
+        .grace(settings.endpoint.timeout + GRACE_MARGIN);
+    let handler = |job| pusher.clone().handle(job, blocks, stop.clone());
+    Ok(worker.run_until(stop.cancelled(), handler).await?)
 }
 
 /// Whether a message that fails for good must hold up later ones. Waits for the cluster.

@@ -21,9 +21,10 @@ use super::pause::{LONGEST, Pause};
 use super::{Settings, headers};
 use crate::Monitor;
 
-/// How much longer than the pause a message waits that is refused again and again. Should it be the
-/// cause, the others are delivered meanwhile.
-const EXTRA_WAIT_MAX: Duration = Duration::from_secs(20);
+/// The most that a message waits beyond the pause if it is refused again and again. Should it be
+/// the cause, the others are delivered meanwhile. The limit rises with the number of such messages.
+const EXTRA_WAIT_MIN: Duration = Duration::from_secs(20);
+const EXTRA_WAIT_MAX: Duration = Duration::from_secs(300);
 
 pub(super) struct Pusher {
     pub(super) settings: Settings,
@@ -47,22 +48,18 @@ impl Pusher {
         }
     }
 
-    pub(super) fn paused_until(&self) -> Option<Instant> {
-        self.pause.lock().until()
-    }
-
-    /// Cancels `detach` at a long pause, so that other commands can have the messages.
     pub(super) async fn handle(
         self: Arc<Self>,
         job: Job<Bytes>,
         blocks: bool,
-        detach: CancellationToken,
+        stop: CancellationToken,
     ) -> Handled {
-        if let Some(until) = self.paused_until() {
-            if until > Instant::now() + LONGEST {
-                detach.cancel();
-            }
-            detach.run_until_cancelled(sleep_until(until)).await;
+        let paused_until = self.pause.lock().until();
+        if let Some(until) = paused_until {
+            // Other commands get their turn during a long pause. Detaching instead could delete a
+            // queue that expires without consumers.
+            stop.run_until_cancelled(sleep_until(until.min(Instant::now() + LONGEST)))
+                .await;
             // It is leased again, so that the end of a pause keeps to the rate limit.
             return Outcome::release().into();
         }
@@ -71,7 +68,7 @@ impl Pusher {
         let sent = Instant::now();
         let (outcome, handled) = match self.send(&job, &id, before).await {
             Reply::Accepted(body, is_text) => {
-                self.history.lock().succeeded();
+                self.history.lock().succeeded(sent);
                 ("acknowledged", Box::pin(accept(&job, &body, is_text)).await)
             }
             Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
@@ -128,8 +125,7 @@ impl Pusher {
                 Reply::Denied(reason, None)
             }
             Reply::Denied(reason, after) if is_singled_out() => {
-                // Its next denial must count too, even if no other message comes.
-                self.history.lock().put(id.into(), before);
+                self.history.lock().postpone(id.into(), before.times, false);
                 Reply::Failed(reason, after)
             }
             reply => reply,
@@ -152,8 +148,11 @@ impl Pusher {
         if matches!(reply, Reply::Unreachable(_)) {
             return wait;
         }
-        history.postpone(id, before.times + 1, matches!(reply, Reply::Unanswered(_)));
-        wait + Duration::from_secs((1 << before.times.min(8)) - 1).min(EXTRA_WAIT_MAX)
+        let postponed =
+            history.postpone(id, before.times + 1, matches!(reply, Reply::Unanswered(_)));
+        let rounds = (postponed / self.settings.concurrency) as u32;
+        let limit = (2 * rounds * LONGEST).clamp(EXTRA_WAIT_MIN, EXTRA_WAIT_MAX);
+        wait + Duration::from_secs((1 << before.times.min(9)) - 1).min(limit)
     }
 }
 
