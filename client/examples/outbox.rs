@@ -2,8 +2,8 @@
 //! writes its invoice once.
 //!
 //! Run it beside `quorate dev` and `quorate outbox run`, with the same database:
-//! `cargo run -p quorate-client --example outbox -F postgres 'host=localhost user=postgres'`. It
-//! prints:
+//! `cargo run -p quorate-client --example outbox -F postgres
+//! 'host=localhost user=postgres'`. It prints:
 //!
 //! ```text
 //! invoiced sea view

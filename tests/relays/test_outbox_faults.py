@@ -148,6 +148,19 @@ def test_rows_wait_at_a_quota(commands, database, relay):
     assert commands.run("receive", "orders", "--count=30", "--body").split() == list(map(str, range(1, 31)))
 
 
+def test_a_signal_ends_its_run_beyond_the_quota(commands, database, relay):
+    @commands.client.workflow("checkout")
+    async def checkout(run, _):
+        return await run.event("paid")
+
+    with checkout.worker():
+        checkout.start("x" * 100_000, id="o-1")
+        until("its wait", lambda: checkout.show("o-1").state == "waiting")
+        commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=64KiB")
+        database.insert("checkout", run="o-1", event="paid", body="1")
+        assert checkout.result("o-1", timeout=60) == 1
+
+
 def test_a_row_that_exceeds_the_whole_quota_holds_only_its_key(commands, database, relay):
     orders = commands.create("orders")
     commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=1MiB")

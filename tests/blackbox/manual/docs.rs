@@ -11,8 +11,8 @@ use crate::harness::root;
 use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
-/// `tests/chaos/`, the simulator's `explore.rs` or this file.
-const FULLY_TESTED_PAGES: [&str; 13] = [
+/// `tests/chaos/`, `tests/relays/`, the simulator's `explore.rs` or this file.
+const FULLY_TESTED_PAGES: [&str; 15] = [
     "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
@@ -24,6 +24,8 @@ const FULLY_TESTED_PAGES: [&str; 13] = [
     "docs/recipes.md",
     "docs/cli.md",
     "docs/members.md",
+    "docs/outbox.md",
+    "docs/push.md",
     "docs/security.md",
     "docs/workflows.md",
 ];

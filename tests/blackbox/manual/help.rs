@@ -8,7 +8,9 @@ use std::process::Stdio;
 use rustix::process::Signal;
 
 use crate::fixture;
-use crate::harness::{Cluster, Command, Page, QUORATE, Running, pages, ports, runtime, s, until};
+use crate::harness::{
+    Cluster, Command, Page, Postgres, QUORATE, Running, pages, ports, runtime, s, until,
+};
 use crate::shards::with_shard_on;
 
 /// The narrowest terminal in common use.
@@ -187,6 +189,8 @@ struct Sandbox {
     cluster: Cluster,
     dir: PathBuf,
     path: String,
+    /// Only while a page of the outbox runs.
+    database: Option<Postgres>,
 }
 
 impl Sandbox {
@@ -222,7 +226,12 @@ impl Sandbox {
             bin.display(),
             std::env::var("PATH").unwrap_or_default()
         );
-        Self { cluster, dir, path }
+        Self {
+            cluster,
+            dir,
+            path,
+            database: None,
+        }
     }
 
     /// Runs a page's examples in order and returns the failures.
@@ -273,6 +282,11 @@ impl Sandbox {
         if page.name().starts_with("quorate workflow") {
             runtime.block_on(fixture::add_runs(&client));
         }
+        if page.name().starts_with("quorate outbox") {
+            self.database = Some(Postgres::start());
+            self.example("quorate outbox init --postgres \"$DATABASE_URL\"")
+                .expect("the tables");
+        }
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
             self.example(stopped).expect("a data directory");
@@ -299,6 +313,7 @@ impl Sandbox {
             .map(|why| format!("{}: {why}", page.name()))
             .collect();
         drop(held);
+        self.database.take().into_iter().for_each(Postgres::stop);
         wrong
     }
 
@@ -311,7 +326,7 @@ impl Sandbox {
         } else {
             line.to_owned()
         };
-        let follows = ["--follow", "--watch"]
+        let follows = ["--follow", "--watch", "outbox run", "quorate push"]
             .iter()
             .any(|flag| line.contains(flag));
         let endless = follows || serves && !line.contains("--print-config");
@@ -321,12 +336,19 @@ impl Sandbox {
         } else {
             line.clone()
         };
+        let database = self
+            .database
+            .as_ref()
+            .map(Postgres::address)
+            .unwrap_or_default();
         let command = Command::of("sh", &self.cluster.endpoints(), &["-e", "-c", &script])
             .env("PATH", Path::new(&self.path))
             .env("HOME", &self.dir)
             .env("XDG_CONFIG_HOME", &self.dir.join(".config"))
             .env("QUORATE_CLIENT_ADDR", Path::new(&free_addr()))
             .env("QUORATE_HTTP_ADDR", Path::new(&free_addr()))
+            .env("DATABASE_URL", Path::new(&database))
+            .env("HOOK_URL", Path::new(&format!("http://{}", free_addr())))
             .current_dir(&self.dir);
         let started = command.start();
         if endless {

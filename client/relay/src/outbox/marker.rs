@@ -30,7 +30,10 @@ impl Marker {
         table.delete(&rows.unwrap_or_default()).await?;
         let version = found.map_or(0, |found| found.version);
         let mut marker = Self { key, version };
-        marker.commit(client.transaction(), &[]).await?;
+        // It never gets smaller than one row, so a signal that the byte quota admits still passes.
+        marker
+            .commit(client.transaction(), &[RowId::default()])
+            .await?;
         Ok(marker)
     }
 

@@ -191,7 +191,7 @@ impl<'a> Term<'a> {
             .details()
             .and_then(|it| it.get("limit")?.parse::<usize>().ok());
         let never_fits = error.reason() == Some(&Reason::QuotaReached)
-            && limit.is_some_and(|it| it < row.body_size);
+            && limit.is_some_and(|it| it <= row.body_size + row.headers_size);
         if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
             return batch.fail(row, Scope::Row, text);
         }

@@ -120,7 +120,7 @@ impl Pusher {
             Reply::Rejected(reason, status)
                 if matches!(status.as_u16(), 403 | 404 | 405 | 410)
                     && !blame()
-                    && endpoint.probe().await == Some(status) =>
+                    && (self.is_down.get() == 1 || endpoint.probe().await == Some(status)) =>
             {
                 Reply::Denied(reason, None)
             }

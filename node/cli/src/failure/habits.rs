@@ -91,7 +91,10 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
         return None;
     };
     // The parser's own error would print it.
-    if word.contains("://") || word.contains("password=") {
+    if ["://", "password=", "whsec_"]
+        .iter()
+        .any(|mark| word.contains(mark))
+    {
         return Some(Failure::usage(
             "unexpected URL or password among the arguments",
             "give it as the value of its option, such as --endpoint, --postgres or --to, in quotes",

@@ -3,6 +3,7 @@
 pub(crate) mod outbox;
 pub(crate) mod push;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -75,6 +76,14 @@ fn log_to_stderr(format: Format) {
         Format::Json => registry.with(lines.json()).init(),
         Format::Table => registry.with(lines).init(),
     }
+}
+
+/// The error does not quote the name, which may be the secret itself.
+fn require_file(file: &Path) -> Result<(), Error> {
+    let missing = "a file with secrets does not exist; give its path, not the secret itself";
+    file.exists()
+        .then_some(())
+        .ok_or_else(|| Error::Config(missing.into()))
 }
 
 /// Parses an interval or a timeout.

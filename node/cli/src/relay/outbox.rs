@@ -15,8 +15,8 @@ use crate::output::{Format, print_json, print_line};
 pub(crate) const EXAMPLES: &str = "\
 Examples:
   Create the tables, and relay the rows that your application inserts:
-    quorate outbox init --postgres postgres://shop@localhost/shop
-    quorate outbox run --postgres postgres://shop@localhost/shop
+    quorate outbox init --postgres \"$DATABASE_URL\"
+    quorate outbox run --postgres \"$DATABASE_URL\"
 ";
 
 #[derive(clap::Subcommand)]
@@ -24,6 +24,8 @@ pub(crate) enum Cmd {
     /// Create the tables quorate_outbox, quorate_outbox_relay and quorate_inbox.
     #[command(after_help = "\
 Examples:
+  Create the tables:
+    quorate outbox init --postgres \"$DATABASE_URL\"
   Print the SQL for a migration tool:
     quorate outbox init --print
 ")]
@@ -40,8 +42,10 @@ Examples:
     /// Publish each committed row once, and delete it. Of several relays, one is active.
     #[command(after_help = "\
 Examples:
-  Relay to the namespace shop, with health checks and metrics:
-    quorate outbox run --postgres postgres://shop@localhost/shop --namespace shop --http-addr 127.0.0.1:7410
+  Relay the rows:
+    quorate outbox run --postgres \"$DATABASE_URL\"
+  Relay them through a pooler:
+    quorate outbox run --postgres \"$DATABASE_URL\" --no-listen --poll 50ms
 ")]
     Run {
         #[command(flatten)]
@@ -77,6 +81,10 @@ pub(crate) struct Database {
 
 impl Database {
     fn server(self) -> Result<Server, Failure> {
+        self.postgres_password_file
+            .as_deref()
+            .map(super::require_file)
+            .transpose()?;
         let connection = self.postgres.unwrap_or_default();
         Ok(Server::new(&connection, self.postgres_password_file)?)
     }

@@ -18,8 +18,10 @@ A 2xx response acknowledges the message, and its body is the result. Most 4xx pa
 retries it. While the endpoint is down, delivery pauses and no attempts are counted.
 
 Examples:
-  Post each message, with a signature:
-    quorate push orders --to https://shop.example/hooks/orders --secret-file webhook.secret
+  Post each message:
+    quorate push orders --to \"$HOOK_URL\"
+  Post them one at a time, to a slow endpoint:
+    quorate push orders --to \"$HOOK_URL\" --concurrency 1 --request-timeout 5m
 ")]
 pub(crate) struct Args {
     /// Queue name.
@@ -78,11 +80,7 @@ impl Args {
 }
 
 fn read_secret(file: &Path) -> Result<String, Error> {
-    if file.to_string_lossy().starts_with("whsec_") && !file.exists() {
-        return Err(Error::Config(format!(
-            "expected a file, not the secret itself; or set {SECRET_VARIABLE}"
-        )));
-    }
+    super::require_file(file)?;
     let text = Some(quorate_tls::secret(file)?).filter(|text| !text.trim().is_empty());
     text.ok_or_else(|| Error::Config(format!("{} is empty", file.display())))
 }
