@@ -31,6 +31,8 @@ struct Record {
     confirmed_at: Option<Duration>,
     is_cancel_sent: bool,
     is_cancel_confirmed: bool,
+    /// The run that started it as a child.
+    parent: Option<usize>,
     /// Its first UUID, once its code has begun.
     identity: Option<String>,
     /// What its code saw after each action.
@@ -167,6 +169,11 @@ impl Ledger {
         self.id(run)
     }
 
+    pub(super) fn starting_child(&mut self, parent: usize, child: usize) -> RunId {
+        self.runs[child].parent = Some(parent);
+        self.id(child)
+    }
+
     /// An execution of its code begins.
     pub(super) fn executes(&mut self, run: usize, identity: String) {
         match self.runs[run].identity.replace(identity.clone()) {
@@ -294,6 +301,10 @@ impl Ledger {
             return;
         }
         self.runs[run].is_finished = true;
+        // A cancelled parent cancels its child, even one whose code has just returned.
+        if let Some(parent) = self.runs[run].parent {
+            self.runs[run].is_cancel_sent |= self.runs[parent].is_cancel_sent;
+        }
         if let Some((check, what)) = self.runs[run].review(state, self.has_quotas) {
             self.violate(check, run, what);
         }

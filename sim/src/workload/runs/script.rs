@@ -206,7 +206,7 @@ impl Context {
             }
             Action::Child(script) => {
                 let workflow = self.client.workflow_ref::<Script, usize>(WORKFLOW);
-                let id = self.book.open().runs.id(script.run).id;
+                let id = self.book.open().runs.starting_child(number, script.run).id;
                 self.answer(script.run, run.child(&workflow, &**script).id(id).await?)
             }
             Action::Sleep { ms } => sleep(*ms).await,
