@@ -8,8 +8,8 @@ use std::path::Path;
 use bytes::Bytes;
 use quorate_client::{
     Client, Consumer, Cron, Delivery, DeliveryOrder, Fail, Filter, Grant, Message, NewQueue,
-    NewUser, OnExhausted, Permission, QueueSettings, Quotas, Raw, Resource, Run, Start,
-    SubscriptionSettings, Workflow,
+    NewUser, OnExhausted, Permission, QueueSettings, QueueSpec, Quotas, Raw, Resource, Run,
+    RunState, Start, SubscriptionSettings, Workflow,
 };
 use serde_json::Value;
 
@@ -289,5 +289,22 @@ pub async fn add_runs(client: &Client) {
     {
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
     }
+    worker.stop().await.expect("the worker stops");
+}
+
+/// Creates `checkout` with the run `o-9`, which parks because the worker cannot decode its input.
+pub async fn add_parked_run(client: &Client) {
+    let strict = client.workflow("checkout", |_: Run, cents: u32| async move { Ok(cents) });
+    let one_attempt = QueueSpec::new().default_subscription(SubscriptionSettings {
+        max_attempts: Some(1),
+        ..SubscriptionSettings::default()
+    });
+    strict.create(&one_attempt).await.expect("the workflow");
+    let worker = strict.worker().start();
+    let checkout = checkout(client);
+    let order = Message::new(Value::from("free")).id("o-9");
+    checkout.start(order).await.expect("a run");
+    let found = checkout.wait("o-9", s(30)).await.expect("the run");
+    assert_eq!(found.run.state, RunState::Parked);
     worker.stop().await.expect("the worker stops");
 }

@@ -279,6 +279,9 @@ impl Sandbox {
                 &page.examples().concat(),
             ));
         }
+        if page.name() == "quorate workflow list" {
+            runtime.block_on(fixture::add_parked_run(&client));
+        }
         if page.name().starts_with("quorate workflow") {
             runtime.block_on(fixture::add_runs(&client));
         }
