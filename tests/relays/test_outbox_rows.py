@@ -167,7 +167,8 @@ def test_a_correction_between_the_read_and_the_hold_is_kept(commands, database):
     database.sql("""
         CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN INSERT INTO moved VALUES (NEW.list); RETURN NULL; END';
-        CREATE TRIGGER record AFTER UPDATE OF list ON quorate_outbox FOR EACH ROW EXECUTE FUNCTION record()""")
+        CREATE TRIGGER record AFTER UPDATE OF list ON quorate_outbox
+        FOR EACH ROW EXECUTE FUNCTION record()""")
     with database.connect() as operator:
         operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
         commands.outbox(database.url)
