@@ -28,8 +28,12 @@ def values(queue):
 @contextmanager
 def killed_before_its_delete(commands, database):
     """Lets a relay publish the rows, and kills it while a lock keeps it from deleting them."""
+    database.sql("""
+        CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN OLD; END';
+        CREATE TRIGGER pause BEFORE DELETE ON quorate_outbox FOR EACH ROW EXECUTE FUNCTION pause()""")
     with database.connect() as lock:
-        lock.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        lock.execute("SELECT pg_advisory_xact_lock(1)")
         relay = commands.outbox(database.url)
         until("the delete", lambda: database.sql(f"SELECT {BLOCKED}"))
         relay.kill()

@@ -146,6 +146,41 @@ def test_a_failed_row_that_an_open_transaction_edits_waits_and_holds_no_other(co
     assert (values(other), values(orders)) == ([0], [2])
 
 
+def test_locked_rows_are_published_once_and_hold_no_other(commands, database):
+    orders = commands.create("orders")
+    database.sql("""
+        INSERT INTO quorate_outbox (queue, key, body)
+        SELECT 'orders', 'a', number::text FROM generate_series(1, 2500) AS number""")
+    with database.connect() as operator:
+        operator.execute("UPDATE quorate_outbox SET priority = NULL")
+        for number in (2501, 2502):
+            relay = commands.outbox(database.url)
+            database.insert("orders", key="a", body=str(number))
+            database.await_rows(2500)
+            relay.stop()
+    commands.outbox(database.url)
+    database.await_rows(0)
+    until("no notes", lambda: not database.sql("SELECT FROM quorate_outbox_locked"))
+    assert values(orders) == list(range(1, 2503))
+
+
+def test_locked_rows_that_fail_hold_only_their_keys(commands, database):
+    other = commands.create("other")
+    database.sql("""
+        INSERT INTO quorate_outbox (queue, key, body)
+        SELECT 'orders', 'a', number::text FROM generate_series(1, 2500) AS number""")
+    with database.connect() as operator:
+        operator.execute("SELECT FROM quorate_outbox WHERE serial = 2 FOR UPDATE")
+        commands.outbox(database.url)
+        database.insert("other", body="0")
+        database.await_rows(2500)
+        orders = commands.create("orders")
+        database.insert("orders", key="b", body="0")
+        database.await_rows(2500)
+    database.await_rows(0)
+    assert (values(other), values(orders)) == ([0], list(range(2501)))
+
+
 def test_rows_whose_queue_is_corrected_stay_ahead_of_later_ones(commands, database, relay):
     orders = commands.create("orders")
     for body in "12":
@@ -162,7 +197,6 @@ def test_a_correction_between_the_read_and_the_hold_is_kept(commands, database):
     orders = commands.create("orders")
     for body in "12":
         database.insert("ordres", key="a", body=body)
-    waiting = "SELECT FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
     database.sql("CREATE TABLE moved (list bigint)")
     database.sql("""
         CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
@@ -172,7 +206,7 @@ def test_a_correction_between_the_read_and_the_hold_is_kept(commands, database):
     with database.connect() as operator:
         operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
         commands.outbox(database.url)
-        until("the hold", lambda: database.sql(waiting))
+        until("the hold", lambda: database.sql("SELECT FROM quorate_outbox_locked"))
     database.await_rows(0)
     assert (values(orders), database.sql("SELECT * FROM moved")) == ([1, 2], [])
 

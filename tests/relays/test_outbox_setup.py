@@ -19,7 +19,7 @@ def role(database):
     database.sql(f"""
         CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}';
         GRANT SELECT, UPDATE, DELETE ON quorate_outbox TO {name};
-        GRANT SELECT, INSERT, UPDATE ON quorate_outbox_relay TO {name}""")
+        GRANT SELECT, INSERT, UPDATE, DELETE ON quorate_outbox_relay, quorate_outbox_locked TO {name}""")
     return name
 
 

@@ -21,7 +21,7 @@ impl Marker {
     /// Deletes the rows that the previous relay published last, and fences its open transaction.
     pub(super) async fn recover(
         client: &Client,
-        table: &Table<'_>,
+        table: &mut Table<'_>,
         outbox: &str,
     ) -> Result<Self, Error> {
         let key = format!("{KEY_PREFIX}{outbox}");

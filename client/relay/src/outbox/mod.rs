@@ -3,6 +3,7 @@
 
 mod batch;
 mod lease;
+mod locked;
 mod marker;
 mod pass;
 mod row;
@@ -44,11 +45,13 @@ pub async fn init(server: &Server) -> Result<bool, Error> {
     const EXISTS: &str = "
         SELECT FROM pg_class
         WHERE relnamespace = (SELECT oid FROM pg_namespace WHERE nspname = current_schema())
-            AND relname IN ('quorate_outbox_list', 'quorate_outbox_relay', 'quorate_inbox')";
+            AND relname IN (
+                'quorate_outbox_list', 'quorate_outbox_locked', 'quorate_outbox_relay', 'quorate_inbox'
+            )";
     // `IF NOT EXISTS` fails if two sessions race.
     const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtext('quorate outbox init'));";
     let connection = Connection::open(server).await?;
-    let is_missing = connection.query(EXISTS, &[]).await?.len() < 3;
+    let is_missing = connection.query(EXISTS, &[]).await?.len() < 4;
     if is_missing {
         connection.script(&format!("{LOCK}{SCHEMA}")).await?;
     }
@@ -194,6 +197,7 @@ impl Relay<'_> {
         let table = Table {
             connection: Connection::open(self.server).await?,
             owner: &lease.owner,
+            has_notes: true,
         };
         let term = Term::begin(self.client, &self.metrics, table, &lease.outbox).await?;
         self.has_started = true;

@@ -64,6 +64,17 @@ CREATE TRIGGER quorate_outbox_release BEFORE UPDATE OF queue, key, run ON quorat
     WHEN ((OLD.queue, OLD.key, OLD.run) IS DISTINCT FROM (NEW.queue, NEW.key, NEW.run))
     EXECUTE FUNCTION quorate_outbox_release();
 
+-- Rows that another transaction had locked when the relay tried to delete or hold them.
+CREATE TABLE IF NOT EXISTS quorate_outbox_locked (
+    serial bigint,
+    created_at timestamptz,
+    -- Names the rows that wait with it. NULL if it is published.
+    sequence bigint,
+    PRIMARY KEY (serial, created_at)
+);
+
+CREATE INDEX IF NOT EXISTS quorate_outbox_locked_sequence ON quorate_outbox_locked (sequence);
+
 -- The lease of the active relay.
 CREATE TABLE IF NOT EXISTS quorate_outbox_relay (
     singleton boolean PRIMARY KEY DEFAULT true CHECK (singleton),

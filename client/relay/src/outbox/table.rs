@@ -10,7 +10,8 @@ use std::time::Duration;
 use quorate_terms::limits::{BODY_BYTES_MAX, MESSAGE_KEY_BYTES_MAX};
 use tokio_postgres::types::Type;
 
-use super::row::{HEADERS_JSON_MAX, List, Row, RowId};
+use super::locked::{SEQUENCE, is_unaffected};
+use super::row::{FRESH, HEADERS_JSON_MAX, List, Row, RowId};
 use crate::Error;
 use crate::postgres::Connection;
 
@@ -37,6 +38,10 @@ const TEXT_COLUMNS: [&str; 8] = [
 ];
 /// Changes when an operator gives a row another queue, key or run.
 const TARGET: &str = "hashtext((queue, key, run)::text)";
+/// Makes the statement's commit durable. A deletion that a crash rolls back would publish its rows
+/// again.
+const SYNCHRONOUS: &str = "CASE current_setting('synchronous_commit')
+    WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
 
 /// Moves a row to a list.
 pub(super) struct Hold {
@@ -66,6 +71,8 @@ pub(super) struct Backlog {
 pub(super) struct Table<'a> {
     pub(super) connection: Connection,
     pub(super) owner: &'a str,
+    /// Whether any row may have a [note](super::locked).
+    pub(super) has_notes: bool,
 }
 
 impl Table<'_> {
@@ -77,6 +84,11 @@ impl Table<'_> {
             format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN {dots} ELSE {name} END")
         };
         let texts = TEXT_COLUMNS.map(bounded).join(", ");
+        // The disjunction keeps the planner from a join, which could lose the order of the index.
+        let filter = match self.has_notes && matches!(wanted, [(FRESH, _)]) {
+            true => format!("AND (list <> wanted OR {})", is_unaffected()),
+            false => String::new(),
+        };
         let statement = format!(
             "WITH next AS (
                 SELECT first.*,
@@ -85,7 +97,7 @@ impl Table<'_> {
                     coalesce(octet_length(headers::text), 0)::int8 AS headers_size
                 FROM unnest($2, $3) AS given (wanted, most), LATERAL (
                     SELECT * FROM (
-                        SELECT * FROM quorate_outbox WHERE list >= wanted
+                        SELECT * FROM quorate_outbox AS stored WHERE list >= wanted {filter}
                         ORDER BY list, serial LIMIT {ROWS_MAX}
                     ) AS planned LIMIT most
                 ) AS first
@@ -116,54 +128,45 @@ impl Table<'_> {
         Ok(rows.iter().map(decode).collect::<Result<_, _>>()?)
     }
 
-    /// Leaves out the rows that an operator is editing, and those after them in their lists.
-    pub(super) async fn without_locked(&self, mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
-        const FREE: &str =
-            "SELECT serial FROM quorate_outbox WHERE serial = ANY($1) FOR UPDATE SKIP LOCKED";
-        let serials = Vec::from_iter(rows.iter().map(|row| row.id.serial));
-        let parameters = [(&serials as _, Type::INT8_ARRAY)];
-        let free = self.connection.query(FREE, &parameters).await?;
-        let free = HashSet::<i64>::from_iter(free.iter().map(|row| row.get::<_, i64>(0)));
-        let mut stopped = None;
-        rows.retain(|row| {
-            if !free.contains(&row.id.serial) {
-                stopped = Some(row.list);
-            }
-            stopped != Some(row.list)
-        });
-        Ok(rows)
-    }
-
-    /// Deletes published rows. That is safe without the lease.
-    pub(super) async fn delete(&self, rows: &[RowId]) -> Result<(), Error> {
+    /// Deletes published rows, or notes those that are locked. That is safe without the lease.
+    pub(super) async fn delete(&mut self, rows: &[RowId]) -> Result<(), Error> {
+        if rows.is_empty() {
+            return Ok(());
+        }
         let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
+        let range = range_of(&serials);
         let wanted = format!(
-            "quorate_outbox WHERE serial = ANY($1) AND serial {}
-                AND date_part('epoch', created_at) = ANY($2)",
-            range_of(&serials)
+            "quorate_outbox WHERE serial = ANY($1) AND serial {range}
+                AND date_part('epoch', created_at) = ANY($2)"
         );
-        // A deletion that a crash rolls back would publish its rows again.
         let delete = format!(
-            "DELETE FROM {wanted} AND (
-                SELECT CASE current_setting('synchronous_commit')
-                    WHEN 'off' THEN set_config('synchronous_commit', 'on', true) ELSE 'on' END
-            ) = 'on' RETURNING true"
+            "WITH free AS (SELECT serial FROM {wanted} FOR UPDATE SKIP LOCKED), deleted AS (
+                DELETE FROM quorate_outbox
+                WHERE serial = ANY(ARRAY(SELECT serial FROM free)) AND serial {range} RETURNING true
+            )
+            SELECT (SELECT count(*) FROM free), (SELECT count(*) FROM deleted), {SYNCHRONOUS}"
         );
         let times = Vec::from_iter(rows.iter().map(|row| row.created_at));
         let parameters = [
             (&serials as _, Type::INT8_ARRAY),
             (&times as _, Type::FLOAT8_ARRAY),
         ];
-        if self.connection.query(&delete, &parameters).await?.len() == rows.len() {
-            return Ok(());
-        }
-        let left = format!("SELECT FROM {wanted}");
-        match self.connection.query(&left, &parameters).await?.is_empty() {
-            true => Ok(()),
-            false => Err(Error::Config(
+        let counts = self.connection.query(&delete, &parameters).await?;
+        let deleted: i64 = counts[0].get(1);
+        if deleted < counts[0].get(0) {
+            return Err(Error::Config(
                 "a trigger, rule or policy keeps published rows in quorate_outbox".into(),
-            )),
+            ));
         }
+        if deleted < rows.len() as i64 {
+            let note = format!(
+                "INSERT INTO quorate_outbox_locked SELECT serial, created_at FROM {wanted}
+                ON CONFLICT (serial, created_at) DO UPDATE SET sequence = NULL
+                RETURNING {SYNCHRONOUS}"
+            );
+            self.has_notes |= !self.connection.query(&note, &parameters).await?.is_empty();
+        }
+        Ok(())
     }
 
     /// Row security would hide rows without an error.
@@ -178,24 +181,36 @@ impl Table<'_> {
         }
     }
 
-    /// Skips a row whose target was corrected since the read, and one that stays in its list while
-    /// an operator edits it.
-    pub(super) async fn hold(&self, holds: &[Hold]) -> Result<(), Error> {
+    /// Skips a row whose target was corrected since the read, and one that is locked. If that one
+    /// should change its list, it gets a note, and its whole sequence stays.
+    pub(super) async fn hold(&mut self, holds: &[Hold]) -> Result<(), Error> {
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
         let range = range_of(&serials);
-        let statement = format!(
-            "UPDATE quorate_outbox AS stored
-            SET list = given.list, error = given.error, attempts = given.attempts,
-                retry_at = now() + given.delay * interval '1 second'
-            FROM unnest($2, $3, $4, $5, $6, $7)
-                AS given (serial, list, error, attempts, delay, target)
-            WHERE stored.serial = ANY($2) AND stored.serial {range} AND stored.serial = given.serial
-                AND {TARGET} = given.target
-                AND (stored.list <> given.list OR stored.serial IN (
-                    SELECT serial FROM quorate_outbox WHERE serial = ANY($2) AND serial {range}
-                    FOR UPDATE SKIP LOCKED
-                ))
+        let wanted = format!(
+            "stored.serial = ANY($2) AND stored.serial {range}
                 AND EXISTS (SELECT FROM quorate_outbox_relay WHERE owner = $1 FOR SHARE)"
+        );
+        let statement = format!(
+            "WITH given (serial, list, error, attempts, delay, target) AS (
+                SELECT * FROM unnest($2, $3, $4, $5, $6, $7)
+            ), free AS (
+                SELECT serial FROM quorate_outbox AS stored WHERE {wanted} FOR UPDATE SKIP LOCKED
+            ), locked AS (
+                SELECT serial, created_at, {SEQUENCE} AS sequence
+                FROM quorate_outbox AS stored JOIN given USING (serial)
+                WHERE {wanted} AND stored.list <> given.list AND serial NOT IN (TABLE free)
+            ), noted AS (
+                INSERT INTO quorate_outbox_locked TABLE locked ON CONFLICT DO NOTHING
+            ), moved AS (
+                UPDATE quorate_outbox AS stored
+                SET list = given.list, error = given.error, attempts = given.attempts,
+                    retry_at = now() + given.delay * interval '1 second'
+                FROM given
+                WHERE stored.serial = ANY(ARRAY(TABLE free)) AND stored.serial {range}
+                    AND stored.serial = given.serial AND {TARGET} = given.target
+                    AND {SEQUENCE} NOT IN (SELECT sequence FROM locked)
+            )
+            SELECT FROM locked LIMIT 1"
         );
         let lists = Vec::from_iter(holds.iter().map(|hold| hold.list));
         let errors = Vec::from_iter(holds.iter().map(|hold| hold.error.as_str()));
@@ -211,10 +226,9 @@ impl Table<'_> {
             (&delays as _, Type::FLOAT8_ARRAY),
             (&targets as _, Type::INT4_ARRAY),
         ];
-        self.connection
-            .query(&statement, &parameters)
-            .await
-            .map(drop)
+        let locked = self.connection.query(&statement, &parameters).await?;
+        self.has_notes |= !locked.is_empty();
+        Ok(())
     }
 
     /// Returns those of the lists that have rows.

@@ -23,6 +23,8 @@ use crate::postgres::Connection;
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+/// The shortest pause between two checks of the locked rows.
+const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a partition that is down can delay a batch with a signal for it.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -39,12 +41,12 @@ impl<'a> Term<'a> {
     pub(super) async fn begin(
         client: &'a Client,
         metrics: &'a Metrics,
-        table: Table<'a>,
+        mut table: Table<'a>,
         outbox: &str,
     ) -> Result<Self, Error> {
         table.check_visibility().await?;
         Ok(Self {
-            marker: Marker::recover(client, &table, outbox).await?,
+            marker: Marker::recover(client, &mut table, outbox).await?,
             client,
             metrics,
             table,
@@ -60,7 +62,15 @@ impl<'a> Term<'a> {
     ) -> Result<(), Error> {
         let mut pause = POLL_FIRST;
         let mut backlog_due = Instant::now();
+        let mut release_due = Instant::now();
         while !stop.is_cancelled() {
+            let begun = Instant::now();
+            if self.table.has_notes && release_due <= begun {
+                release_due = match self.table.release_unlocked().await? {
+                    true => begun,
+                    false => Instant::now() + RELEASE_PAUSE + 4 * begun.elapsed(),
+                };
+            }
             let rows = self.table.read(&[(FRESH, ROWS_MAX)]).await?;
             let is_idle = rows.is_empty();
             self.relay(rows).await?;
@@ -88,6 +98,7 @@ impl<'a> Term<'a> {
                 .passes
                 .iter()
                 .filter_map(|pass| pass.due)
+                .chain(self.table.has_notes.then_some(release_due))
                 .fold(polled, Instant::min);
             tokio::select! {
                 biased;

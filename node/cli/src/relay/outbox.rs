@@ -21,7 +21,7 @@ Examples:
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
-    /// Create the tables quorate_outbox, quorate_outbox_relay and quorate_inbox.
+    /// Create the tables quorate_outbox and quorate_inbox, and those that the relay needs.
     #[command(after_help = "\
 Examples:
   Create the tables:
