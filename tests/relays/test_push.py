@@ -110,6 +110,15 @@ def test_a_failing_message_is_parked_with_the_response(commands, endpoint, statu
     assert len(endpoint.requests) == requests + 1
 
 
+def test_refused_messages_take_turns_with_untried_ones(commands, endpoint):
+    queue = commands.create("q", "--order=key")
+    endpoint.respond = lambda request: Response(429 if request.value < 5 else 200)
+    queue.publish_many(quorate.Message(number, key=str(number)) for number in range(6))
+    push(commands, endpoint, "--concurrency=1")
+    until("the last one", lambda: queue.stats().length == 5)
+    assert [request.value for request in endpoint.requests].index(5) <= 12
+
+
 @pytest.mark.parametrize("status", [302, 401, 429, 503])
 def test_messages_that_are_always_refused_do_not_stop_the_others(commands, endpoint, status):
     queue = commands.create("q", "--order=key", "--max-attempts=1")

@@ -1,6 +1,6 @@
 //! Remembers recent failures, to tell those of a message from those of the endpoint.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -11,10 +11,18 @@ const BLAMED_MAX: usize = 5;
 /// One more is blamed after this time, or an ordered subscription would stop for good.
 const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
+/// The most that a message waits beyond the pause, unless so many wait that they would then be
+/// leased more often than [`RETURNS_PER_SECOND`].
+const EXTRA_WAIT: Duration = Duration::from_secs(20);
+const RETURNS_PER_SECOND: usize = 500;
+
+/// A message's partition and position.
+pub(super) type Place = (u32, u64);
+
 /// What is known of a message that the endpoint has not taken.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Postponed {
-    /// How often it was refused or unanswered.
+    /// How often it was refused or unanswered, or has yielded.
     pub(super) times: u32,
     last: Option<Instant>,
     /// It was unanswered as the endpoint went down, and may have crashed it.
@@ -27,6 +35,12 @@ pub(super) struct History {
     /// When the latest successful request was sent.
     success: Option<Instant>,
     postponed: HashMap<String, Postponed>,
+    /// For each partition, the highest position that was refused.
+    refused: BTreeMap<u32, u64>,
+    /// What `refused` was when `postponed` last overflowed.
+    forgotten: BTreeMap<u32, u64>,
+    /// Until then, messages that were refused before leave the requests to the others.
+    pub(super) yield_until: Option<Instant>,
     /// Since the last success.
     blamed: VecDeque<(String, Instant)>,
 }
@@ -41,11 +55,14 @@ impl History {
         self.postponed.remove(id).unwrap_or_default()
     }
 
-    /// Returns how many messages are postponed.
-    pub(super) fn postpone(&mut self, id: String, times: u32, is_suspect: bool) -> usize {
+    pub(super) fn postpone(&mut self, id: String, place: Place, times: u32, is_suspect: bool) {
         if self.postponed.len() >= POSTPONED_MAX {
             self.postponed.clear();
+            self.forgotten.clone_from(&self.refused);
         }
+        let (partition, position) = place;
+        let highest = self.refused.entry(partition).or_default();
+        *highest = position.max(*highest);
         let last = Some(Instant::now());
         self.postponed.insert(
             id,
@@ -55,7 +72,34 @@ impl History {
                 is_suspect,
             },
         );
-        self.postponed.len()
+    }
+
+    /// Whether the message may have been refused since the last success.
+    pub(super) fn is_repeat(&self, id: &str, place: Place) -> bool {
+        let (partition, position) = place;
+        match self.postponed.get(id) {
+            Some(state) => !self.is_singled_out(*state),
+            None => self.forgotten.get(&partition) >= Some(&position),
+        }
+    }
+
+    /// Postpones a repeat without a request, if it is the turn of other messages. Returns its extra
+    /// wait.
+    pub(super) fn try_yield(&mut self, id: &str, place: Place) -> Option<Duration> {
+        if self.yield_until <= Some(Instant::now()) || !self.is_repeat(id, place) {
+            return None;
+        }
+        let Some(state) = self.postponed.get_mut(id) else {
+            return Some(longest_wait(POSTPONED_MAX));
+        };
+        let times = state.times;
+        state.times = times.saturating_add(1);
+        Some(self.extra_wait(times))
+    }
+
+    /// How long a message that was postponed so many times waits beyond the pause.
+    pub(super) fn extra_wait(&self, times: u32) -> Duration {
+        Duration::from_secs((1 << times.min(9)) - 1).min(longest_wait(self.postponed.len()))
     }
 
     /// Whether the endpoint has accepted a request that began after its last refusal of a message.
@@ -82,6 +126,10 @@ impl History {
     }
 }
 
+fn longest_wait(messages: usize) -> Duration {
+    Duration::from_secs((messages / RETURNS_PER_SECOND) as u64).max(EXTRA_WAIT)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -99,11 +147,28 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
+    async fn any_number_of_refused_messages_yield_to_a_new_one_until_its_turn_ends() {
+        let mut history = History::default();
+        let count = POSTPONED_MAX as u64 + 10;
+        for position in 1..=count {
+            history.postpone(position.to_string(), (3, position), 1, false);
+        }
+        history.yield_until = Some(Instant::now() + EXTRA_WAIT);
+        let mut yields = |position: u64| {
+            let wait = history.try_yield(&position.to_string(), (3, position));
+            wait.is_some()
+        };
+        assert_eq!([1, count, count + 1].map(&mut yields), [true, true, false]);
+        tokio::time::advance(EXTRA_WAIT).await;
+        assert_eq!([1, count].map(yields), [false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
     async fn only_a_request_that_began_after_a_refusal_singles_its_message_out() {
         let mut history = History::default();
         let early = Instant::now();
         tokio::time::advance(Duration::from_secs(1)).await;
-        history.postpone("a".into(), 1, false);
+        history.postpone("a".into(), (0, 1), 1, false);
         let state = history.take("a");
         tokio::time::advance(Duration::from_secs(1)).await;
         history.succeeded(early);

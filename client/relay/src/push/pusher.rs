@@ -16,15 +16,14 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Reply;
-use super::history::{History, Postponed};
+use super::history::{History, Place, Postponed};
 use super::pause::{LONGEST, Pause};
 use super::{Settings, headers};
 use crate::Monitor;
 
-/// The most that a message waits beyond the pause if it is refused again and again. Should it be
-/// the cause, the others are delivered meanwhile. The limit rises with the number of such messages.
-const EXTRA_WAIT_MIN: Duration = Duration::from_secs(20);
-const EXTRA_WAIT_MAX: Duration = Duration::from_secs(300);
+/// After the pause that a repeated refusal begins, other messages have this long to be sent.
+/// Otherwise retries, which are delivered first, could take every request between the pauses.
+const TURN: Duration = Duration::from_secs(1);
 
 pub(super) struct Pusher {
     pub(super) settings: Settings,
@@ -54,7 +53,14 @@ impl Pusher {
         blocks: bool,
         stop: CancellationToken,
     ) -> Handled {
+        let id = headers::webhook_id(&job);
+        let place = place_of(&job);
         let paused_until = self.pause.lock().until();
+        let yielded = self.history.lock().try_yield(&id, place);
+        if let Some(wait) = yielded {
+            let paused = paused_until.map(|until| until - Instant::now());
+            return Outcome::snooze(paused.unwrap_or_default().min(LONGEST) + wait).into();
+        }
         if let Some(until) = paused_until {
             // Other commands get their turn during a long pause. Detaching instead could delete a
             // queue that expires without consumers.
@@ -63,7 +69,7 @@ impl Pusher {
             // It is leased again, so that the end of a pause keeps to the rate limit.
             return Outcome::release().into();
         }
-        let id = headers::webhook_id(&job);
+        let is_repeat = self.history.lock().is_repeat(&id, place);
         let before = self.history.lock().take(&id);
         let sent = Instant::now();
         let (outcome, handled) = match self.send(&job, &id, before).await {
@@ -88,7 +94,12 @@ impl Pusher {
             }
             reply => {
                 self.count("postponed");
-                return Outcome::snooze(self.postpone(id, before, &reply, sent)).into();
+                let wait = self.postpone(id, place, before, &reply, sent);
+                if is_repeat {
+                    let paused_until = self.pause.lock().until();
+                    self.history.lock().yield_until = paused_until.map(|until| until + TURN);
+                }
+                return Outcome::snooze(wait).into();
             }
         };
         self.pause.lock().reset();
@@ -125,7 +136,8 @@ impl Pusher {
                 Reply::Denied(reason, None)
             }
             Reply::Denied(reason, after) if is_singled_out() => {
-                self.history.lock().postpone(id.into(), before.times, false);
+                let mut history = self.history.lock();
+                history.postpone(id.into(), place_of(job), before.times, false);
                 Reply::Failed(reason, after)
             }
             reply => reply,
@@ -133,7 +145,14 @@ impl Pusher {
     }
 
     /// Pauses delivery if the endpoint seems to be the cause. Returns how long the message waits.
-    fn postpone(&self, id: String, before: Postponed, reply: &Reply, sent: Instant) -> Duration {
+    fn postpone(
+        &self,
+        id: String,
+        place: Place,
+        before: Postponed,
+        reply: &Reply,
+        sent: Instant,
+    ) -> Duration {
         let (reason, retry_after) = reply.failure();
         let mut history = self.history.lock();
         let mut pause = self.pause.lock();
@@ -148,12 +167,14 @@ impl Pusher {
         if matches!(reply, Reply::Unreachable(_)) {
             return wait;
         }
-        let postponed =
-            history.postpone(id, before.times + 1, matches!(reply, Reply::Unanswered(_)));
-        let rounds = (postponed / self.settings.concurrency) as u32;
-        let limit = (2 * rounds * LONGEST).clamp(EXTRA_WAIT_MIN, EXTRA_WAIT_MAX);
-        wait + Duration::from_secs((1 << before.times.min(9)) - 1).min(limit)
+        let is_suspect = matches!(reply, Reply::Unanswered(_));
+        history.postpone(id, place, before.times.saturating_add(1), is_suspect);
+        wait + history.extra_wait(before.times)
     }
+}
+
+fn place_of(job: &Job<Bytes>) -> Place {
+    (job.partition().unwrap_or(0), job.position)
 }
 
 fn is_step(job: &Job<Bytes>) -> bool {
