@@ -31,7 +31,9 @@ impl Replay {
         let is_first = |due: &OpId| {
             self.wait(*due).is_some_and(|wait| {
                 let is_spent = wait.event.is_none() && wait.deadline_ms < Some(wait.closes_ms);
-                wait.closes_ms <= signal.time_ms || is_spent && *due < id
+                let is_late = !self.is_live && planted(Bug::ReplayBreaksTiesLate);
+                wait.closes_ms.saturating_add(is_late.into()) <= signal.time_ms
+                    || is_spent && *due < id
             })
         };
         if let Some(due) = due.filter(is_first) {

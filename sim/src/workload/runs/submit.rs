@@ -16,6 +16,8 @@ use crate::workload::flows::Book;
 const TIMEOUT: Duration = Duration::from_secs(8);
 const RUN_EVERY_MS: (u64, u64) = (150, 600);
 const KEYS: u64 = 4;
+/// How many tasks signal a run.
+const SIGNALS_MAX: usize = 2;
 /// Signals, cancellations and repeated starts come within this time after the start.
 const FOLLOW_UP_MS: u64 = 1500;
 
@@ -45,7 +47,7 @@ impl Submitter {
         let mut register_child = || self.book.open().runs.register(None);
         let script = Script::draw(&mut rng, number, Some(&mut register_child));
         self.start(&script).await;
-        let count = rng.below(3) as usize;
+        let count = rng.below(SIGNALS_MAX as u64 + 1) as usize;
         let signals = Vec::from_iter((0..count).map(|nth| self.signal(number, nth, rng.fork())));
         let mut delay = |percent| {
             let ms = rng.below(FOLLOW_UP_MS);
@@ -85,23 +87,22 @@ impl Submitter {
         if rng.percent(50) {
             id.key.clear();
         }
-        let event = Signal::from(EVENT).id(nth.to_string());
-        let note = Note::Signal { run, nth };
+        let event = |nth: usize| Signal::from(EVENT).id(nth.to_string());
+        let note = |nth| Note::Signal { run, nth };
         for _ in 0..rng.between(1, 2) {
-            let is_confirmed = match rng.percent(50) {
-                true => self
-                    .workflow
-                    .signal(id.clone(), event.clone(), &note)
-                    .await
-                    .is_ok(),
-                false => {
-                    let transaction = self.client.transaction();
-                    let signal =
-                        transaction.signal_run(&self.workflow, id.clone(), event.clone(), &note);
-                    signal.commit().await.is_ok()
-                }
+            let (sent, is_confirmed) = if rng.percent(50) {
+                let value = note(nth);
+                let signal = self.workflow.signal(id.clone(), event(nth), &value);
+                (vec![nth], signal.await.is_ok())
+            } else {
+                // The signals of one transaction have the same time.
+                let both = vec![nth, nth + SIGNALS_MAX];
+                let all = both.iter().fold(self.client.transaction(), |all, nth| {
+                    all.signal_run(&self.workflow, id.clone(), event(*nth), &note(*nth))
+                });
+                (both, all.commit().await.is_ok())
             };
-            if is_confirmed {
+            for nth in sent.into_iter().filter(|_| is_confirmed) {
                 self.book.open().runs.signalled(run, nth);
             }
         }
