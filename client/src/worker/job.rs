@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::ops::Deref;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::handled::Handled;
+use super::stalls::Stalls;
 use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
 use crate::error::Error;
@@ -33,6 +36,8 @@ pub struct Job<T> {
     forgotten: Arc<AtomicBool>,
     /// Dropped when the handler returns, or else with the last clone.
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
+    /// Only the job of a workflow's run uses it.
+    stalls: Option<Stalls>,
 }
 
 /// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as
@@ -59,6 +64,7 @@ impl<T> Job<T> {
                 core,
                 forgotten: Arc::default(),
                 running,
+                stalls: None,
             },
             HandlerExit(ending),
         )
@@ -120,6 +126,25 @@ impl<T> Job<T> {
     pub(crate) fn core(&self) -> &Core {
         &self.core
     }
+
+    pub(super) fn with_stalls(mut self, stalls: &Stalls) -> Self {
+        self.stalls = self.partition().map(|_| stalls.clone());
+        self
+    }
+
+    /// Awaits a request to the job's partition. While it takes much longer than `expected`, other
+    /// partitions may use the handler's slot.
+    pub(crate) async fn await_partition<F: Future>(
+        &self,
+        expected: Duration,
+        request: Pin<&mut F>,
+    ) -> F::Output {
+        let batch = std::slice::from_ref(&self.delivery);
+        match &self.stalls {
+            Some(stalls) => stalls.watch_after(batch, expected, request).await.0,
+            None => request.await,
+        }
+    }
 }
 
 impl<T> Deref for Job<T> {
@@ -137,6 +162,7 @@ impl<T> Clone for Job<T> {
             core: self.core.clone(),
             forgotten: self.forgotten.clone(),
             running: self.running.clone(),
+            stalls: self.stalls.clone(),
         }
     }
 }

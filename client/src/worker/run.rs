@@ -283,6 +283,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let (job, ending) = Job::new(delivery.clone(), self.core.clone());
+        let job = job.with_stalls(stalls);
         // Each wrapper below would double an unboxed future, and overflow the stack in debug
         // builds.
         let work =

@@ -49,6 +49,16 @@ impl Stalls {
     pub(super) async fn watch<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
+        commit: Pin<&mut F>,
+    ) -> (F::Output, Option<Stall>) {
+        self.watch_after(batch, Duration::ZERO, commit).await
+    }
+
+    /// Like [`Self::watch`], for a request that may wait for `expected` without being stalled.
+    pub(super) async fn watch_after<T, F: Future>(
+        &self,
+        batch: &[Arc<Delivery<T>>],
+        expected: Duration,
         mut commit: Pin<&mut F>,
     ) -> (F::Output, Option<Stall>) {
         let first = &batch[0];
@@ -58,7 +68,7 @@ impl Stalls {
         {
             return (commit.await, None);
         }
-        if let Ok(result) = tokio::time::timeout(STALLED_AFTER, &mut commit).await {
+        if let Ok(result) = tokio::time::timeout(expected + STALLED_AFTER, &mut commit).await {
             return (result, None);
         }
         let stall = Stall {

@@ -1,5 +1,6 @@
 //! Drives a [`Replay`]: reads the journal, commits records, and waits.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -100,9 +101,11 @@ async fn read(
     };
     let mut entries = Vec::new();
     loop {
-        let mut page = calls
-            .read_by(calls.deadline() + wait, request.clone())
-            .await?;
+        let page = pin!(calls.read_by(calls.deadline() + wait, request.clone()));
+        let mut page = match job {
+            Some(job) => job.await_partition(wait, page).await,
+            None => page.await,
+        }?;
         entries.append(&mut page.entries);
         if page.next >= page.end || page.next <= request.from {
             return Ok(Entries {
@@ -447,29 +450,18 @@ impl Execution {
         }
         let mut transaction =
             transaction.with_record(job, progress.record(job, batch.entries.clone()));
-        let begun = Instant::now();
-        let journaled = loop {
-            let error = match transaction.try_commit().await {
-                Ok(done) => {
-                    break done
-                        .journaled
-                        .ok_or_else(|| Error::Protocol("a record has no receipt".into()))?;
-                }
-                Err(error) => error,
-            };
-            let may_pass = error.is_backpressure()
-                && batch.messages.is_empty()
-                && begun.elapsed() < BACKPRESSURE_WAIT;
-            if is_uncertain(&error) || error.reason() == Some(&Reason::StaleLease) {
-                return Err(error);
+        let committed = {
+            let commit = pin!(commit(&mut transaction, batch.messages.is_empty()));
+            job.await_partition(Duration::ZERO, commit).await
+        };
+        let journaled = match committed {
+            Ok(journaled) => journaled,
+            Err(error) if is_final(&error) => return Err(error),
+            Err(error) => {
+                batch.transaction = has_transaction.then(|| Box::new(transaction));
+                let is_handled = self.replay.lock().refused(&batch, &error);
+                return if is_handled { Ok(()) } else { Err(error) };
             }
-            if may_pass || error.is_no_leader() || error.reason() == Some(&Reason::NoSpace) {
-                sleep(RETRY_PAUSE).await;
-                continue;
-            }
-            batch.transaction = has_transaction.then(|| Box::new(transaction));
-            let is_handled = self.replay.lock().refused(&batch, &error);
-            return if is_handled { Ok(()) } else { Err(error) };
         };
         progress.records += 1;
         progress.replays |=
@@ -580,6 +572,37 @@ impl Progress {
             Duration::ZERO
         }
     }
+}
+
+/// Commits a record, and retries while its partition has no leader or disk space.
+async fn commit(
+    transaction: &mut Transaction,
+    awaits_backpressure: bool,
+) -> Result<v1::Journaled, Error> {
+    let begun = Instant::now();
+    loop {
+        let error = match transaction.try_commit().await {
+            Ok(done) => {
+                let missing = || Error::Protocol("a record has no receipt".into());
+                return done.journaled.ok_or_else(missing);
+            }
+            Err(error) => error,
+        };
+        let may_pass = error.is_no_leader()
+            || error.reason() == Some(&Reason::NoSpace)
+            || error.is_backpressure()
+                && awaits_backpressure
+                && begun.elapsed() < BACKPRESSURE_WAIT;
+        if is_final(&error) || !may_pass {
+            return Err(error);
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Whether an execution cannot go on after this error of a record.
+fn is_final(error: &Error) -> bool {
+    is_uncertain(error) || error.reason() == Some(&Reason::StaleLease)
 }
 
 /// Whether the request may have been applied.

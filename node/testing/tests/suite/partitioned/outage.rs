@@ -12,9 +12,9 @@ use super::*;
 
 /// Cuts all connections but the first. Each shard has its own, and the first is that of shard 0.
 #[derive(Clone, Default)]
-struct Cut {
+pub(super) struct Cut {
     has_first: Arc<AtomicBool>,
-    cut: watch::Sender<bool>,
+    pub(super) cut: watch::Sender<bool>,
 }
 
 impl Connector for Cut {
