@@ -203,6 +203,12 @@ pub struct RelayResponse {
     /// For a probe or a relay that a quota refuses: that quota.
     #[prost(uint64, tag = "8")]
     pub limit: u64,
+    /// The parcels that it has taken out of order, which the source must trim before it goes on.
+    #[prost(uint64, repeated, tag = "9")]
+    pub overtaken: ::prost::alloc::vec::Vec<u64>,
+    /// A workflow has refused a parcel, so later signals and commands for its runs may overtake it.
+    #[prost(bool, tag = "10")]
+    pub allows_overtaking: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPart {

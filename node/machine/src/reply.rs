@@ -73,6 +73,14 @@ pub enum Reply {
         /// others.
         onward: Option<Span>,
     },
+    /// The reply to a [`crate::command::Relay`] that overtakes, or whose source does not know of
+    /// the last one that did.
+    Overtaken {
+        /// The partition has everything below this number.
+        next: u64,
+        /// It also has these parcels. The source must trim them before its next relay.
+        numbers: Vec<u64>,
+    },
     /// The reply to [`crate::command::Transact`].
     Transacted(Transacted),
     /// The result of an [`Append`](crate::command::Append).

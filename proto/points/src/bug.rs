@@ -329,6 +329,8 @@ bugs! {
     OutboxTrimmedEarly = "outbox-trimmed-early", "P1";
     /// A partition stores a relayed message again when it is sent again.
     RelayRepeatStored = "relay-repeat-stored", "P5";
+    /// A partition accepts a relay whose source has not trimmed the signals that overtook it.
+    OvertakenRelayedAgain = "overtaken-relayed-again", "P5";
     /// A publish is confirmed while its messages are still in transit.
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
     /// A partition drops relayed messages for a queue whose definition has not arrived yet.

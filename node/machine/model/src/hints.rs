@@ -9,7 +9,7 @@ use quorate_machine::work::Step;
 use crate::naive::Naive;
 
 /// Why the machine applied only part of a command, or none of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Hint {
     /// The namespace's byte quota rejected the command.
     OverQuota,
@@ -17,6 +17,8 @@ pub(crate) enum Hint {
     OverQuotaAt(u64),
     /// The entry had no budget for relayed messages from this number on, if there were any.
     RelayedUpTo(u64),
+    /// Only these parcels of an overtaking relay fitted in the quota and the entry's budget.
+    Overtaken(Vec<u64>),
 }
 
 /// What the machine reports about an entry, for [`Naive::follow_with`].
@@ -44,6 +46,7 @@ impl Hints {
                 blocked: None,
                 ..
             }) => Some(Hint::RelayedUpTo(*next)),
+            Ok(Reply::Overtaken { numbers, .. }) => Some(Hint::Overtaken(numbers.clone())),
             _ => None,
         };
         let undone = (0..).map(|index| applied.undone_by(index));

@@ -55,6 +55,14 @@ pub struct Relay {
     /// version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
+    /// The parcels are signals and commands for runs, and pass earlier parcels that the workflow
+    /// refuses. Since version 7.
+    #[prost(bool, tag = "7")]
+    pub overtakes: bool,
+    /// The last number of the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken), whose
+    /// parcels the source had trimmed before it built this command. Since version 7.
+    #[prost(uint64, tag = "8")]
+    pub overtaken: u64,
 }
 
 /// Replaces the list of a namespace's partitions that are down. Messages without a key go to the

@@ -141,6 +141,7 @@ impl Op {
             Op::Transact(one) if !one.failures.is_empty() => "failing a step",
             Op::Attach(one) if one.executes_runs => "a workflow",
             Op::Relay(one) if one.cargo() == Cargo::Outcomes => "this relay",
+            Op::Relay(one) if one.overtakes || one.overtaken != 0 => "this relay",
             Op::Relay(one) if one.parcels.iter().any(|it| it.address.is_some()) => "this relay",
             Op::CreateQueue(create)
             | Op::DeclareQueue(DeclareQueue { create, .. })

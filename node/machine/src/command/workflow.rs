@@ -270,6 +270,11 @@ impl AddressKind {
         matches!(self, Self::Step | Self::CancelChild)
     }
 
+    /// Whether it is any of the ways to cancel a run.
+    pub fn is_cancel(self) -> bool {
+        matches!(self, Self::Cancel | Self::ForceCancel | Self::CancelChild)
+    }
+
     /// Whether it is an operator's act, which the audit log records.
     pub fn is_audited(self) -> bool {
         matches!(self, Self::Cancel | Self::ForceCancel | Self::Resume)

@@ -89,7 +89,12 @@ pub fn onward(
             .map(|(place, _)| key::last_u64(&place))
             .transpose()?;
         let span = first.map(|first| Span { first, last: first });
-        let span = span.or_else(|| earlier.filter(|marker| parcel < marker.next)?.onward);
+        let span = span.or_else(|| {
+            earlier
+                .as_ref()
+                .filter(|marker| parcel < marker.next)?
+                .onward
+        });
         found.extend(span.map(|span| Onward { parcel, span }));
     }
     Ok(found)
@@ -110,7 +115,7 @@ fn legacy_marker(
     };
     let marker: Option<Relayed> =
         row::get(store, &key::relayed(queue, outbox.source, Cargo::Unplaced))?;
-    let Some(span) = marker.and_then(|marker| marker.onward) else {
+    let Some(span) = marker.as_ref().and_then(|marker| marker.onward) else {
         return Ok(None);
     };
     // If the source is in this shard too, the span may include the source's own parcels. Those are

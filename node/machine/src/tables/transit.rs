@@ -99,7 +99,7 @@ pub(crate) struct Via {
 
 /// How much of another partition's outbox this partition has received. See
 /// [`super::Table::Relayed`].
-#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Relayed {
     /// All messages below this number have been received.
     #[prost(uint64, tag = "1")]
@@ -108,4 +108,10 @@ pub(crate) struct Relayed {
     /// that the source may send again.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
+    /// The parcels that the last overtaking relay has delivered. Since version 7.
+    #[prost(uint64, repeated, tag = "3")]
+    pub overtaken: Vec<u64>,
+    /// All parcels that have ever overtaken others are below this number. Since version 7.
+    #[prost(uint64, tag = "4")]
+    pub overtaken_end: u64,
 }

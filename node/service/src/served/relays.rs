@@ -26,6 +26,7 @@ pub(crate) struct Relays {
     /// For each outbox, the number below which partition 0 has accepted all parcels and is passing
     /// them on.
     pub(crate) taken: Mutex<BTreeMap<Bytes, u64>>,
+    pub(crate) overtaking: Mutex<BTreeMap<Bytes, Overtaking>>,
     /// For each target shard: the peer address of the node that forwards its relays, and when that
     /// detour began.
     pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
@@ -39,6 +40,15 @@ pub(crate) struct Relays {
     /// Incoming relays hold a read lock while they are proposed. A backup takes the write lock to
     /// pause them.
     pub(crate) gate: RwLock<()>,
+}
+
+/// The progress of the parcels that overtake others in an outbox.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Overtaking {
+    /// The last parcel that was trimmed out of order.
+    pub(crate) trimmed: u64,
+    /// When the outbox may be searched again.
+    pub(crate) due: Option<Instant>,
 }
 
 /// For each relayed step, by number, the time at which it first caused a transaction to be

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
-    Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, StepOutcome, Transact,
+    AddressKind, Cargo, Definition, Join, Parcel, Publish, PublishTo, Relay, StepOutcome, Transact,
 };
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
@@ -15,12 +15,14 @@ use crate::naive::{Naive, invalid};
 use crate::publish::split_messages;
 
 /// How far a partition has received another partition's outbox.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Marker {
     next: u64,
     /// The relay numbers of the messages that this partition passed on from the last relay that it
     /// accepted.
     onward: Option<Span>,
+    /// The parcels of each overtaking relay that has delivered any.
+    overtaken: Vec<Vec<u64>>,
 }
 
 impl Naive {
@@ -50,7 +52,7 @@ impl Naive {
             self.check_definition(command)?;
         }
         let key = (space, queue, command.source, command.cargo());
-        let before = self.transit.markers.get(&key).copied().unwrap_or_default();
+        let before = self.transit.markers.get(&key).cloned().unwrap_or_default();
         let passes = matches!(command.cargo(), Cargo::Unplaced | Cargo::Joins);
         self.transit.placing = if passes {
             Placing::Passing
@@ -58,6 +60,22 @@ impl Naive {
             Placing::Arrived
         };
         let mut next = before.next.max(passed);
+        if let Some(last) = before.overtaken.last()
+            && before.overtaken.iter().flatten().any(|it| *it >= next)
+            && last.last() != Some(&command.overtaken)
+        {
+            let numbers = last.clone();
+            return Ok(Reply::Overtaken { next, numbers });
+        }
+        if command.overtakes {
+            let numbers = self.overtake(command, next);
+            if !numbers.is_empty() {
+                let marker = self.transit.markers.entry(key).or_default();
+                marker.next = next;
+                marker.overtaken.push(numbers.clone());
+            }
+            return Ok(Reply::Overtaken { next, numbers });
+        }
         let blocked = self.receive_parcels(command, &mut next).err().map(Box::new);
         if is_by_name {
             self.transit.passed.insert(name, next);
@@ -83,13 +101,50 @@ impl Naive {
             .filter(|_| command.cargo() != Cargo::Definitions && !self.is_passing());
         let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
         if next > before.next {
-            self.transit.markers.insert(key, Marker { next, onward });
+            let marker = self.transit.markers.entry(key).or_default();
+            marker.next = next;
+            marker.onward = onward;
         }
         Ok(Reply::Relayed {
             next,
             blocked,
             onward,
         })
+    }
+
+    /// Receives the signals and commands whose runs are unfinished, and returns their numbers.
+    fn overtake(&mut self, command: &Relay, next: u64) -> Vec<u64> {
+        let fitting = match self.hint.take() {
+            Some(Hint::Overtaken(numbers)) => numbers,
+            _ => Vec::new(),
+        };
+        let has_quota = self.refuse_for_bytes(&command.namespace).is_err();
+        let mut taken = Vec::new();
+        let mut held = Vec::new();
+        for parcel in command.parcels.iter().filter(|it| it.number >= next) {
+            let Some(address) = &parcel.address else {
+                continue;
+            };
+            if !taken.is_empty() && taken == fitting {
+                break;
+            }
+            let kind = address.kind();
+            let keeps_order = matches!(kind, AddressKind::Signal | AddressKind::Resume);
+            let must_wait = keeps_order && held.contains(&&address.run)
+                || kind == AddressKind::Signal && has_quota && !fitting.contains(&parcel.number)
+                || !self.has_unfinished_run(&command.namespace, &command.queue, address);
+            let message = std::slice::from_ref(&parcel.messages);
+            if !must_wait
+                && self
+                    .receive_messages(command, parcel, parcel.number, message)
+                    .is_ok()
+            {
+                taken.push(parcel.number);
+            } else {
+                held.push(&address.run);
+            }
+        }
+        taken
     }
 
     /// Keeps a deleted queue's markers from before version 7, so that its messages are not received

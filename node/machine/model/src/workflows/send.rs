@@ -110,6 +110,33 @@ impl Naive {
         }])
     }
 
+    /// Whether a relayed signal or command has reached the partition of its run, which is
+    /// unfinished.
+    pub(crate) fn has_unfinished_run(
+        &mut self,
+        namespace: &str,
+        workflow: &str,
+        address: &Address,
+    ) -> bool {
+        self.collect_finished();
+        let is_passing = self.is_passing();
+        let Ok(queue) = self.whole_queue(namespace, workflow) else {
+            return false;
+        };
+        let stays = !is_passing || queue.partitioning.is_none();
+        if !queue.settings.workflow() || !stays || address.kind() == AddressKind::Step {
+            return false;
+        }
+        let run = queue.find_run(&address.run);
+        let Some(position) = run.filter(|it| finished_state(&queue.runs[it]).is_none()) else {
+            return false;
+        };
+        let (queue, sub) = queue.runs_sub().ids();
+        let parent = self.call_at(queue, sub, position);
+        address.kind() != AddressKind::CancelChild
+            || parent.map(|call| call.outcome.caller.clone()) == address.caller
+    }
+
     /// Cancels or resumes a run. Returns false if that changes nothing.
     fn command_run(
         &mut self,

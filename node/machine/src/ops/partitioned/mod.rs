@@ -3,6 +3,7 @@
 pub(crate) mod definitions;
 pub(crate) mod local_keys;
 pub(crate) mod lost_definitions;
+pub(crate) mod overtake;
 pub(crate) mod partition_queue;
 pub(crate) mod passed;
 pub(crate) mod relay;

@@ -6,7 +6,7 @@
 use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 
-use super::{lost_definitions, passed};
+use super::{lost_definitions, overtake, passed};
 use crate::command::{Cargo, Definition, Join, Parcel, PublishTo, Relay, StepOutcome, Transact};
 use crate::error::{Done, Stop};
 use crate::exchanges::options::Adapter;
@@ -72,6 +72,12 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     } else {
         Placing::Arrived
     };
+    if let Some(reply) = overtake::refuse_outdated(command, &before) {
+        return Ok(reply);
+    }
+    if command.overtakes {
+        return overtake::take(tx, command, queue, before);
+    }
     let (next, blocked) = take_parcels(tx, command, queue, before.next)?;
     if is_by_name {
         passed::advance(tx, queue.namespace, command, next)?;
@@ -93,7 +99,12 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .filter(|_| command.cargo() != Cargo::Definitions && !transit::is_passing(tx));
     let onward = Span::join(before.onward.filter(|_| is_repeat), sent);
     if next > before.next {
-        tx.put_message(&place, &Relayed { next, onward })?;
+        let after = Relayed {
+            next,
+            onward,
+            ..before
+        };
+        tx.put_message(&place, &after)?;
     }
     Ok(Reply::Relayed {
         next,
@@ -197,7 +208,7 @@ fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
 }
 
 /// Stores the messages of a parcel from the number `next` on, and advances `next`.
-fn take_parcel<S: Store>(
+pub(super) fn take_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,

@@ -16,6 +16,7 @@ use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
 use crate::names::Name;
 use crate::ops::produce::append;
 use crate::ops::produce::messages::Messages;
+use crate::ops::workflows::send::check_leaving;
 use crate::owner::Owners;
 use crate::reply::{Placed, PositionRun, Problem, Refusal};
 use crate::store::{Store, StoreError};
@@ -24,7 +25,7 @@ use crate::tables::row::{Partitioning, StoredParcel, Transit};
 use crate::transit::{self, Placing};
 use crate::tx::Tx;
 use crate::versions::JOINS;
-use crate::{lookup, quotas, routes, shared};
+use crate::{lookup, routes, shared};
 
 /// A batch with messages for other partitions, split by destination.
 pub(crate) struct Split {
@@ -184,7 +185,7 @@ pub(crate) fn plan<S: Store>(
         split.foreign.push((to, parcel));
     }
     if !messages.is_copy && tx.joining < Joining::Exempt {
-        quotas::check_stored(tx, queue.namespace, messages.size())?;
+        check_leaving(tx, queue.namespace, messages.address, messages.size())?;
     }
     Ok(Some(split))
 }
@@ -299,7 +300,10 @@ pub(crate) fn relay_parcel<S: Store>(
     };
     transit::check_capacity(tx, id, &to)?;
     if !is_copy && stored.shared == 0 {
-        quotas::check_stored(tx, id, stored.parcel.messages.len() as u64)?;
+        let Parcel {
+            address, messages, ..
+        } = &stored.parcel;
+        check_leaving(tx, id, address.as_deref(), messages.len() as u64)?;
     }
     Ok(transit::push(tx, id, to, stored)?)
 }

@@ -39,6 +39,25 @@ pub(in crate::ops) fn allowance<S: Store>(
     Ok(counts.quotas().bytes.saturating_add(beyond))
 }
 
+/// Checks the quota for messages that leave this partition. A small signal or a command may use
+/// part of the steps' reserve, because it may end a run.
+pub(in crate::ops) fn check_leaving<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    address: Option<&Address>,
+    bytes: u64,
+) -> Result<(), Stop> {
+    let mut beyond = tx.quota_allowance;
+    if address.is_some_and(|it| it.kind() != AddressKind::Step) && bytes <= SIGNAL_RESERVE_BYTES {
+        beyond = beyond.max(allowance(tx, namespace)? - STEPS_RESERVE_BYTES / 2);
+    }
+    Ok(quotas::check_bytes_beyond(
+        tx.namespace(namespace)?,
+        bytes,
+        beyond,
+    )?)
+}
+
 /// By how much a relayed message may exceed the byte quota. Journals shrink only after their runs
 /// have finished, and those may wait for its outbox. Starts and signals add to the journals, so
 /// their allowance is bounded.
@@ -123,6 +142,37 @@ pub(in crate::ops) fn publish<S: Store>(
         count: 1,
         duplicate: !is_new,
     }])
+}
+
+/// Whether the address is that of a signal or command whose run is in this queue and unfinished.
+pub(in crate::ops) fn has_unfinished_run<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    address: &Address,
+) -> Result<bool, StoreError> {
+    let workflow = tx.queue(queue)?.workflow.clone();
+    let Some(workflow) = workflow.filter(|_| address.kind() != AddressKind::Step) else {
+        return Ok(false);
+    };
+    let cursor = tx.sub(sub_of(queue))?.cursor;
+    let Some(run) = journal::find(&tx.rows, queue, &workflow, cursor, &address.run)? else {
+        return Ok(false);
+    };
+    Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressee(tx, run, address)?)
+}
+
+/// A parent cancels only its own child, and not another run with that id.
+fn is_addressee<S: Store>(
+    tx: &Tx<'_, S>,
+    run: RunId,
+    address: &Address,
+) -> Result<bool, StoreError> {
+    if address.kind() != AddressKind::CancelChild {
+        return Ok(true);
+    }
+    let place = key::return_address(sub_of(run.queue), run.position);
+    let parent = row::get::<ReturnAddress>(&tx.rows, &place)?;
+    Ok(parent.map(|it| it.caller) == address.caller)
 }
 
 fn publish_step<S: Store>(
@@ -304,11 +354,8 @@ fn send_command<S: Store>(
         None => {}
     }
     let sub = sub_of(run.queue);
-    if kind == AddressKind::CancelChild {
-        let parent = row::get::<ReturnAddress>(&tx.rows, &key::return_address(sub, run.position))?;
-        if parent.map(|it| it.caller) != address.caller {
-            return Ok(false);
-        }
+    if !is_addressee(tx, run, address)? {
+        return Ok(false);
     }
     let message = runs::at(&tx.rows, sub, run.position)?;
 

@@ -75,7 +75,7 @@ fn widest_relay() -> Relay {
         cargo,
         queue: "jobs".into(),
         parcels,
-        floor: 0,
+        ..Relay::default()
     }
 }
 

@@ -133,6 +133,16 @@ impl Cluster {
     fn deliver(&mut self, target: u32, relay: &Relay) -> (u64, Option<Refusal>) {
         match self.run(target, relay.clone()) {
             Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
+            Ok(Reply::Overtaken { next, numbers }) if numbers.is_empty() => (next, None),
+            // The source trims them, and sends what is left.
+            Ok(Reply::Overtaken { numbers, .. }) => {
+                let mut rest = relay.clone();
+                rest.overtakes = false;
+                rest.overtaken = numbers[numbers.len() - 1];
+                rest.parcels.retain(|it| !numbers.contains(&it.number));
+                self.ok(relay.source, TrimRelayed { numbers });
+                self.deliver(target, &rest)
+            }
             Ok(other) => panic!("{other:?}"),
             Err(refusal) => (0, Some(refusal)),
         }
@@ -334,7 +344,7 @@ pub fn sample_ops() -> Vec<Op> {
             cargo: cargo.into(),
             queue,
             parcels: vec![parcel],
-            floor: 0,
+            ..Relay::default()
         })
     };
     let subs = vec![SubDefinition {

@@ -12,6 +12,7 @@ mod hold;
 mod join_order;
 mod joins;
 mod onward;
+mod overtake;
 mod probe;
 mod removals;
 mod send;

@@ -188,7 +188,7 @@ impl Service {
             cargo,
             queue: queue.into(),
             parcels: vec![parcel],
-            floor: 0,
+            ..Relay::default()
         };
         self.deliver(command, Purpose::Probe)
             .await

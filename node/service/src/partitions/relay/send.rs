@@ -58,6 +58,7 @@ impl Service {
             served.relays.blocked.lock().clear();
             served.relays.at_quota.lock().clear();
             served.relays.taken.lock().clear();
+            served.relays.overtaking.lock().clear();
         }
     }
 
@@ -95,6 +96,7 @@ impl Service {
             .retain(|(key, _), _| *key != outbox.key);
         served.relays.at_quota.lock().remove(&outbox.key);
         served.relays.taken.lock().remove(&outbox.key);
+        served.relays.overtaking.lock().remove(&outbox.key);
         outbox.key
     }
 
@@ -143,6 +145,25 @@ impl Service {
         }
     }
 
+    /// Waits until this shard may relay, and returns the limit on its relays to the target's shard.
+    pub(super) async fn turns(
+        &self,
+        served: &Served,
+        outbox: &Outbound,
+        target: u32,
+    ) -> Arc<Semaphore> {
+        let directory = &self.0.directory;
+        let shard = directory
+            .catalogue()
+            .shard_of(&bind(&outbox.namespace, target));
+        while directory.is_fenced(&served.shard) {
+            sleep(RETRY_MAX).await;
+        }
+        let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        let mut turns = served.relays.turns.lock();
+        turns.entry(shard).or_insert_with(new).clone()
+    }
+
     /// Sends one relay to `target`, with as many of the first parcels in `numbers` as fit.
     pub(super) async fn send(
         &self,
@@ -151,28 +172,12 @@ impl Service {
         target: u32,
         numbers: Vec<u64>,
     ) -> Sent {
-        let shard = self
-            .0
-            .directory
-            .catalogue()
-            .shard_of(&bind(&outbox.namespace, target));
-        while self.0.directory.is_fenced(&served.shard) {
-            sleep(RETRY_MAX).await;
-        }
-        let new = || Arc::new(Semaphore::new(IN_FLIGHT_MAX));
-        let turns = served
-            .relays
-            .turns
-            .lock()
-            .entry(shard)
-            .or_insert_with(new)
-            .clone();
+        let turns = self.turns(served, outbox, target).await;
         let mut turn = turns.acquire().await;
         if buggify("node/send/late") {
             sleep(10 * RETRY_MIN).await;
         }
-        let mut command =
-            read::relay(&served.shard.state().read(), outbox, target, &numbers).unwrap_or_default();
+        let mut command = served.relay_of(outbox, target, &numbers);
         let mut ready = Ok(());
         if outbox.cargo == Cargo::Joins {
             served.mark_behind(outbox, &mut command.parcels);
@@ -200,11 +205,14 @@ impl Service {
             blocked,
             pending,
             limit,
+            overtaken,
+            allows_overtaking,
             ..
         } = answer.unwrap_or_else(|blocked| RelayResponse {
             blocked,
             ..RelayResponse::default()
         });
+        served.trim_overtaken(outbox, &overtaken).await;
         if limit == 0 {
             served.relays.at_quota.lock().remove(&outbox.key);
         } else {
@@ -219,6 +227,9 @@ impl Service {
                 all.insert(key, (since, blocked));
                 since
             };
+            if allows_overtaking {
+                Box::pin(self.overtake(served, outbox, next)).await;
+            }
             sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
         }
         Sent {

@@ -127,16 +127,25 @@ impl Service {
             let _open = served.relays.gate.read().await;
             shard.take(command, Urgency::AtOnce, permit).await?
         };
-        let Reply::Relayed {
-            next,
-            blocked,
-            onward,
-        } = proposed.answer().await.map_err(|e| shard.not_done(e))??
-        else {
-            return Err(CommandError::Internal(
-                "unexpected reply type from the state machine".into(),
-            ));
-        };
+        let (next, blocked, onward) =
+            match proposed.answer().await.map_err(|e| shard.not_done(e))?? {
+                Reply::Relayed {
+                    next,
+                    blocked,
+                    onward,
+                } => (next, blocked, onward),
+                Reply::Overtaken { next, numbers } => {
+                    return Ok(RelayResponse {
+                        next,
+                        overtaken: numbers,
+                        ..RelayResponse::default()
+                    });
+                }
+                _ => {
+                    let problem = "unexpected reply type from the state machine";
+                    return Err(CommandError::Internal(problem.into()));
+                }
+            };
         // Before version 7, a source trims and confirms all accepted parcels, so their messages
         // must arrive before this responds. For a named queue, `pending` below checks the arrival
         // instead, because the span may include the source's own parcels.
@@ -166,6 +175,9 @@ impl Service {
             Some(Refusal::QuotaReached { limit, .. }) => *limit,
             _ => 0,
         };
+        let allows_overtaking = blocked.is_some()
+            && read::queue(&shard.state().read(), &outbox.namespace, &outbox.queue)
+                .is_ok_and(|it| it.queue.workflow());
         let blocked = blocked
             .map(|refusal| refusal.to_string())
             .unwrap_or_default();
@@ -174,6 +186,7 @@ impl Service {
             blocked,
             pending,
             limit,
+            allows_overtaking,
             ..RelayResponse::default()
         })
     }

@@ -13,6 +13,7 @@ mod requests;
 mod spec;
 mod steps;
 mod transit;
+mod workflows;
 
 use std::future::Future;
 use std::time::Duration;

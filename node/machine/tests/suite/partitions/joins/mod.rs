@@ -115,6 +115,7 @@ pub fn sample_ops() -> Vec<Op> {
             queue,
             parcels: vec![parcel],
             floor: 9,
+            ..Relay::default()
         }
     };
     let encoded = Bytes::from(signal("e").encode_to_vec());

@@ -1,6 +1,7 @@
 //! Tests of workflow runs (guarantee P16). The reference model follows every entry.
 
 mod bounded;
+mod overtaking;
 mod random;
 mod rules;
 mod steps;

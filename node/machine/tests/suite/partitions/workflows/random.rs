@@ -5,11 +5,12 @@ use proptest::sample::{Index, select};
 use proptest::{collection, option};
 use quorate_machine::command::{
     Action, Address, AddressKind, Attach, Cancel, CreateQueue, Detach, Entry, EntryKind, Filter,
-    Forward, OnExhausted, Op, Outcome, Purge, Record, Seek, Settings, Then, Transact, Unpark,
-    UpdateQueue,
+    Forward, OnExhausted, Op, Outcome, Purge, Record, Relay, Seek, Settings, Then, Transact,
+    TrimRelayed, Unpark, UpdateQueue,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read;
+use quorate_machine::reply::Reply;
 use quorate_machine::tables::Table;
 use quorate_terms::workflows::implicit_id;
 
@@ -50,6 +51,8 @@ enum Step {
     Settle(Index, Outcome, Result<&'static str, &'static str>),
     Operate(u32, &'static str, Operation),
     Wait(u64),
+    /// Signals and commands overtake the other parcels. Their source may not learn of it.
+    Overtake(bool),
     Drain,
 }
 
@@ -206,6 +209,7 @@ fn step() -> impl Strategy<Value = Step> {
             .prop_map(|(lease, outcome, report)| Step::Settle(lease, outcome, report)),
         3 => (at(), queue(), operation).prop_map(|(at, queue, operation)| Step::Operate(at, queue, operation)),
         3 => select(&[0, 100, 400, 1100][..]).prop_map(Step::Wait),
+        4 => any::<bool>().prop_map(Step::Overtake),
         4 => Just(Step::Drain),
     ]
 }
@@ -347,6 +351,25 @@ fn operate(cluster: &mut Cluster, at: u32, name: &str, operation: Operation, par
     let _ = cluster.run(at, op);
 }
 
+fn overtake(cluster: &mut Cluster, is_answered: bool) {
+    let all = Vec::from_iter((0..PARTITIONS).flat_map(|at| cluster.outboxes(at)));
+    for outbox in all.iter().filter(|it| WORKFLOWS.contains(&&*it.queue)) {
+        let mut overtaken = 0;
+        for _ in 0..2 {
+            let relay = Relay {
+                overtaken,
+                ..cluster.overtaking(outbox)
+            };
+            if let Ok(Reply::Overtaken { numbers, .. }) = cluster.run(outbox.target, relay)
+                && is_answered
+            {
+                overtaken = numbers.last().copied().unwrap_or(overtaken);
+                cluster.ok(outbox.source, TrimRelayed { numbers });
+            }
+        }
+    }
+}
+
 fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
     let (at, op): (u32, Op) = match step {
         Step::Start(at, name, input) => {
@@ -426,6 +449,10 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
         }
         Step::Wait(ms) => {
             cluster.wait(ms);
+            return None;
+        }
+        Step::Overtake(is_answered) => {
+            overtake(cluster, is_answered);
             return None;
         }
         Step::Drain => {

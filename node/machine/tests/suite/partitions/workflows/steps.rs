@@ -314,7 +314,7 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
 }
 
 /// With a byte quota of 10,000, a queue `bank`, and a run `a` whose journal has this many MiB.
-fn beyond_the_quota(mib: usize) -> Cluster {
+pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
     let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
     cluster.start("a", "");
     let (namespaces, _) = read::namespaces(cluster.store(0), "", 1).expect("memory works");

@@ -1,0 +1,85 @@
+//! Lets signals and commands for unfinished runs pass the parcels that a workflow refuses. A start
+//! that waits at the quota would otherwise hold up the very messages that end runs. Since version
+//! 7.
+//!
+//! The target remembers only the parcels of the last such relay. It refuses all others until the
+//! source shows that it has trimmed those, so a delayed relay cannot deliver them again.
+
+use std::collections::BTreeSet;
+
+use quorate_simpoint::{Bug, planted};
+
+use super::relay::take_parcel;
+use crate::command::{Parcel, Relay};
+use crate::error::{Done, Stop};
+use crate::ops::workflows::send;
+use crate::reply::Reply;
+use crate::store::Store;
+use crate::tables::row::Relayed;
+use crate::tables::{QueueId, key};
+use crate::transit;
+use crate::tx::Tx;
+
+/// The reply to a relay that may contain parcels which have already overtaken others.
+pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply> {
+    let is_outdated = marker.next < marker.overtaken_end
+        && marker.overtaken.last() != Some(&command.overtaken)
+        && !planted(Bug::OvertakenRelayedAgain);
+    is_outdated.then(|| Reply::Overtaken {
+        next: marker.next,
+        numbers: marker.overtaken.clone(),
+    })
+}
+
+/// Delivers the parcels that can be delivered now. Those of one run keep their order, except that
+/// nothing holds up a cancel.
+pub(super) fn take<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    mut marker: Relayed,
+) -> Done {
+    let next = marker.next;
+    let mut numbers = Vec::new();
+    let mut held = BTreeSet::new();
+    for parcel in command.parcels.iter().filter(|it| it.number >= next) {
+        let Some(address) = parcel.address.as_deref() else {
+            continue;
+        };
+        let may_pass = address.kind().is_cancel() || !held.contains(&address.run);
+        if !may_pass || !deliver(tx, command, queue, parcel)? {
+            held.insert(&address.run);
+            continue;
+        }
+        numbers.push(parcel.number);
+        marker.overtaken_end = marker.overtaken_end.max(parcel.end());
+        if tx.is_full() {
+            break;
+        }
+    }
+    if !numbers.is_empty() {
+        marker.overtaken.clone_from(&numbers);
+        let place = key::relayed(queue, command.source, command.cargo());
+        tx.put_message(&place, &marker)?;
+    }
+    Ok(Reply::Overtaken { next, numbers })
+}
+
+/// Returns false if the parcel must wait: its run may be one of the starts ahead of it.
+fn deliver<S: Store>(
+    tx: &mut Tx<'_, S>,
+    command: &Relay,
+    queue: QueueId,
+    parcel: &Parcel,
+) -> Result<bool, Stop> {
+    let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
+    match parcel.address.as_deref() {
+        Some(address) if !is_passed_on && send::has_unfinished_run(tx, queue, address)? => {}
+        _ => return Ok(false),
+    }
+    match take_parcel(tx, command, queue, parcel, &mut 0) {
+        Ok(()) => Ok(true),
+        Err(Stop::Refused(_)) => Ok(false),
+        Err(failed) => Err(failed),
+    }
+}
