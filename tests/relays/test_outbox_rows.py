@@ -81,6 +81,11 @@ def test_a_delay_counts_from_the_insert(commands, database, relay):
     assert (stats.delayed, stats.ready) == (1, 1)
 
 
+def test_headers_that_are_huge_as_text_are_refused(database):
+    with pytest.raises(psycopg.errors.CheckViolation):
+        database.insert("orders", headers='{"a": [' + "1e131071," * 10 + "1]}")
+
+
 def test_bytes_in_the_text_column_are_refused(database):
     with pytest.raises(psycopg.errors.CheckViolation, match="body_bytes"):
         database.insert("orders", body=b"{}")
@@ -146,22 +151,33 @@ def test_a_failed_row_that_an_open_transaction_edits_waits_and_holds_no_other(co
     assert (values(other), values(orders)) == ([0], [2])
 
 
-def test_locked_rows_are_published_once_and_hold_no_other(commands, database):
+def test_new_rows_that_are_being_edited_hold_only_their_key(commands, database):
     orders = commands.create("orders")
     database.sql("""
         INSERT INTO quorate_outbox (queue, key, body)
         SELECT 'orders', 'a', number::text FROM generate_series(1, 2500) AS number""")
     with database.connect() as operator:
-        operator.execute("UPDATE quorate_outbox SET priority = NULL")
-        for number in (2501, 2502):
-            relay = commands.outbox(database.url)
-            database.insert("orders", key="a", body=str(number))
-            database.await_rows(2500)
-            relay.stop()
-    commands.outbox(database.url)
+        operator.execute("UPDATE quorate_outbox SET body = '-2' WHERE serial = 2")
+        operator.execute("DELETE FROM quorate_outbox WHERE serial = 3")
+        commands.outbox(database.url)
+        database.insert("orders", key="b", body="0")
+        database.await_rows(2499)
     database.await_rows(0)
-    until("no notes", lambda: not database.sql("SELECT FROM quorate_outbox_locked"))
-    assert values(orders) == list(range(1, 2503))
+    assert values(orders) == [1, 0, -2, *range(4, 2501)]
+
+
+def test_a_correction_of_many_rows_keeps_their_order(commands, database):
+    orders = commands.create("orders")
+    database.sql("""
+        INSERT INTO quorate_outbox (queue, key, body)
+        SELECT 'ordres', 'a', number::text FROM generate_series(1, 2500) AS number""")
+    with database.connect() as operator:
+        operator.execute("UPDATE quorate_outbox SET queue = 'orders'")
+        commands.outbox(database.url)
+        until("notes", lambda: database.sql("SELECT FROM quorate_outbox_locked"))
+        operator.execute("INSERT INTO quorate_outbox (queue, key, body) VALUES ('orders', 'a', '2501')")
+    database.await_rows(0)
+    assert values(orders) == list(range(1, 2502))
 
 
 def test_locked_rows_that_fail_hold_only_their_keys(commands, database):
@@ -176,9 +192,9 @@ def test_locked_rows_that_fail_hold_only_their_keys(commands, database):
         database.await_rows(2500)
         orders = commands.create("orders")
         database.insert("orders", key="b", body="0")
-        database.await_rows(2500)
+        database.await_rows(2499)
     database.await_rows(0)
-    assert (values(other), values(orders)) == ([0], list(range(2501)))
+    assert (values(other), [it for it in values(orders) if it]) == ([0], list(range(1, 2501)))
 
 
 def test_rows_whose_queue_is_corrected_stay_ahead_of_later_ones(commands, database, relay):

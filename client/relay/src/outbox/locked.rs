@@ -1,15 +1,15 @@
 //! Works around rows that another transaction has locked, because waiting would stop all others.
 //!
-//! Such a row gets a *note* in `quorate_outbox_locked`. If it is published, the note stands for its
-//! deletion. If it should have been held, reads skip its sequence: the rows that must keep their
-//! order with it.
+//! Such a row gets a *note* in `quorate_outbox_locked`. Reads then skip it and the later rows of its
+//! sequence: those that must keep their order with it. If the row is published already, the note
+//! stands for its deletion instead.
 
 use std::collections::HashSet;
 
 use tokio_postgres::types::Type;
 
 use super::row::{Row, RowId};
-use super::table::{ROWS_MAX, Table};
+use super::table::{ROWS_MAX, Table, range_of};
 use crate::Error;
 
 /// The sequence of the row `stored`. It has at least the rows of a key's list.
@@ -17,16 +17,23 @@ pub(super) const SEQUENCE: &str = "hashtextextended((
     stored.queue, coalesce(nullif(stored.run, ''), nullif(stored.key, ''), stored.serial::text)
 )::text, 0)";
 
-const HAS_NOTE: &str = "EXISTS (
+const IS_PUBLISHED: &str = "EXISTS (
     SELECT FROM quorate_outbox_locked AS note
     WHERE note.serial = stored.serial AND note.created_at = stored.created_at
+        AND note.sequence IS NULL
 )";
 
-/// A condition on the row `stored`: neither it nor a row of its sequence has a note.
+/// Ends an insertion of notes. A row's sequence changes if it is corrected.
+pub(super) const ON_CONFLICT: &str = "ON CONFLICT (serial, created_at)
+    DO UPDATE SET sequence = excluded.sequence WHERE quorate_outbox_locked.sequence IS NOT NULL";
+
+/// A condition on the row `stored`: no note makes reads skip it.
 pub(super) fn is_unaffected() -> String {
     format!(
-        "NOT {HAS_NOTE}
-        AND NOT EXISTS (SELECT FROM quorate_outbox_locked AS note WHERE note.sequence = {SEQUENCE})"
+        "NOT {IS_PUBLISHED} AND NOT EXISTS (
+            SELECT FROM quorate_outbox_locked AS note
+            WHERE note.sequence = {SEQUENCE} AND note.serial <= stored.serial
+        )"
     )
 }
 
@@ -34,7 +41,7 @@ impl Table<'_> {
     /// Leaves out the held rows that an operator is editing, and those after them in their lists.
     pub(super) async fn without_locked(&self, mut rows: Vec<Row>) -> Result<Vec<Row>, Error> {
         let free = format!(
-            "SELECT serial FROM quorate_outbox AS stored WHERE serial = ANY($1) AND NOT {HAS_NOTE}
+            "SELECT serial FROM quorate_outbox AS stored WHERE serial = ANY($1) AND NOT {IS_PUBLISHED}
             FOR UPDATE SKIP LOCKED"
         );
         let serials = Vec::from_iter(rows.iter().map(|row| row.id.serial));
@@ -51,20 +58,36 @@ impl Table<'_> {
         Ok(rows)
     }
 
+    /// Notes those of the rows that are locked.
+    pub(super) async fn note_locked(&mut self, serials: &[i64]) -> Result<(), Error> {
+        let wanted = format!("serial = ANY($1) AND serial {}", range_of(serials));
+        let note = format!(
+            "WITH free AS (SELECT serial FROM quorate_outbox WHERE {wanted} FOR UPDATE SKIP LOCKED)
+            INSERT INTO quorate_outbox_locked
+            SELECT serial, created_at, {SEQUENCE} FROM quorate_outbox AS stored
+            WHERE {wanted} AND serial NOT IN (TABLE free) {ON_CONFLICT}"
+        );
+        let parameters = [(&serials as _, Type::INT8_ARRAY)];
+        self.connection.query(&note, &parameters).await?;
+        self.has_notes = true;
+        Ok(())
+    }
+
     /// Removes the notes of rows that are no longer locked, and deletes the published ones. Returns
     /// whether there may be more.
     pub(super) async fn release_unlocked(&mut self) -> Result<bool, Error> {
+        // Each note looks its row up, because statistics can make a join look cheap when it is not.
+        const ITS_ROW: &str = "SELECT stored.created_at FROM quorate_outbox AS stored
+            WHERE stored.serial BETWEEN note.serial AND note.serial ORDER BY stored.serial LIMIT 1";
         let unlocked = format!(
-            "SELECT serial, date_part('epoch', created_at), sequence IS NULL
-            FROM quorate_outbox_locked JOIN quorate_outbox AS stored USING (serial, created_at)
-            LIMIT {ROWS_MAX} FOR UPDATE OF stored SKIP LOCKED"
+            "SELECT serial, date_part('epoch', note.created_at), sequence IS NULL
+            FROM quorate_outbox_locked AS note, LATERAL ({ITS_ROW} FOR UPDATE SKIP LOCKED) AS free
+            WHERE free.created_at = note.created_at LIMIT {ROWS_MAX}"
         );
-        const FORGET: &str = "
-            DELETE FROM quorate_outbox_locked AS note
-            WHERE sequence IS NOT NULL AND serial = ANY($1) OR NOT EXISTS (
-                SELECT FROM quorate_outbox AS stored
-                WHERE note.serial = stored.serial AND note.created_at = stored.created_at
-            )";
+        let forget = format!(
+            "DELETE FROM quorate_outbox_locked AS note
+            WHERE sequence IS NOT NULL AND serial = ANY($1) OR ({ITS_ROW}) IS DISTINCT FROM created_at"
+        );
         const ANY: &str = "SELECT FROM quorate_outbox_locked LIMIT 1";
         let rows = self.connection.query(&unlocked, &[]).await?;
         let published = rows.iter().filter(|row| row.get(2)).map(|row| RowId {
@@ -74,7 +97,7 @@ impl Table<'_> {
         self.delete(&Vec::from_iter(published)).await?;
         let serials = Vec::from_iter(rows.iter().map(|row| row.get::<_, i64>(0)));
         let parameters = [(&serials as _, Type::INT8_ARRAY)];
-        self.connection.query(FORGET, &parameters).await?;
+        self.connection.query(&forget, &parameters).await?;
         self.has_notes = !self.connection.query(ANY, &[]).await?.is_empty();
         Ok(rows.len() == ROWS_MAX)
     }

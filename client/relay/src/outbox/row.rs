@@ -44,6 +44,8 @@ pub(super) struct Row {
     pub(super) list: List,
     /// A hash of its queue, key and run.
     pub(super) target: i32,
+    /// Changes with every update.
+    pub(super) version: String,
     pub(super) attempts: i32,
     pub(super) queue: String,
     pub(super) namespace: String,

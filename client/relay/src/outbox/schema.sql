@@ -26,6 +26,8 @@ CREATE TABLE IF NOT EXISTS quorate_outbox (
     -- PostgreSQL would silently store bytes as hexadecimal text.
     CONSTRAINT binary_data_belongs_in_body_bytes
         CHECK (left(body, 2) <> chr(92) || 'x' OR substr(body, 3) !~ '^[0-9a-f]+$'),
+    -- A few huge numbers could exceed what a read can return.
+    CONSTRAINT headers_have_at_most_1_mib CHECK (octet_length(headers::text) <= 1048576),
     -- In other encodings, one such row would make every read fail.
     CONSTRAINT text_converts_to_utf8 CHECK (
         getdatabaseencoding() = 'UTF8' OR convert_to(
@@ -64,7 +66,7 @@ CREATE TRIGGER quorate_outbox_release BEFORE UPDATE OF queue, key, run ON quorat
     WHEN ((OLD.queue, OLD.key, OLD.run) IS DISTINCT FROM (NEW.queue, NEW.key, NEW.run))
     EXECUTE FUNCTION quorate_outbox_release();
 
--- Rows that another transaction had locked when the relay tried to delete or hold them.
+-- Rows that another transaction had locked when the relay tried to publish, delete or hold them.
 CREATE TABLE IF NOT EXISTS quorate_outbox_locked (
     serial bigint,
     created_at timestamptz,

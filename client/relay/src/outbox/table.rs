@@ -7,10 +7,11 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::future::try_join;
 use quorate_terms::limits::{BODY_BYTES_MAX, MESSAGE_KEY_BYTES_MAX};
-use tokio_postgres::types::Type;
+use tokio_postgres::types::{ToSql, Type};
 
-use super::locked::{SEQUENCE, is_unaffected};
+use super::locked::{ON_CONFLICT, SEQUENCE, is_unaffected};
 use super::row::{FRESH, HEADERS_JSON_MAX, List, Row, RowId};
 use crate::Error;
 use crate::postgres::Connection;
@@ -97,7 +98,8 @@ impl Table<'_> {
                     coalesce(octet_length(headers::text), 0)::int8 AS headers_size
                 FROM unnest($2, $3) AS given (wanted, most), LATERAL (
                     SELECT * FROM (
-                        SELECT * FROM quorate_outbox AS stored WHERE list >= wanted {filter}
+                        SELECT *, xmin::text AS version FROM quorate_outbox AS stored
+                        WHERE list >= wanted {filter}
                         ORDER BY list, serial LIMIT {ROWS_MAX}
                     ) AS planned LIMIT most
                 ) AS first
@@ -111,7 +113,7 @@ impl Table<'_> {
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body END,
                 CASE WHEN body_size <= {BODY_BYTES_MAX} THEN body_bytes END,
                 CASE WHEN headers_size <= {HEADERS_JSON_MAX} THEN headers::text END,
-                body_size, headers_size, {TARGET}
+                body_size, headers_size, {TARGET}, version
             FROM summed WHERE total <= {BYTES_MAX} OR total = body_size + headers_size
             ORDER BY list, serial"
         );
@@ -128,45 +130,85 @@ impl Table<'_> {
         Ok(rows.iter().map(decode).collect::<Result<_, _>>()?)
     }
 
+    /// Begins a transaction that deletes the rows, so that nobody edits one while it is published.
+    /// If one is locked or has changed, it rolls back and returns false.
+    pub(super) async fn claim(&mut self, rows: &[&Row]) -> Result<bool, Error> {
+        // The timeout frees the rows of a frozen relay.
+        const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED;
+            SET LOCAL idle_in_transaction_session_timeout = '5s'";
+        let serials = Vec::from_iter(rows.iter().map(|row| row.id.serial));
+        let versions = Vec::from_iter(rows.iter().map(|row| row.version.as_str()));
+        let parameters = [
+            (&serials as _, Type::INT8_ARRAY),
+            (&versions as _, Type::TEXT_ARRAY),
+        ];
+        let ((), deleted) = try_join(
+            self.connection.script(BEGIN),
+            self.delete_free(&serials, "xmin::text = ANY($2)", &parameters),
+        )
+        .await?;
+        if deleted < rows.len() {
+            self.end_claim(false).await?;
+            self.note_locked(&serials).await?;
+        }
+        Ok(deleted == rows.len())
+    }
+
+    pub(super) async fn end_claim(&self, is_published: bool) -> Result<(), Error> {
+        let statement = if is_published { "COMMIT" } else { "ROLLBACK" };
+        self.connection.script(statement).await
+    }
+
     /// Deletes published rows, or notes those that are locked. That is safe without the lease.
     pub(super) async fn delete(&mut self, rows: &[RowId]) -> Result<(), Error> {
-        if rows.is_empty() {
-            return Ok(());
-        }
+        const IS_SAME: &str = "date_part('epoch', created_at) = ANY($2)";
         let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
-        let range = range_of(&serials);
-        let wanted = format!(
-            "quorate_outbox WHERE serial = ANY($1) AND serial {range}
-                AND date_part('epoch', created_at) = ANY($2)"
-        );
-        let delete = format!(
-            "WITH free AS (SELECT serial FROM {wanted} FOR UPDATE SKIP LOCKED), deleted AS (
-                DELETE FROM quorate_outbox
-                WHERE serial = ANY(ARRAY(SELECT serial FROM free)) AND serial {range} RETURNING true
-            )
-            SELECT (SELECT count(*) FROM free), (SELECT count(*) FROM deleted), {SYNCHRONOUS}"
-        );
         let times = Vec::from_iter(rows.iter().map(|row| row.created_at));
         let parameters = [
             (&serials as _, Type::INT8_ARRAY),
             (&times as _, Type::FLOAT8_ARRAY),
         ];
-        let counts = self.connection.query(&delete, &parameters).await?;
+        if !rows.is_empty() && self.delete_free(&serials, IS_SAME, &parameters).await? < rows.len()
+        {
+            let note = format!(
+                "INSERT INTO quorate_outbox_locked SELECT serial, created_at FROM quorate_outbox
+                WHERE serial = ANY($1) AND serial {} AND {IS_SAME}
+                {ON_CONFLICT} RETURNING {SYNCHRONOUS}",
+                range_of(&serials)
+            );
+            self.connection.query(&note, &parameters).await?;
+            self.has_notes = true;
+        }
+        Ok(())
+    }
+
+    /// Deletes the rows that meet a condition and are not locked, and returns their number. The
+    /// first parameter is `serials`.
+    async fn delete_free(
+        &self,
+        serials: &[i64],
+        condition: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<usize, Error> {
+        let range = range_of(serials);
+        let delete = format!(
+            "WITH free AS (
+                SELECT serial FROM quorate_outbox
+                WHERE serial = ANY($1) AND serial {range} AND {condition} FOR UPDATE SKIP LOCKED
+            ), deleted AS (
+                DELETE FROM quorate_outbox
+                WHERE serial = ANY(ARRAY(TABLE free)) AND serial {range} RETURNING true
+            )
+            SELECT (SELECT count(*) FROM free), (SELECT count(*) FROM deleted), {SYNCHRONOUS}"
+        );
+        let counts = self.connection.query(&delete, parameters).await?;
         let deleted: i64 = counts[0].get(1);
         if deleted < counts[0].get(0) {
             return Err(Error::Config(
                 "a trigger, rule or policy keeps published rows in quorate_outbox".into(),
             ));
         }
-        if deleted < rows.len() as i64 {
-            let note = format!(
-                "INSERT INTO quorate_outbox_locked SELECT serial, created_at FROM {wanted}
-                ON CONFLICT (serial, created_at) DO UPDATE SET sequence = NULL
-                RETURNING {SYNCHRONOUS}"
-            );
-            self.has_notes |= !self.connection.query(&note, &parameters).await?.is_empty();
-        }
-        Ok(())
+        Ok(deleted as usize)
     }
 
     /// Row security would hide rows without an error.
@@ -182,7 +224,7 @@ impl Table<'_> {
     }
 
     /// Skips a row whose target was corrected since the read, and one that is locked. If that one
-    /// should change its list, it gets a note, and its whole sequence stays.
+    /// should change its list, it gets a note, and the rest of its sequence stays too.
     pub(super) async fn hold(&mut self, holds: &[Hold]) -> Result<(), Error> {
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
         let range = range_of(&serials);
@@ -200,7 +242,7 @@ impl Table<'_> {
                 FROM quorate_outbox AS stored JOIN given USING (serial)
                 WHERE {wanted} AND stored.list <> given.list AND serial NOT IN (TABLE free)
             ), noted AS (
-                INSERT INTO quorate_outbox_locked TABLE locked ON CONFLICT DO NOTHING
+                INSERT INTO quorate_outbox_locked TABLE locked {ON_CONFLICT}
             ), moved AS (
                 UPDATE quorate_outbox AS stored
                 SET list = given.list, error = given.error, attempts = given.attempts,
@@ -208,7 +250,9 @@ impl Table<'_> {
                 FROM given
                 WHERE stored.serial = ANY(ARRAY(TABLE free)) AND stored.serial {range}
                     AND stored.serial = given.serial AND {TARGET} = given.target
-                    AND {SEQUENCE} NOT IN (SELECT sequence FROM locked)
+                    AND NOT EXISTS (
+                        SELECT FROM locked WHERE sequence = {SEQUENCE} AND serial < stored.serial
+                    )
             )
             SELECT FROM locked LIMIT 1"
         );
@@ -295,7 +339,7 @@ impl Table<'_> {
 }
 
 /// A condition that makes the planner use the index for these numbers.
-fn range_of(serials: &[i64]) -> String {
+pub(super) fn range_of(serials: &[i64]) -> String {
     let first = serials.iter().min().unwrap_or(&0);
     format!(
         "BETWEEN {first} AND {}",
@@ -329,5 +373,6 @@ fn decode(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
         body_size: size(17)?,
         headers_size: size(18)?,
         target: row.try_get(19)?,
+        version: row.try_get(20)?,
     })
 }

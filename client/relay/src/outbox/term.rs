@@ -148,7 +148,9 @@ impl<'a> Term<'a> {
                 break;
             }
             match (self.publish(&rows).await, &rows[..]) {
-                (Ok(()), _) => {
+                // The next read has the changes, and skips the locked rows.
+                (Ok(false), _) => break,
+                (Ok(true), _) => {
                     has_published = true;
                     batch.published();
                 }
@@ -174,7 +176,8 @@ impl<'a> Term<'a> {
         self.table.existing(&lists).await
     }
 
-    async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<(), Error> {
+    /// Returns false if one of the rows is locked or has changed.
+    async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<bool, Error> {
         // A transaction has few batches, and each is for one queue. The sort is stable.
         let mut sorted = Vec::from_iter(rows);
         sorted.sort_by_key(|(row, _)| &row.queue);
@@ -184,9 +187,16 @@ impl<'a> Term<'a> {
                 row.add_to(all, self.client, part)
             });
         let ids = Vec::from_iter(rows.iter().map(|(row, _)| row.id));
-        self.marker.commit(all, &ids).await?;
-        self.metrics.published.inc_by(ids.len() as u64);
-        self.table.delete(&ids).await
+        let claimed = Vec::from_iter(rows.iter().map(|(row, _)| row));
+        if !self.table.claim(&claimed).await? {
+            return Ok(false);
+        }
+        let published = self.marker.commit(all, &ids).await;
+        if published.is_ok() {
+            self.metrics.published.inc_by(ids.len() as u64);
+        }
+        let ended = self.table.end_claim(published.is_ok()).await;
+        published.and(ended).map(|()| true)
     }
 
     /// Holds a row, and the others that would be refused for the same reason.

@@ -65,8 +65,8 @@ impl Connection {
         })
     }
 
-    /// Runs one statement in its own transaction. It is not prepared under a name, and takes one
-    /// round trip, so it works through a pooler and holds no lock while this process is frozen.
+    /// Runs one statement. It is not prepared under a name, and takes one round trip, so it works
+    /// through a pooler. Outside a transaction, it holds no lock while this process is frozen.
     pub(crate) async fn query(
         &self,
         statement: &str,
