@@ -31,7 +31,8 @@ def killed_before_its_delete(commands, database):
     database.sql("""
         CREATE FUNCTION pause() RETURNS trigger LANGUAGE plpgsql
         AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN OLD; END';
-        CREATE TRIGGER pause BEFORE DELETE ON quorate_outbox FOR EACH ROW EXECUTE FUNCTION pause()""")
+        CREATE CONSTRAINT TRIGGER pause AFTER DELETE ON quorate_outbox INITIALLY DEFERRED
+        FOR EACH ROW EXECUTE FUNCTION pause()""")
     with database.connect() as lock:
         lock.execute("SELECT pg_advisory_xact_lock(1)")
         relay = commands.outbox(database.url)
@@ -51,6 +52,20 @@ def test_rows_that_were_published_before_a_crash_are_not_published_again(command
         commands.run("receive", "orders", "--count=1")
         database.insert("orders", body="2")
     assert values(orders) == [2]
+
+
+def test_a_published_row_that_is_locked_holds_nothing_and_is_deleted_later(commands, database):
+    orders = commands.create("orders")
+    database.insert("orders", key="a", body="1")
+    with killed_before_its_delete(commands, database), database.connect() as operator:
+        operator.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        for body in "23":
+            relay = commands.outbox(database.url)
+            database.insert("orders", key="a", body=body)
+            database.await_rows(1)
+            relay.stop()
+    until("no notes", lambda: not database.sql("SELECT FROM quorate_outbox_locked"))
+    assert values(orders) == [1, 2, 3]
 
 
 def test_a_new_row_with_the_serial_of_a_published_one_is_kept(commands, database):
@@ -174,11 +189,12 @@ def test_a_row_that_exceeds_the_whole_quota_holds_only_its_key(commands, databas
     assert values(orders) == [2]
 
 
-def test_a_shard_that_is_down_delays_only_its_partition(database, tmp_path):
+def test_a_shard_that_is_down_delays_only_its_partition(database, endpoint, tmp_path):
     with ShardDown.running(3) as layout:
         endpoints = [node.client for node in layout.cluster.nodes]
         with Commands(endpoints, layout.namespace, tmp_path) as commands:
             orders = commands.create("orders", "--order=key", "--partitions=4")
+            commands.create("hooks", "--partitions=4")
             commands.run("workflow", "create", "checkout", "--partitions=4")
             commands.run("workflow", "start", "checkout", "--id=o-1", f"--key={KEYS[3]}", "1")
             relay = commands.outbox(database.url)
@@ -191,6 +207,9 @@ def test_a_shard_that_is_down_delays_only_its_partition(database, tmp_path):
             first = commands.client.partition(1).queue("orders")
             until("an available partition", lambda: values(first) == [1, 5, 9])
             assert "retrying" not in relay.log()
+            commands.client.partition(1).queue("hooks").publish(7, key=KEYS[1])
+            commands.start("push", "hooks", "--to", endpoint.url)
+            until("a push that starts now", lambda: endpoint.requests)
             layout.await_arrivals()
             database.await_rows(0)
             assert sorted(values(orders), key=lambda n: n % 4) == sorted(range(12), key=lambda n: n % 4)

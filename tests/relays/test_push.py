@@ -110,9 +110,28 @@ def test_a_failing_message_is_parked_with_the_response(commands, endpoint, statu
     assert len(endpoint.requests) == requests + 1
 
 
+def test_one_success_between_two_outages_parks_only_a_few(commands, endpoint):
+    queue, successes = commands.create("q"), []
+    endpoint.respond = lambda _: Response(successes.pop() if successes else 404)
+    endpoint.probe = lambda: Response(404)
+    queue.publish_many(range(200))
+    relay = push(commands, endpoint)
+
+    def postponed():
+        return relay.metric('push_requests_total{outcome="postponed"}')
+
+    until("the first outage", lambda: postponed() >= 60)
+    successes.append(200)
+    until("the success", lambda: not successes)
+    before = postponed()
+    until("the second outage", lambda: postponed() >= before + 40)
+    assert queue.stats().parked <= 11
+
+
 def test_refused_messages_take_turns_with_untried_ones(commands, endpoint):
     queue = commands.create("q", "--order=key")
     endpoint.respond = lambda request: Response(429 if request.value < 5 else 200)
+    endpoint.probe = lambda: Response(429)
     queue.publish_many(quorate.Message(number, key=str(number)) for number in range(6))
     push(commands, endpoint, "--concurrency=1")
     until("the last one", lambda: queue.stats().length == 5)
@@ -154,11 +173,11 @@ def test_a_long_pause_keeps_the_queue_and_leaves_its_messages_to_other_commands(
     until("all but the first", lambda: queue.stats().length == 1)
 
 
-@pytest.mark.parametrize("delay", ["NaN", "0", "-1", "soon"])
-def test_a_retry_after_without_a_delay_keeps_the_backoff(commands, endpoint, delay):
+@pytest.mark.parametrize(("status", "delay"), [(500, "NaN"), (409, "0"), (500, "-1"), (500, "soon")])
+def test_a_retry_after_without_a_delay_keeps_the_backoff(commands, endpoint, status, delay):
     queue = commands.create("q", "--backoff=2s..2s")
     times = []
-    endpoint.respond = lambda _: times.append(time.time()) or Response(500, headers={"retry-after": delay})
+    endpoint.respond = lambda _: times.append(time.time()) or Response(status, headers={"retry-after": delay})
     queue.publish(1)
     push(commands, endpoint)
     until("a retry", lambda: len(times) > 1)

@@ -57,6 +57,8 @@ impl<T> Handling<T> {
         let work = AssertUnwindSafe(handler).catch_unwind();
         match delivery.while_held(work).await {
             Ok(Ok(handled)) => match handled {
+                // The handler's own transaction has settled it.
+                Handled::Settle(Outcome::Ack) if delivery.pending_ack().is_committed() => {}
                 Handled::Settle(outcome) => delivery.settle_shared(outcome),
                 Handled::Commit(transaction) => return self.commit(*transaction).await,
                 Handled::Fail(reason) => {

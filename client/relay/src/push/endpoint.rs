@@ -159,7 +159,9 @@ impl Endpoint {
     }
 }
 
-fn classify(status: StatusCode, retry_after: Option<Duration>, body: &[u8]) -> Reply {
+fn classify(status: StatusCode, given: Option<Duration>, body: &[u8]) -> Reply {
+    // Without a delay, the usual backoff applies.
+    let retry_after = given.filter(|delay| !delay.is_zero());
     let text = String::from_utf8_lossy(body).replace(char::is_control, " ");
     let reason = format!("{status}: {}", text.trim());
     let reason = quorate_terms::failure::cut_reason(reason.trim_end_matches([':', ' '])).to_owned();
@@ -171,7 +173,8 @@ fn classify(status: StatusCode, retry_after: Option<Duration>, body: &[u8]) -> R
         (429 | 503, _) | (502 | 504, Some(_)) => Reply::Busy(reason, retry_after),
         // The codes from 520 are Cloudflare's.
         (502 | 504 | 520..=530, _) => Reply::Unanswered(reason),
-        (408 | 425, _) | (_, Some(_)) => Reply::Failed(reason, retry_after),
+        (408 | 425, _) => Reply::Failed(reason, retry_after),
+        _ if given.is_some() => Reply::Failed(reason, retry_after),
         (402 | 422, _) => Reply::Declined(reason),
         (400..500, _) => Reply::Rejected(reason, status),
         _ => Reply::Failed(reason, None),
@@ -188,8 +191,7 @@ fn delay(value: &HeaderValue) -> Option<Duration> {
             time.duration_since(wall_clock()).unwrap_or_default()
         }
     };
-    // Without a delay, the usual backoff applies.
-    Some(delay.min(RETRY_AFTER_MAX)).filter(|delay| !delay.is_zero())
+    Some(delay.min(RETRY_AFTER_MAX))
 }
 
 /// Formats an error without the URL, which may be secret.

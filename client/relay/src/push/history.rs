@@ -11,10 +11,10 @@ const BLAMED_MAX: usize = 5;
 /// One more is blamed after this time, or an ordered subscription would stop for good.
 const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The most that a message waits beyond the pause, unless so many wait that they would then be
-/// leased more often than [`RETURNS_PER_SECOND`].
-const EXTRA_WAIT: Duration = Duration::from_secs(20);
-const RETURNS_PER_SECOND: usize = 500;
+/// The most that a message waits if it is refused again and again while others succeed.
+const BACKOFF_MAX: Duration = Duration::from_secs(20);
+/// How often refused messages are leased, unless a rate limit needs less.
+const LEASE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A message's partition and position.
 pub(super) type Place = (u32, u64);
@@ -22,7 +22,7 @@ pub(super) type Place = (u32, u64);
 /// What is known of a message that the endpoint has not taken.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Postponed {
-    /// How often it was refused or unanswered, or has yielded.
+    /// How often it was refused while others succeeded.
     pub(super) times: u32,
     last: Option<Instant>,
     /// It was unanswered as the endpoint went down, and may have crashed it.
@@ -41,6 +41,8 @@ pub(super) struct History {
     forgotten: BTreeMap<u32, u64>,
     /// Until then, messages that were refused before leave the requests to the others.
     pub(super) yield_until: Option<Instant>,
+    /// The time between two leases under the subscription's rate limit.
+    pub(super) pace: Duration,
     /// Since the last success.
     blamed: VecDeque<(String, Instant)>,
 }
@@ -49,10 +51,21 @@ impl History {
     pub(super) fn succeeded(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
         self.blamed.clear();
+        if self.postponed.is_empty() {
+            self.refused.clear();
+            self.forgotten.clear();
+        }
     }
 
     pub(super) fn take(&mut self, id: &str) -> Postponed {
         self.postponed.remove(id).unwrap_or_default()
+    }
+
+    /// Puts back the state of a message that was not sent.
+    pub(super) fn restore(&mut self, id: String, state: Postponed) {
+        if state.last.is_some() {
+            self.postponed.insert(id, state);
+        }
     }
 
     pub(super) fn postpone(&mut self, id: String, place: Place, times: u32, is_suspect: bool) {
@@ -83,23 +96,24 @@ impl History {
         }
     }
 
-    /// Postpones a repeat without a request, if it is the turn of other messages. Returns its extra
-    /// wait.
-    pub(super) fn try_yield(&mut self, id: &str, place: Place) -> Option<Duration> {
-        if self.yield_until <= Some(Instant::now()) || !self.is_repeat(id, place) {
-            return None;
-        }
-        let Some(state) = self.postponed.get_mut(id) else {
-            return Some(longest_wait(POSTPONED_MAX));
-        };
-        let times = state.times;
-        state.times = times.saturating_add(1);
-        Some(self.extra_wait(times))
+    /// How long a repeat is postponed without a request, if it is the turn of other messages.
+    pub(super) fn try_yield(&self, id: &str, place: Place) -> Option<Duration> {
+        let left = self.yield_until?.checked_duration_since(Instant::now())?;
+        let times = self.postponed.get(id).map_or(0, |state| state.times);
+        (!left.is_zero() && self.is_repeat(id, place))
+            .then(|| left.min(BACKOFF_MAX) + self.extra_wait(times))
     }
 
-    /// How long a message that was postponed so many times waits beyond the pause.
+    /// How long a message waits beyond the pause. The refused ones leave half of the leases to
+    /// others.
     pub(super) fn extra_wait(&self, times: u32) -> Duration {
-        Duration::from_secs((1 << times.min(9)) - 1).min(longest_wait(self.postponed.len()))
+        let backoff = Duration::from_secs((1 << times.min(9)) - 1).min(BACKOFF_MAX);
+        let count = match self.forgotten.is_empty() {
+            true => self.postponed.len(),
+            false => POSTPONED_MAX,
+        };
+        let others = count.saturating_sub(1) as u32;
+        backoff.max(LEASE_INTERVAL.max(2 * self.pace) * others)
     }
 
     /// Whether the endpoint has accepted a request that began after its last refusal of a message.
@@ -126,10 +140,6 @@ impl History {
     }
 }
 
-fn longest_wait(messages: usize) -> Duration {
-    Duration::from_secs((messages / RETURNS_PER_SECOND) as u64).max(EXTRA_WAIT)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,14 +163,26 @@ mod tests {
         for position in 1..=count {
             history.postpone(position.to_string(), (3, position), 1, false);
         }
-        history.yield_until = Some(Instant::now() + EXTRA_WAIT);
-        let mut yields = |position: u64| {
+        history.yield_until = Some(Instant::now() + BACKOFF_MAX);
+        let yields = |position: u64| {
             let wait = history.try_yield(&position.to_string(), (3, position));
             wait.is_some()
         };
-        assert_eq!([1, count, count + 1].map(&mut yields), [true, true, false]);
-        tokio::time::advance(EXTRA_WAIT).await;
+        assert_eq!([1, count, count + 1].map(yields), [true, true, false]);
+        tokio::time::advance(BACKOFF_MAX).await;
         assert_eq!([1, count].map(yields), [false, false]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_messages_use_half_of_a_rate_limit() {
+        let mut history = History {
+            pace: Duration::from_secs(1),
+            ..History::default()
+        };
+        history.postpone("first".into(), (0, 1), 0, false);
+        assert_eq!(history.extra_wait(0), Duration::ZERO);
+        (0..30).for_each(|nth| history.postpone(nth.to_string(), (0, nth), 0, false));
+        assert_eq!(history.extra_wait(0), Duration::from_secs(60));
     }
 
     #[tokio::test(start_paused = true)]

@@ -58,7 +58,7 @@ pub async fn run(
     tokio::select! {
         biased;
         ended = Box::pin(push(client, &pusher, stop)) => ended,
-        never = report_readiness(client, &pusher.settings.queue, monitor) => never,
+        never = watch_cluster(client, &pusher, monitor) => never,
     }
 }
 
@@ -90,7 +90,8 @@ async fn push(
 
 /// Whether a message that fails for good must hold up later ones. Waits for the cluster.
 async fn blocks_on_failure(client: &Client, settings: &Settings) -> Result<bool, Error> {
-    let subscriptions = client.subscriptions(&settings.queue);
+    // All partitions have the same settings, and the others may be down.
+    let subscriptions = client.partition(0).subscriptions(&settings.queue);
     let all = loop {
         match Box::pin(subscriptions.list()).await.map_err(Error::from) {
             Err(error) if error.is_transient() => tracing::warn!("{error}; retrying"),
@@ -110,14 +111,19 @@ async fn blocks_on_failure(client: &Client, settings: &Settings) -> Result<bool,
     Ok(own.on_exhausted == Some(OnExhausted::Block))
 }
 
-/// The command is ready while the cluster answers.
-async fn report_readiness<T>(client: &Client, queue: &str, monitor: &Monitor) -> T {
-    let queues = client.with_timeout(READINESS_INTERVAL).queues();
+/// Follows the subscription's rate limit. The command is ready while the cluster answers.
+async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -> T {
+    let settings = &pusher.settings;
+    let client = client.with_timeout(READINESS_INTERVAL);
+    let subscriptions = client.subscriptions(&settings.queue);
     loop {
-        let failure = Box::pin(queues.partitions(queue))
-            .await
-            .err()
-            .map(Error::from);
+        let options = Box::pin(subscriptions.options()).await;
+        if let Ok(all) = &options {
+            let own = all.get(&settings.subscription);
+            let pace = own.and_then(|it| it.rate_period.checked_div(it.rate));
+            pusher.set_pace(pace.unwrap_or_default());
+        }
+        let failure = options.err().map(Error::from);
         monitor.report(
             failure
                 .filter(Error::is_transient)

@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use quorate_client::{Handled, Job, Outcome};
 use quorate_terms::limits::RESULT_BYTES_MAX;
 use quorate_terms::workflows::STEP_HEADER;
+use reqwest::StatusCode;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -58,8 +59,7 @@ impl Pusher {
         let paused_until = self.pause.lock().until();
         let yielded = self.history.lock().try_yield(&id, place);
         if let Some(wait) = yielded {
-            let paused = paused_until.map(|until| until - Instant::now());
-            return Outcome::snooze(paused.unwrap_or_default().min(LONGEST) + wait).into();
+            return Outcome::snooze(wait).into();
         }
         if let Some(until) = paused_until {
             // Other commands get their turn during a long pause. Detaching instead could delete a
@@ -75,7 +75,10 @@ impl Pusher {
         let (outcome, handled) = match self.send(&job, &id, before).await {
             Reply::Accepted(body, is_text) => {
                 self.history.lock().succeeded(sent);
-                ("acknowledged", Box::pin(accept(&job, &body, is_text)).await)
+                match Box::pin(accept(&job, &body, is_text)).await {
+                    Ok(handled) => ("acknowledged", handled),
+                    Err(reason) => park(reason),
+                }
             }
             Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
             Reply::Declined(reason) if is_step(&job) => ("declined", job.fail(&reason).into()),
@@ -83,10 +86,7 @@ impl Pusher {
             Reply::Declined(reason) | Reply::Rejected(reason, _) if blocks => {
                 ("retried", Handled::Fail(reason))
             }
-            Reply::Declined(reason) | Reply::Rejected(reason, _) => {
-                tracing::warn!("the message is parked: {reason}");
-                ("parked", Outcome::park(reason).into())
-            }
+            Reply::Declined(reason) | Reply::Rejected(reason, _) => park(reason),
             Reply::Truncated(reason) => ("retried", Handled::Fail(reason)),
             Reply::Failed(reason, after) => {
                 tracing::warn!("the request has failed: {reason}");
@@ -94,6 +94,11 @@ impl Pusher {
             }
             reply => {
                 self.count("postponed");
+                // The first refusal of a message says little about an endpoint that answers.
+                let is_brief = !is_repeat && Box::pin(self.answers_otherwise(&reply)).await;
+                if is_brief {
+                    self.pause.lock().reset();
+                }
                 let wait = self.postpone(id, place, before, &reply, sent);
                 if is_repeat {
                     let paused_until = self.pause.lock().until();
@@ -110,6 +115,18 @@ impl Pusher {
         handled
     }
 
+    /// Whether a refusal without `Retry-After` does not also apply to a `HEAD` request.
+    async fn answers_otherwise(&self, reply: &Reply) -> bool {
+        let is_served =
+            |status: StatusCode| !matches!(status.as_u16(), 429 | 502..=504 | 520..=530);
+        matches!(reply, Reply::Busy(_, None))
+            && self.settings.endpoint.probe().await.is_some_and(is_served)
+    }
+
+    pub(super) fn set_pace(&self, pace: Duration) {
+        self.history.lock().pace = pace;
+    }
+
     fn count(&self, outcome: &'static str) {
         self.requests.get_or_create(&[("outcome", outcome)]).inc();
     }
@@ -120,7 +137,7 @@ impl Pusher {
             endpoint, secrets, ..
         } = &self.settings;
         let is_singled_out = || self.history.lock().is_singled_out(before);
-        let blame = || self.history.lock().blame(id) || is_singled_out();
+        let blame = || self.history.lock().blame(id);
         let was_alive = before.is_suspect && endpoint.is_alive().await;
         let headers = headers::of(job, id, secrets);
         match endpoint.post(headers, job.value.clone()).await {
@@ -156,7 +173,8 @@ impl Pusher {
         let (reason, retry_after) = reply.failure();
         let mut history = self.history.lock();
         let mut pause = self.pause.lock();
-        if !(matches!(reply, Reply::Busy(..)) && history.is_singled_out(before)) {
+        let is_singled_out = history.is_singled_out(before);
+        if !(matches!(reply, Reply::Busy(..)) && is_singled_out) {
             pause.begin(sent, retry_after);
             if self.is_down.set(1) == 0 {
                 tracing::warn!("delivery is paused, because the endpoint is unavailable: {reason}");
@@ -165,11 +183,15 @@ impl Pusher {
         let paused = pause.until().map(|until| until - Instant::now());
         let wait = paused.max(retry_after).unwrap_or_default();
         if matches!(reply, Reply::Unreachable(_)) {
+            history.restore(id, before);
             return wait;
         }
         let is_suspect = matches!(reply, Reply::Unanswered(_));
-        history.postpone(id, place, before.times.saturating_add(1), is_suspect);
-        wait + history.extra_wait(before.times)
+        let times = before
+            .times
+            .saturating_add((is_singled_out || before.times > 0).into());
+        history.postpone(id, place, times, is_suspect);
+        wait + history.extra_wait(times)
     }
 }
 
@@ -181,27 +203,33 @@ fn is_step(job: &Job<Bytes>) -> bool {
     job.meta.header(STEP_HEADER).is_some()
 }
 
-/// Acknowledges a message with the response as its result.
-async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Handled {
+fn park(reason: String) -> (&'static str, Handled) {
+    tracing::warn!("the message is parked: {reason}");
+    ("parked", Outcome::park(reason).into())
+}
+
+/// Acknowledges a message with the response as its result, or says why it must be parked.
+async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled, String> {
     if body.is_empty() || job.meta.id.is_empty() {
-        return ().into();
+        return Ok(().into());
     }
     match result_of(body, is_text) {
-        Some(result) if is_step(job) => job.result(&result).into(),
+        Some(result) if is_step(job) => return Ok(job.result(&result).into()),
         Some(result) => {
             // At the byte quota, the message must leave without its result, or none ever would.
             if let Err(error) = job.result(&result).commit().await {
                 tracing::warn!("the result is not stored: {error}");
             }
-            ().into()
         }
         // The workflow must not continue with a wrong result.
-        None if is_step(job) => Outcome::park(format!(
-            "the step has succeeded, but its response is not text of at most {RESULT_BYTES_MAX} bytes"
-        ))
-        .into(),
-        None => ().into(),
+        None if is_step(job) => {
+            return Err(format!(
+                "the step has succeeded, but its response is not text of at most {RESULT_BYTES_MAX} bytes"
+            ));
+        }
+        None => {}
     }
+    Ok(().into())
 }
 
 /// JSON stays as it is, and other text becomes a string. Servers often declare JSON as text, but a
