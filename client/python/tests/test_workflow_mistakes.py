@@ -122,6 +122,16 @@ async def ambiguous_option(run):
     await run.step(lambda name: name, name="anna")
 
 
+async def unawaited_condition(run):
+    return "paid" if run.event("approved") else "refused"
+
+
+async def same_name_in_two_modules(run):
+    for module in ("hotel", "car"):
+        exec("def book(): pass", functions := {"__name__": module})
+        await run.step(functions["book"])
+
+
 async def bytes_result(run) -> bytes:
     return b"1"
 
@@ -134,6 +144,8 @@ async def bytes_result(run) -> bytes:
         (forgotten_group, "run.all is never awaited"),
         (forgotten_sleep, "a sleep is never awaited"),
         (forgotten_in_helper, "the step 'same' is never awaited"),
+        (unawaited_condition, "is used as a condition without being awaited"),
+        (same_name_in_two_modules, "steps of different modules are both named 'book'"),
         (group_after_losing, "run.all cannot be awaited again"),
         (called_step, "pass it uncalled"),
         (unnamed_lambda, "a lambda needs a `name`"),

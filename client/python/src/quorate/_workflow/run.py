@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import datetime
+from inspect import isfunction
 from math import ceil
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, overload
 from uuid import UUID
@@ -118,6 +119,12 @@ class Run:
 
     def __init__(self, execution: Execution) -> None:
         self._execution = execution
+        self._modules: dict[str, str] = {}
+
+    def _check_name(self, name: str, target: object) -> None:
+        """A replay could not tell `hotel.book` from `car.book`."""
+        if isfunction(target) and self._modules.setdefault(name, target.__module__) != target.__module__:
+            raise ConfigError(f"steps of different modules are both named {name!r}; give one a `name`")
 
     @property
     def id(self) -> str:
@@ -187,6 +194,8 @@ class Run:
         also gets the step's key, headers and subject.
         """
         step = prepare(target, arguments, options)
+        if "name" not in options:
+            self._check_name(step.name, target)
         undoing = None if undo is None else prepare_undo(undo, arguments, options, step)
         return _Step(self._execution, step, undoing)
 

@@ -192,6 +192,9 @@ class Operation(Generic[T_co]):
         """Whether it has a result or an error, such as after winning in `run.any`."""
         return self._result is not None
 
+    def __bool__(self) -> bool:
+        raise Misuse(f"{self._label} is used as a condition without being awaited")
+
     def __await__(self) -> Generator[Any, None, T_co]:
         self._claim()
         while self._scheduler.ignores_stop:
