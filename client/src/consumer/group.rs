@@ -187,6 +187,7 @@ impl Group {
             queue,
             subscription,
             credit,
+            executes_runs,
             ..
         } = opener.attach.clone();
         let partition = split(&namespace)
@@ -222,6 +223,7 @@ impl Group {
             timeout,
             lease: self.lease,
             is_mock: false,
+            executes_runs,
         });
         state.sessions.push(Session {
             common,

@@ -33,6 +33,8 @@ pub(super) struct SessionHandle {
     pub(super) lease: Duration,
     /// A mock without a server: every request succeeds.
     pub(super) is_mock: bool,
+    /// Its messages are the runs of a workflow.
+    pub(super) executes_runs: bool,
 }
 
 impl SessionHandle {
@@ -47,6 +49,7 @@ impl SessionHandle {
             timeout: Duration::MAX,
             lease: Duration::MAX,
             is_mock: true,
+            executes_runs: false,
         }
     }
 
@@ -63,7 +66,10 @@ impl SessionHandle {
         for (position, token) in dropped {
             // If the task has ended, so has the session, and the server releases the message
             // itself.
-            let item = Item::give_back(position, token, self.timeout);
+            let mut item = Item::give_back(position, token, self.timeout);
+            if self.executes_runs {
+                item.delay_ms = quorate_terms::workflows::UNOPENED_DELAY_MS;
+            }
             let _ = self.commands.send(Command::Settle(item));
         }
     }

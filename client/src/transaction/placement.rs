@@ -34,6 +34,10 @@ impl Leases {
         self.count += 1;
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
     /// Whether a delivery is in the same partition as the others.
     pub(super) fn admits<T>(&self, delivery: &Delivery<T>) -> bool {
         self.partition

@@ -1,19 +1,23 @@
 //! The parts of a transaction that concern workflow runs.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_proto::v1;
 use quorate_terms::failure;
 use quorate_terms::workflows::STEP_HEADER;
+use tokio::time::timeout;
 
 use super::{Transaction, settles_delivery};
 use crate::consumer::Delivery;
-use crate::error::Error;
+use crate::error::{Error, Reason, Refusal};
 use crate::message::{Encoder, Message, decode_outgoing};
 use crate::partitioned::destination;
 use crate::runs::{RunId, locate};
 
 const JSON: &str = "application/json";
+const LOCATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A signal whose message does not name its run's partition yet.
 pub(super) struct Unlocated {
@@ -97,6 +101,12 @@ impl Transaction {
                 .map(|signal| self.partition_of_run(signal)),
         )
         .await?;
+        if let [partition] = partitions[..]
+            && partition > 0
+            && self.has_only_one_signal()
+        {
+            self.bind(partition);
+        }
         for (signal, partition) in std::mem::take(&mut self.unlocated)
             .into_iter()
             .zip(partitions)
@@ -127,11 +137,50 @@ impl Transaction {
         }
         // The commit itself refuses a signal for its own partition, but a relayed one only later.
         let own = self.core.calls.bound().unwrap_or(0);
-        if signal.run.certain_partition(partitions) == Some(own) {
-            return Ok(own);
+        let certain = signal.run.certain_partition(partitions);
+        if certain == Some(own) || certain.is_some() && self.has_only_one_signal() {
+            return Ok(certain.unwrap_or(own));
         }
         // A finished run still accepts the repeat of a signal with an id.
-        let found = locate(&self.core, workflow, &signal.run, address.id.is_empty()).await?;
-        Ok(found.unwrap_or(0))
+        let found = locate(&self.core, workflow, &signal.run, address.id.is_empty());
+        if certain.is_none() && self.leases.is_empty() {
+            return Ok(found.await?.unwrap_or(0));
+        }
+        // A partition that is down must not hold up the worker, or a commit that could relay.
+        match timeout(LOCATE_TIMEOUT, found).await {
+            Ok(Ok(found)) => Ok(found.unwrap_or(0)),
+            Ok(Err(error)) if !error.is_no_leader() && !error.is_out_of_time() => Err(error),
+            _ => certain.ok_or_else(|| held_up(workflow, &signal.run)),
+        }
     }
+
+    /// Whether it may run in the partition of its signal's run.
+    fn has_only_one_signal(&self) -> bool {
+        let parts = &self.parts;
+        let others = parts.require.len()
+            + parts.settle.len()
+            + parts.put.len()
+            + parts.cancel.len()
+            + parts.take_parked.len()
+            + parts.joins.len();
+        others == 0
+            && parts.publish.len() == 1
+            && parts.record.is_none()
+            && self.core.calls.bound().is_none()
+    }
+}
+
+/// Makes a worker set its message aside, and continue with others.
+fn held_up(workflow: &str, run: &RunId) -> Error {
+    Error::Refused(Refusal {
+        reason: Reason::QueueFull,
+        message: format!(
+            "the run {:?} of {workflow:?} may be in a partition that does not answer",
+            run.id
+        ),
+        action: "try again, or give the signal the run's key".into(),
+        retry: false,
+        details: [("what", "steps in transit")].into_iter().collect(),
+        unmet: None,
+    })
 }

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::sync::oneshot;
 
 use super::handled::Handled;
-use super::stalls::Stalls;
+use super::stalls::Slot;
 use crate::consumer::{Delivery, Outcome};
 use crate::core::Core;
 use crate::error::Error;
@@ -36,8 +36,8 @@ pub struct Job<T> {
     forgotten: Arc<AtomicBool>,
     /// Dropped when the handler returns, or else with the last clone.
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
-    /// Only the job of a workflow's run uses it.
-    stalls: Option<Stalls>,
+    /// Only a run of a partitioned workflow has one, while its handler runs.
+    slot: Weak<Slot>,
 }
 
 /// Resolves when a handler has ended. A cancelled handler may continue on another thread, for as
@@ -64,7 +64,7 @@ impl<T> Job<T> {
                 core,
                 forgotten: Arc::default(),
                 running,
-                stalls: None,
+                slot: Weak::new(),
             },
             HandlerExit(ending),
         )
@@ -127,8 +127,8 @@ impl<T> Job<T> {
         &self.core
     }
 
-    pub(super) fn with_stalls(mut self, stalls: &Stalls) -> Self {
-        self.stalls = self.partition().map(|_| stalls.clone());
+    pub(super) fn with_slot(mut self, slot: Option<&Arc<Slot>>) -> Self {
+        self.slot = slot.map_or_else(Weak::new, Arc::downgrade);
         self
     }
 
@@ -139,9 +139,8 @@ impl<T> Job<T> {
         expected: Duration,
         request: Pin<&mut F>,
     ) -> F::Output {
-        let batch = std::slice::from_ref(&self.delivery);
-        match &self.stalls {
-            Some(stalls) => stalls.watch_after(batch, expected, request).await.0,
+        match self.slot.upgrade() {
+            Some(slot) => slot.watch(&self.delivery, expected, request).await,
             None => request.await,
         }
     }
@@ -162,7 +161,7 @@ impl<T> Clone for Job<T> {
             core: self.core.clone(),
             forgotten: self.forgotten.clone(),
             running: self.running.clone(),
-            stalls: self.stalls.clone(),
+            slot: self.slot.clone(),
         }
     }
 }

@@ -188,7 +188,8 @@ impl<T, C> Worker<T, C> {
     #[doc(hidden)]
     pub fn executes_runs(mut self) -> Self {
         self.consumer = self.consumer.executes_runs();
-        // A prefetched run that is released would count as interrupted.
+        self.rules.executes_runs = true;
+        // A prefetched run counts as interrupted if the worker dies.
         self.prefetch.get_or_insert(0);
         self
     }

@@ -52,4 +52,5 @@ pub(super) struct Rules {
     pub(super) on_conflict: OnConflict,
     /// How long a handler may take.
     pub(super) timeout: Option<Duration>,
+    pub(super) executes_runs: bool,
 }

@@ -20,7 +20,7 @@ use super::job::{HandlerExit, Job};
 use super::rate_limit::RateLimiter;
 use super::reruns::Reruns;
 use super::rules::{OnUndecodable, Rules};
-use super::stalls::{Background, Stalls};
+use super::stalls::{Background, Slot, Stalls};
 use super::timeout;
 use crate::codec::Codec;
 use crate::consumer::{Consumer, Delivery, FailedSettle, Lane, Outcome, ReceiveError, Undecodable};
@@ -283,12 +283,15 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         let context = context.map(|context| context.child(self.core.calls.router.random()));
         let (job, ending) = Job::new(delivery.clone(), self.core.clone());
-        let job = job.with_stalls(stalls);
+        let lends = self.rules.executes_runs && delivery.partition().is_some();
+        let slot = lends.then(|| Slot::new(stalls));
+        let job = job.with_slot(slot.as_ref());
         // Each wrapper below would double an unboxed future, and overflow the stack in debug
         // builds.
         let work =
             span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {
+            let _slot = slot;
             match work {
                 Ok(work) => job.on_handler_return(work.await.into()),
                 Err(panic) => resume_unwind(panic), // treat it like a panic during a poll

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
-use tokio::sync::watch;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::task::JoinSet;
 
 use crate::consumer::{Delivery, Stalled};
@@ -24,6 +24,8 @@ const STALLED_AFTER: Duration = Duration::from_millis(500);
 pub(super) struct Stalls {
     count: watch::Sender<usize>,
     concurrency: usize,
+    /// See [`Slot`].
+    permits: Arc<Semaphore>,
 }
 
 /// One stalled commit, until it is dropped.
@@ -36,6 +38,7 @@ impl Stalls {
     pub(super) fn new(concurrency: usize) -> Self {
         Self {
             count: watch::Sender::new(0),
+            permits: Arc::new(Semaphore::new(concurrency)),
             concurrency,
         }
     }
@@ -51,14 +54,15 @@ impl Stalls {
         batch: &[Arc<Delivery<T>>],
         commit: Pin<&mut F>,
     ) -> (F::Output, Option<Stall>) {
-        self.watch_after(batch, Duration::ZERO, commit).await
+        self.watch_after(batch, Duration::ZERO, || {}, commit).await
     }
 
     /// Like [`Self::watch`], for a request that may wait for `expected` without being stalled.
-    pub(super) async fn watch_after<T, F: Future>(
+    async fn watch_after<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
         expected: Duration,
+        on_stall: impl FnOnce(),
         mut commit: Pin<&mut F>,
     ) -> (F::Output, Option<Stall>) {
         let first = &batch[0];
@@ -71,12 +75,49 @@ impl Stalls {
         if let Ok(result) = tokio::time::timeout(expected + STALLED_AFTER, &mut commit).await {
             return (result, None);
         }
+        on_stall();
         let stall = Stall {
             count: self.count.clone(),
             _leases: first.stall(batch.len(), self.concurrency),
         };
         self.count.send_modify(|count| *count += 1);
         (commit.await, Some(stall))
+    }
+}
+
+/// The handler slot of a workflow's run. Unlike other handlers, a run continues after a stall, so it
+/// has to get a slot back.
+pub(super) struct Slot {
+    stalls: Stalls,
+    permit: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl Slot {
+    pub(super) fn new(stalls: &Stalls) -> Arc<Self> {
+        Arc::new(Self {
+            stalls: stalls.clone(),
+            permit: Mutex::default(),
+        })
+    }
+
+    /// Runs a request, and lends the slot while that takes much longer than `expected`.
+    pub(super) async fn watch<T, F: Future>(
+        &self,
+        delivery: &Arc<Delivery<T>>,
+        expected: Duration,
+        request: Pin<&mut F>,
+    ) -> F::Output {
+        let batch = std::slice::from_ref(delivery);
+        let lend = || drop(self.permit.lock().take());
+        let (output, _) = self
+            .stalls
+            .watch_after(batch, expected, lend, request)
+            .await;
+        if self.permit.lock().is_none() {
+            let permit = self.stalls.permits.clone().acquire_owned().await;
+            *self.permit.lock() = permit.ok();
+        }
+        output
     }
 }
 

@@ -117,8 +117,8 @@ impl WorkflowWorker {
         self
     }
 
-    /// See [`Worker::prefetch`]. Default 0, because a run that is released unopened counts as
-    /// interrupted.
+    /// See [`Worker::prefetch`]. Default 0, because a prefetched run counts as interrupted if the
+    /// worker dies.
     pub fn prefetch(mut self, runs: u32) -> Self {
         self.worker = self.worker.prefetch(runs);
         self

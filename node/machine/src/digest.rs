@@ -97,7 +97,7 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     /// Whether `from..to` lies within the garbage table and that table is empty.
-    fn is_garbage_empty(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
+    pub(crate) fn is_garbage_empty(&self, from: &[u8], to: &[u8]) -> Result<bool, StoreError> {
         if from.first() != Some(&(Table::Garbage as u8)) {
             return Ok(false);
         }

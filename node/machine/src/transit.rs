@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use crate::command::{AddressKind, Cargo, Op, Parcel, TrimRelayed};
+use crate::command::{Address, AddressKind, Cargo, Op, Parcel, TrimRelayed};
 use crate::effect::Effect;
 use crate::error::{Done, Stop};
 use crate::joins::Joining;
@@ -87,6 +87,7 @@ pub(crate) fn check_capacity<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
     to: &Transit,
+    address: Option<&Address>,
 ) -> Result<(), Stop> {
     if tx.sent.parcels - tx.sent.earlier > ENTRY_PARCELS_MAX {
         let what = "batches that one request sends to other partitions (publish fewer at a time)";
@@ -119,7 +120,13 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
+    // Starts that wait must leave space for what ends runs.
+    let quarters = match address.map(Address::kind) {
+        None => 4,
+        Some(AddressKind::Step) => 5,
+        Some(_) => 6,
+    };
+    if messages >= PENDING_COPIES_MAX / 4 * quarters || bytes >= TRANSIT_BYTES_MAX / 4 * quarters {
         return Err(Refusal::TransitFull {
             partition: to.target,
             messages,

@@ -16,9 +16,11 @@ const IDLE: Duration = Duration::from_millis(100);
 const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
 
 impl Nodes {
-    /// When the next waiting run or retry is due, unless a message is leased or in transit.
+    /// When the next waiting run or retry is due, or a delayed message before it, unless a message
+    /// is leased or in transit.
     fn idle_until_ms(&self) -> Option<u64> {
         let mut next_ms = None;
+        let mut delayed_ms = u64::MAX;
         for (_, shard) in self.leaders() {
             let state = shard.state().read();
             let is_relaying = read::outboxes(&state, None)
@@ -32,8 +34,10 @@ impl Nodes {
                 .into_iter()
                 .chain(read::next_retry(&state).ok()?)
                 .min();
+            delayed_ms = delayed_ms.min(read::next_delayed(&state).ok()?.unwrap_or(u64::MAX));
         }
-        next_ms.filter(|next_ms| next_ms.saturating_sub(self.now_ms()) < SKIP_MS_MAX)
+        let next_ms = next_ms.filter(|next_ms| next_ms.saturating_sub(self.now_ms()) < SKIP_MS_MAX);
+        Some(next_ms?.min(delayed_ms))
     }
 
     /// Waits until no worker has held a message for `idle`, while `may_skip` held. Returns the time

@@ -5,6 +5,9 @@ use std::str::FromStr;
 
 /// The header of a step's message, or of an unread signal, that names its run: `WORKFLOW/ID`.
 pub const RUN_HEADER: &str = "quorate-run";
+/// A release with this delay says that the worker has not executed the run, so the next worker need
+/// not assume an interrupted step.
+pub const UNOPENED_DELAY_MS: u64 = 1;
 /// The header of a step's message that names the step, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
 /// The header with a step's id, if its message is a child's or has another id. A child derives its

@@ -226,10 +226,12 @@ impl Replay {
         }
         // Only an operation that the code has not issued yet shows that the run got further before.
         let is_issued = |name| self.by_name.contains_key(name) || self.closed_early.contains(name);
-        let is_new = self
+        let is_at_end = self
             .pending
             .iter()
             .all(|entry| !is_progress(entry) || is_issued(&entry.name));
+        // Old code may have been interrupted in the next step. New code records the patch first.
+        let is_new = is_at_end && (self.is_live || !self.was_interrupted);
         if is_new && !self.is_stopped {
             self.notes.push_back(new_entry(JournalKind::Patched, name));
         }

@@ -67,6 +67,14 @@ impl Replay {
         self.check_code();
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
+        // A step under a patch must not begin before that is recorded; see `patched`.
+        let has_patch = self
+            .notes
+            .iter()
+            .any(|it| it.kind() == JournalKind::Patched);
+        if has_patch && blocked.is_none() && self.steps().any(|(.., it)| it.spec.call.is_none()) {
+            return Plan::Record(self.notes_batch());
+        }
         if let Some(event) = self.start_step(proceeds) {
             return Plan::Event(event);
         }

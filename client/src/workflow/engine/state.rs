@@ -234,7 +234,9 @@ impl Replay {
     pub(super) fn abandons(&self, step: &Step) -> bool {
         let is_unwanted =
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
-        let must_finish = step.is_undo || step.must_run || self.is_bound_to_finish(step);
+        let awaits_commit = step.has_returned && self.is_cancelled;
+        let must_finish =
+            step.is_undo || step.must_run || awaits_commit || self.is_bound_to_finish(step);
         is_unwanted && !must_finish
     }
 

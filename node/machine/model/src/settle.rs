@@ -165,6 +165,10 @@ impl Sub {
                 To::Retry => self.trace(*position, EventKind::Failed, reason),
                 To::Park => self.trace(*position, EventKind::Parked, reason),
             }
+            if self.is_workflow && range.outcome() == To::Release && range.delay_ms == 1 {
+                let row = self.row_mut(*position);
+                row.leases = row.leases.min(2).saturating_sub(1);
+            }
             let disposition = match range.outcome() {
                 To::Unspecified => panic!("such a range is refused"),
                 To::Ack => {

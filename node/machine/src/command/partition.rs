@@ -55,7 +55,7 @@ pub struct Relay {
     /// version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
-    /// The parcels are signals and commands for runs, and pass earlier parcels that the workflow
+    /// The parcels are children, signals and commands, and pass earlier parcels that the workflow
     /// refuses. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,

@@ -7,7 +7,7 @@ mod consume;
 pub(crate) mod deferred;
 mod joins;
 mod partitioned;
-mod produce;
+pub(crate) mod produce;
 mod put;
 mod queues;
 mod require;

@@ -19,6 +19,7 @@ mod messages;
 mod namespaces;
 mod numbers;
 mod onward;
+mod overtaking;
 mod peek;
 mod producers;
 mod queues;
@@ -60,6 +61,7 @@ pub use messages::{Page, Stored, messages};
 pub use namespaces::{NamespaceInfo, namespace, namespaces};
 pub use numbers::{NUMBERS_PER_MS, loss_time_ms, numbers_after_loss, numbers_from};
 pub use onward::{Onward, avoided, first_parcel, made_of, onward, parcel_numbers};
+pub use overtaking::{Queued, queued};
 pub use peek::{Peeked, State, peek, peek_where};
 pub use producers::{ProducerInfo, producers, receipt};
 pub use queues::{QueueInfo, SubInfo, queue, queue_names, queues, subs};
@@ -74,8 +76,8 @@ pub use topology::{
 };
 pub use trace::{Trace, TraceEvent, trace};
 pub use transit::{
-    Addressed, Outbound, Waiting, addressed, awaited_queue, check_target, defining, has_outbox,
-    in_transit, outboxes, partitions, relay, routed_to, waiting, waiting_from,
+    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, in_transit, outboxes,
+    partitions, relay, routed_to, waiting, waiting_from,
 };
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};
@@ -117,10 +119,21 @@ pub fn next_deadline(store: &impl Read) -> Result<Option<u64>, StoreError> {
 /// When the next retrying message, such as a waiting workflow run, becomes ready. It reads all
 /// earlier timers, so it is meant for tests.
 pub fn next_retry(store: &impl Read) -> Result<Option<u64>, StoreError> {
+    next_timer(store, &[key::Due::Retry])
+}
+
+/// Like [`next_retry`], for a delayed or scheduled message, or one that a rate limit holds back.
+pub fn next_delayed(store: &impl Read) -> Result<Option<u64>, StoreError> {
+    next_timer(store, &[key::Due::Delay, key::Due::Refill])
+}
+
+fn next_timer(store: &impl Read, kinds: &[key::Due]) -> Result<Option<u64>, StoreError> {
     let mut from = key::all(Table::Deadline);
     let end = from.end();
     while let Some((timer, _)) = store.first(&from, &end)? {
-        if let (time_ms, Some(key::Due::Retry)) = key::deadline(&timer)? {
+        if let (time_ms, Some(due)) = key::deadline(&timer)?
+            && kinds.contains(&due)
+        {
             return Ok(Some(time_ms));
         }
         from = Key::read(&timer)?.next();

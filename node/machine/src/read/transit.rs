@@ -7,7 +7,7 @@ use quorate_terms::partitions::bind;
 
 use super::error::ReadError;
 use super::rows::queue_row;
-use crate::command::{Address, AddressKind, Cargo, Parcel, Relay};
+use crate::command::{Cargo, Parcel, Relay};
 use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, RELAY_BYTES, RELAY_PARCELS_MAX};
 use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::reply::{Problem, Refusal, Span};
@@ -146,36 +146,7 @@ pub fn waiting_from(
     Ok(found)
 }
 
-/// The signals and commands for runs in one page of an outbox.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Addressed {
-    /// Each with the number of its parcel.
-    pub found: Vec<(u64, Address)>,
-    /// Where the next page begins, unless this is the last.
-    pub next: Option<u64>,
-}
-
-/// Searches a page of an outbox, from the number `first` on, for parcels that may
-/// [overtake](Relay::overtakes).
-pub fn addressed(store: &impl Read, outbox: &[u8], first: u64) -> Result<Addressed, StoreError> {
-    let place = Key::read(outbox)?;
-    let end = key::transit_orders(&place).end();
-    let mut page = Addressed::default();
-    let mut from = first;
-    for _ in 0..RELAY_PARCELS_MAX {
-        let Some((order, _)) = store.first(&key::transit_order(&place, from), &end)? else {
-            return Ok(page);
-        };
-        let parcel = stored_parcel(store, key::last_u64(&order)?)?.parcel;
-        from = parcel.end();
-        let address = parcel.address.filter(|it| it.kind() != AddressKind::Step);
-        page.found.extend(address.map(|it| (parcel.number, *it)));
-    }
-    page.next = Some(from);
-    Ok(page)
-}
-
-fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
+pub(super) fn stored_parcel(store: &impl Read, number: u64) -> Result<StoredParcel, StoreError> {
     row::get(store, &key::parcel(number))?
         .ok_or_else(|| StoreError(format!("the parcel {number} is missing")))
 }

@@ -5,7 +5,9 @@
 
 use prost::Message as _;
 use quorate_terms::partitions::split;
-use quorate_terms::workflows::{RUN_HEADER, RunState, SEED_HEADER, implicit_id, parse_implicit_id};
+use quorate_terms::workflows::{
+    RUN_HEADER, RunState, SEED_HEADER, STEP_HEADER, implicit_id, parse_implicit_id,
+};
 
 use super::settings::Limits;
 use super::{state, sub_of};
@@ -169,7 +171,11 @@ pub(crate) fn describe(
     };
     let started = Entry {
         time_ms: started_ms,
-        name: text(RUN_HEADER),
+        // A forwarded signal also names a run, which is not its parent.
+        name: match text(STEP_HEADER).is_empty() {
+            true => String::new(),
+            false => text(RUN_HEADER),
+        },
         id: text(SEED_HEADER),
         value: message.body,
         ..Entry::of(EntryKind::Started)

@@ -37,7 +37,9 @@ pub(crate) fn sub_of(queue: QueueId) -> SubId {
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let from = key::all_undelivered_outcomes();
     let to = key::all_garbage_journals().end();
-    tx.has_workflow_work |= tx.rows.uncounted().first(&from, &to)?.is_some();
+    if !tx.rows.is_garbage_empty(&from, &to)? {
+        tx.has_workflow_work |= tx.rows.uncounted().first(&from, &to)?.is_some();
+    }
     Ok(())
 }
 

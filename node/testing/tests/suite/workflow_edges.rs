@@ -548,3 +548,71 @@ async fn a_missing_step_is_served_before_it_is_undone() -> Result<(), Error> {
     assert_eq!(calls.all(), ["refund 5"]);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_patch_is_false_for_a_run_that_was_interrupted_in_its_next_step() -> Result<(), Error> {
+    for (is_patched, expected) in [
+        (false, vec!["charge 500"]),
+        (true, vec!["charge 7", "charge 500"]),
+    ] {
+        let cluster = TestCluster::start().await;
+        let client = cluster.client();
+        let (begin, mut begun) = tokio::sync::watch::channel(false);
+        let hang = move |_: u32| {
+            begin.send_replace(true);
+            std::future::pending::<Result<u32, Fail>>()
+        };
+        let first = client.workflow("w", move |run: Run, (): ()| async move {
+            let cents = if is_patched && run.patched("fee") {
+                7
+            } else {
+                500
+            };
+            run.step("charge", hang, cents).await
+        });
+        let worker = first.worker().grace(Duration::ZERO).start();
+        first.start(Message::new(()).id("a")).await?;
+        begun.changed().await.expect("the step begins");
+        worker.stop().await?;
+        let calls = Calls::default();
+        let own = calls.clone();
+        let second = client.workflow("w", move |run: Run, (): ()| async move {
+            if run.patched("fee") {
+                run.step("charge", own.step("charge"), 7).await?;
+            }
+            run.step("charge", own.step("charge"), 500).await
+        });
+        let _worker = second.worker().start();
+        cluster.skipping_time(second.result("a")).await?;
+        assert_eq!(calls.all(), expected);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn skipping_time_delivers_a_delayed_message_before_a_later_timeout() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let workflow = client.workflow("w", |run: Run, (): ()| async move {
+        run.event::<u32>("go", 3 * DAY).await
+    });
+    suspend(&workflow).await?;
+    client
+        .queues()
+        .create_from("later", &QueueSpec::new())
+        .await?;
+    let later = client.queue::<u32>("later");
+    let message = Message::new(7).delay(DAY);
+    client
+        .transaction()
+        .publish(&later, message)
+        .commit()
+        .await?;
+    let target = workflow.clone();
+    let _signals = later.worker().start(move |job: quorate_client::Job<u32>| {
+        std::future::ready(job.transaction().signal_run(&target, "a", "go", &job.value))
+    });
+    let _worker = workflow.worker().start();
+    assert_eq!(cluster.skipping_time(workflow.result("a")).await?, 7);
+    Ok(())
+}

@@ -43,7 +43,7 @@ pub(super) enum Action {
     Race {
         sleep_ms: u64,
     },
-    /// A sleep until the time of the last event against the next, which may have the same time.
+    /// An event, and then a sleep until its time against the next, which may have the same time.
     Tie,
 }
 
@@ -86,9 +86,8 @@ impl Script {
     ) -> Self {
         let mut actions = Vec::new();
         for index in 0..rng.between(1, 4) as usize {
-            let is_after_event = matches!(actions.last(), Some(Action::Event { .. }));
-            actions.push(match (rng.below(12), &mut child) {
-                (4..=9, _) if is_after_event => Action::Tie,
+            actions.push(match (rng.below(14), &mut child) {
+                (12 | 13, _) => Action::Tie,
                 (0, Some(register)) => Action::Child(Box::new(Self::draw(rng, register(), None))),
                 (1, _) => Action::Call {
                     fails: rng.percent(30),
@@ -216,9 +215,12 @@ impl Context {
             Action::Sleep { ms } => sleep(*ms).await,
             Action::Event { timeout_ms } => event(Some(ms(*timeout_ms))).await,
             Action::Tie => {
-                let sleep = run.sleep_until(run.now());
-                let slept = sleep.map(|slept| slept.map(|()| "slept".to_owned()));
-                run.any([slept.boxed(), event(None).boxed()]).await
+                event(Some(ms(1500))).await?;
+                let until = run.sleep_until(run.now());
+                let slept = until.map(|slept| slept.map(|()| "slept".to_owned()));
+                let winner = run.any([slept.boxed(), event(None).boxed()]).await?;
+                // The run is replayed after this.
+                sleep(300).await.map(|_| winner)
             }
             Action::Race { sleep_ms } => {
                 run.any([sleep(*sleep_ms).boxed(), event(None).boxed()])

@@ -112,7 +112,7 @@ impl Naive {
         })
     }
 
-    /// Receives the signals and commands whose runs are unfinished, and returns their numbers.
+    /// Receives the children, and what is for unfinished runs, and returns their numbers.
     fn overtake(&mut self, command: &Relay, next: u64) -> Vec<u64> {
         let fitting = match self.hint.take() {
             Some(Hint::Overtaken(numbers)) => numbers,
@@ -120,7 +120,6 @@ impl Naive {
         };
         let has_quota = self.refuse_for_bytes(&command.namespace).is_err();
         let mut taken = Vec::new();
-        let mut held = Vec::new();
         for parcel in command.parcels.iter().filter(|it| it.number >= next) {
             let Some(address) = &parcel.address else {
                 continue;
@@ -128,11 +127,9 @@ impl Naive {
             if !taken.is_empty() && taken == fitting {
                 break;
             }
-            let kind = address.kind();
-            let keeps_order = matches!(kind, AddressKind::Signal | AddressKind::Resume);
-            let must_wait = keeps_order && held.contains(&&address.run)
-                || kind == AddressKind::Signal && has_quota && !fitting.contains(&parcel.number)
-                || !self.has_unfinished_run(&command.namespace, &command.queue, address);
+            let needs_quota = matches!(address.kind(), AddressKind::Signal | AddressKind::Step);
+            let must_wait = needs_quota && has_quota && !fitting.contains(&parcel.number)
+                || !self.may_overtake(&command.namespace, &command.queue, address);
             let message = std::slice::from_ref(&parcel.messages);
             if !must_wait
                 && self
@@ -140,8 +137,6 @@ impl Naive {
                     .is_ok()
             {
                 taken.push(parcel.number);
-            } else {
-                held.push(&address.run);
             }
         }
         taken

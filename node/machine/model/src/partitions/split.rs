@@ -104,16 +104,23 @@ impl Naive {
         let queue = self.whole_queue(namespace, name)?;
         let queue_id = queue.id;
         let limit = queue.settings.max_bytes;
+        let is_workflow = queue.settings.workflow();
         let Some(row) = queue
             .partitioning
             .filter(|_| !matches!(self.transit.placing, Placing::Arrived | Placing::Chosen))
         else {
             return self.store_here(namespace, name, messages);
         };
-        let homes: Vec<Option<u32>> = messages
-            .iter()
-            .map(|message| self.partition_of(&decode(message), row))
-            .collect::<Result<_, _>>()?;
+        let address = self.transit.address.as_ref();
+        let are_runs = is_workflow && address.is_none_or(|it| it.kind() == AddressKind::Step);
+        let home = |message: &Bytes| {
+            let mut message = decode(message);
+            if are_runs && self.transit.placing == Placing::Passing && !message.key.is_empty() {
+                message.partition = None;
+            }
+            self.partition_of(&message, row)
+        };
+        let homes: Vec<Option<u32>> = messages.iter().map(home).collect::<Result<_, _>>()?;
         let rotates = self.transit.placing != Placing::Local && homes.contains(&None);
         let turn = if rotates {
             self.next_in_turn(namespace, name, row, is_full)?

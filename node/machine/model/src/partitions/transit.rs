@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_machine::command::{Address, Cargo, TrimRelayed};
+use quorate_machine::command::{Address, AddressKind, Cargo, TrimRelayed};
 use quorate_machine::limits::{DEFINITIONS_IN_TRANSIT_MAX, PENDING_COPIES_MAX, TRANSIT_BYTES_MAX};
 use quorate_machine::reply::{Outcome, Refusal, Reply, Span};
 
@@ -201,7 +201,13 @@ impl Naive {
                 limit: DEFINITIONS_IN_TRANSIT_MAX,
             });
         }
-        if messages >= PENDING_COPIES_MAX || bytes >= TRANSIT_BYTES_MAX {
+        let with_reserve = |limit: u64| match self.transit.address.as_ref().map(Address::kind) {
+            None => limit,
+            Some(AddressKind::Step) => limit + limit / 4,
+            Some(_) => limit + limit / 2,
+        };
+        if messages >= with_reserve(PENDING_COPIES_MAX) || bytes >= with_reserve(TRANSIT_BYTES_MAX)
+        {
             return Err(Refusal::TransitFull {
                 partition: way.target,
                 messages,

@@ -70,7 +70,10 @@ impl Run {
             ..Self::default()
         };
         let started = Entry {
-            name: text("quorate-run"),
+            name: match text("quorate-step").as_str() {
+                "" => String::new(),
+                _ => text("quorate-run"),
+            },
             id: text("quorate-seed"),
             value: message.body.clone(),
             ..Entry::of(EntryKind::Started)

@@ -141,6 +141,7 @@ impl Run {
             Then::Park => return Ok(Some((Outcome::Park, 0))),
             Then::Restart => {
                 let started = Entry {
+                    name: self.entries[0].name.clone(),
                     value: record.value.clone(),
                     id: record.text.clone(),
                     ..Entry::of(EntryKind::Started)

@@ -110,9 +110,9 @@ impl Naive {
         }])
     }
 
-    /// Whether a relayed signal or command has reached the partition of its run, which is
-    /// unfinished.
-    pub(crate) fn has_unfinished_run(
+    /// Whether a relayed message has reached its workflow's partition, and is a child or is for an
+    /// unfinished run.
+    pub(crate) fn may_overtake(
         &mut self,
         namespace: &str,
         workflow: &str,
@@ -124,8 +124,11 @@ impl Naive {
             return false;
         };
         let stays = !is_passing || queue.partitioning.is_none();
-        if !queue.settings.workflow() || !stays || address.kind() == AddressKind::Step {
+        if !queue.settings.workflow() || !stays {
             return false;
+        }
+        if address.kind() == AddressKind::Step {
+            return true;
         }
         let run = queue.find_run(&address.run);
         let Some(position) = run.filter(|it| finished_state(&queue.runs[it]).is_none()) else {

@@ -5,6 +5,7 @@
 //! after it, so later ranges that refer to those leases find them stale.
 
 use quorate_simpoint::{Bug, planted};
+use quorate_terms::workflows::UNOPENED_DELAY_MS;
 
 use super::ranges::{Part, Range};
 use crate::command::{ForwardOn, OnExhausted, Outcome, Settings, Settle};
@@ -130,6 +131,9 @@ pub(crate) fn apply_range<S: Store>(
                         at_ms: tx.now_ms.saturating_add(delay_ms),
                     },
                 };
+                if range.delay_ms == UNOPENED_DELAY_MS && tx.sub(sub)?.is_workflow {
+                    part.leases = part.leases.saturating_sub(1);
+                }
                 requeue_or_expire(tx, sub, Run { attempt, ..part }, state, &mut behind)?;
             }
             Outcome::Retry => {

@@ -148,7 +148,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
         cargo: Cargo::Joins.into(),
         ..here.outbox()
     };
-    transit::check_capacity(tx, here.id, &to)?;
+    transit::check_capacity(tx, here.id, &to, None)?;
     let placed = with_own_partition(tx, here, join)?;
     // The leader has checked the quota for a new name.
     if join.kind() != JoinKind::Child || !is_small(join) {

@@ -135,7 +135,7 @@ fn relay<S: Store>(
         cargo: Cargo::Joins.into(),
         ..here.outbox()
     };
-    transit::check_capacity(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to, None)?;
     Ok(send(
         tx,
         id,

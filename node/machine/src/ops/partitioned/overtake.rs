@@ -1,11 +1,9 @@
-//! Lets signals and commands for unfinished runs pass the parcels that a workflow refuses. A start
-//! that waits at the quota would otherwise hold up the very messages that end runs. Since version
-//! 7.
+//! Lets children, and signals and commands for unfinished runs, pass the parcels that a workflow
+//! refuses. A start that waits at the quota would otherwise hold up the very messages that end runs.
+//! The source offers only those that keep their order. Since version 7.
 //!
 //! The target remembers only the parcels of the last such relay. It refuses all others until the
 //! source shows that it has trimmed those, so a delayed relay cannot deliver them again.
-
-use std::collections::BTreeSet;
 
 use quorate_simpoint::{Bug, planted};
 
@@ -31,8 +29,7 @@ pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply
     })
 }
 
-/// Delivers the parcels that can be delivered now. Those of one run keep their order, except that
-/// nothing holds up a cancel.
+/// Delivers the parcels that can be delivered now.
 pub(super) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -41,14 +38,8 @@ pub(super) fn take<S: Store>(
 ) -> Done {
     let next = marker.next;
     let mut numbers = Vec::new();
-    let mut held = BTreeSet::new();
     for parcel in command.parcels.iter().filter(|it| it.number >= next) {
-        let Some(address) = parcel.address.as_deref() else {
-            continue;
-        };
-        let may_pass = address.kind().is_cancel() || !held.contains(&address.run);
-        if !may_pass || !deliver(tx, command, queue, parcel)? {
-            held.insert(&address.run);
+        if !deliver(tx, command, queue, parcel)? {
             continue;
         }
         numbers.push(parcel.number);
@@ -74,7 +65,7 @@ fn deliver<S: Store>(
 ) -> Result<bool, Stop> {
     let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
     match parcel.address.as_deref() {
-        Some(address) if !is_passed_on && send::has_unfinished_run(tx, queue, address)? => {}
+        Some(address) if !is_passed_on && send::may_overtake(tx, queue, address)? => {}
         _ => return Ok(false),
     }
     match take_parcel(tx, command, queue, parcel, &mut 0) {

@@ -296,7 +296,7 @@ pub(crate) fn send_to<S: Store>(
         cargo: Cargo::Definitions.into(),
         ..Transit::default()
     };
-    transit::check_capacity(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to, None)?;
     let encoded = definition.encode_to_vec();
     let parcel = Parcel {
         lengths: vec![encoded.len() as u32],

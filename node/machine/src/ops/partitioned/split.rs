@@ -9,7 +9,7 @@ use quorate_terms::partitions;
 use quorate_terms::routing::EXCHANGES;
 
 use super::rotation;
-use crate::command::{Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, Transact};
+use crate::command::{AddressKind, Cargo, Condition, IDEMPOTENCY_PREFIX, Parcel, Transact};
 use crate::error::Stop;
 use crate::joins::Joining;
 use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
@@ -69,8 +69,19 @@ pub(crate) fn homes<S: Store>(
         each: Vec::with_capacity(messages.lengths.len()),
         rotated: None,
     };
+    // A run that is passed on can no longer be refused for another partition than its key's.
+    let key_wins = tx.placing == Placing::Passing
+        && messages
+            .address
+            .is_none_or(|it| it.kind() == AddressKind::Step)
+        && tx
+            .loaded_queue(queue)
+            .is_some_and(|row| row.workflow.is_some());
     for message in messages.heads() {
-        let home = match message.partition {
+        let home = match message
+            .partition
+            .filter(|_| !key_wins || message.key.is_empty())
+        {
             Some(given)
                 if given >= *count && !messages.is_copy && tx.placing != Placing::Passing =>
             {
@@ -169,7 +180,7 @@ pub(crate) fn plan<S: Store>(
             queue_id,
             ..Transit::default()
         };
-        transit::check_capacity(tx, queue.namespace, &to)?;
+        transit::check_capacity(tx, queue.namespace, &to, messages.address)?;
         // Refuse a message that can never fit in the queue, because it would hold up its outbox.
         let limit = tx.queue(queue)?.settings.max_bytes;
         let more = parcel.lengths.iter().max().map_or(0, |it| u64::from(*it));
@@ -298,7 +309,7 @@ pub(crate) fn relay_parcel<S: Store>(
         cargo: Cargo::Unplaced.into(),
         ..Transit::default()
     };
-    transit::check_capacity(tx, id, &to)?;
+    transit::check_capacity(tx, id, &to, stored.parcel.address.as_deref())?;
     if !is_copy && stored.shared == 0 {
         let Parcel {
             address, messages, ..

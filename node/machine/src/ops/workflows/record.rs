@@ -209,6 +209,8 @@ fn restart<S: Store>(
     journal: &mut OpenJournal,
     record: &Record,
 ) -> Result<(), StoreError> {
+    let earlier = key::journal_entry(journal.id, journal.header.first);
+    let earlier: Entry = row::get(&tx.rows, &earlier)?.unwrap_or_default();
     let header = &mut journal.header;
     header.first = header.next;
     header.entries = header.unread;
@@ -216,6 +218,7 @@ fn restart<S: Store>(
     header.recorded_entries = 0;
     header.recorded_bytes = 0;
     let started = Entry {
+        name: earlier.name,
         value: record.value.clone(),
         id: record.text.clone(),
         ..Entry::of(EntryKind::Started)

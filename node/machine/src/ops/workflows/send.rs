@@ -144,16 +144,18 @@ pub(in crate::ops) fn publish<S: Store>(
     }])
 }
 
-/// Whether the address is that of a signal or command whose run is in this queue and unfinished.
-pub(in crate::ops) fn has_unfinished_run<S: Store>(
+/// Whether the address is that of a child of this workflow, or names one of its unfinished runs.
+pub(in crate::ops) fn may_overtake<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     address: &Address,
 ) -> Result<bool, StoreError> {
-    let workflow = tx.queue(queue)?.workflow.clone();
-    let Some(workflow) = workflow.filter(|_| address.kind() != AddressKind::Step) else {
+    let Some(workflow) = tx.queue(queue)?.workflow.clone() else {
         return Ok(false);
     };
+    if address.kind() == AddressKind::Step {
+        return Ok(true);
+    }
     let cursor = tx.sub(sub_of(queue))?.cursor;
     let Some(run) = journal::find(&tx.rows, queue, &workflow, cursor, &address.run)? else {
         return Ok(false);

@@ -1,10 +1,11 @@
-//! Sends the signals and commands for runs ahead of the parcels that a workflow refuses. The state
+//! Sends children, signals and commands ahead of the parcels that a workflow refuses. The state
 //! machine's `ops/partitioned/overtake.rs` receives them.
 
 use std::collections::BTreeSet;
 
-use quorate_machine::command::{Address, Relay};
-use quorate_machine::read::{self, Outbound};
+use quorate_machine::command::Relay;
+use quorate_machine::read::{self, Outbound, Queued};
+use quorate_simpoint::buggify;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -41,7 +42,7 @@ impl Served {
 }
 
 impl Service {
-    /// Offers the target all signals and commands from the number `first` on, if a pass is due.
+    /// Offers the target the parcels that may overtake, from the number `first` on, if a pass is due.
     pub(super) async fn overtake(&self, served: &Served, outbox: &Outbound, first: u64) {
         let all = &served.relays.overtaking;
         let begun = Instant::now();
@@ -51,30 +52,28 @@ impl Service {
         let mut held = BTreeSet::new();
         let mut from = Some(first);
         while let Some(first) = from {
-            let page = read::addressed(&served.shard.state().read(), &outbox.key, first);
-            let page = page.unwrap_or_default();
-            let is_answered = self.offer(served, outbox, &page.found, &mut held).await;
-            from = page.next.filter(|_| is_answered);
+            let read = read::queued(&served.shard.state().read(), &outbox.key, first);
+            let (mut page, next) = read.unwrap_or_default();
+            let is_answered = self.offer(served, outbox, &mut page, &held).await;
+            held.extend(page.into_iter().flat_map(|parcel| parcel.sequences));
+            from = next.filter(|_| is_answered);
             yield_now().await;
         }
         let due = Instant::now() + PAUSE_FACTOR * begun.elapsed();
         all.lock().entry(outbox.key.clone()).or_default().due = Some(due);
     }
 
-    /// Relays these parcels, and adds the runs of those that remain to `held`. Returns false if
-    /// their fate is unknown.
+    /// Relays what it can of a page, and leaves the rest in it. `held` has the sequences of earlier
+    /// pages' parcels. Returns false if the fate of some is unknown.
     async fn offer(
         &self,
         served: &Served,
         outbox: &Outbound,
-        mut rest: &[(u64, Address)],
-        held: &mut BTreeSet<String>,
+        page: &mut Vec<Queued>,
+        held: &BTreeSet<u64>,
     ) -> bool {
         loop {
-            let passing = rest
-                .iter()
-                .filter(|(_, to)| to.kind().is_cancel() || !held.contains(&to.run));
-            let numbers = Vec::from_iter(passing.map(|(number, _)| *number));
+            let numbers = first_of_sequences(page, held);
             let turns = self.turns(served, outbox, outbox.target).await;
             let turn = turns.acquire().await;
             let command = Relay {
@@ -88,16 +87,57 @@ impl Service {
                 .deliver_with_detour(served, command, Purpose::Store, false)
                 .await;
             drop(turn);
-            let Ok(answer) = answer else { return false };
+            let Some(answer) = answer
+                .ok()
+                .filter(|_| !buggify("node/overtake/lose_answer"))
+            else {
+                return false;
+            };
             if !served.trim_overtaken(outbox, &answer.overtaken).await {
                 return false;
             }
-            let (sent, later) = rest.split_at(rest.partition_point(|(number, _)| *number <= last));
-            let left = sent
-                .iter()
-                .filter(|(number, _)| !answer.overtaken.contains(number));
-            held.extend(left.map(|(_, to)| to.run.clone()));
-            rest = later;
+            page.retain(|parcel| !answer.overtaken.contains(&parcel.number));
+            for parcel in page.iter_mut().filter(|parcel| parcel.number <= last) {
+                parcel.may_overtake &= numbers.binary_search(&parcel.number).is_err();
+            }
         }
+    }
+}
+
+/// The parcels that may overtake, and have no earlier one in their sequences.
+fn first_of_sequences(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
+    let mut seen = BTreeSet::<u64>::new();
+    let mut numbers = Vec::new();
+    for parcel in page {
+        let is_behind = |sequence| held.contains(sequence) || seen.contains(sequence);
+        if parcel.may_overtake && !parcel.sequences.iter().any(is_behind) {
+            numbers.push(parcel.number);
+        }
+        seen.extend(&parcel.sequences);
+    }
+    numbers
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parcel_overtakes_none_that_shares_a_sequence_with_it() {
+        let parcels: [(bool, &[u64]); 6] = [
+            (false, &[1, 2]),
+            (true, &[2]),
+            (true, &[3]),
+            (true, &[3]),
+            (true, &[4]),
+            (true, &[]),
+        ];
+        let queued = |(number, (may_overtake, sequences)): (u64, (bool, &[u64]))| Queued {
+            number,
+            may_overtake,
+            sequences: sequences.to_vec(),
+        };
+        let page = Vec::from_iter((0..).zip(parcels).map(queued));
+        assert_eq!(first_of_sequences(&page, &[4].into()), [2, 5]);
     }
 }

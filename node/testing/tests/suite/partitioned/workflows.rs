@@ -1,9 +1,10 @@
 //! Workflows whose partition is at its quota, or unreachable.
 
-use quorate_client::{Fail, QueueSpec, Quotas, Run, RunId};
+use quorate_client::{Fail, QueueSpec, Quotas, Run, RunId, RunState, Step};
 
 use super::outage::Cut;
 use super::*;
+use crate::workflows::Calls;
 
 #[tokio::test]
 async fn signal_overtakes_starts_that_wait_at_the_quota() -> Result<(), Error> {
@@ -102,5 +103,74 @@ async fn run_whose_partition_goes_down_does_not_stop_the_others() -> Result<(), 
     runs.start(Message::new(5).id("a").key(key_in(0, 2)))
         .await?;
     assert_eq!(within_timeout(runs.result("a")).await?, 5);
+    Ok(())
+}
+
+#[tokio::test]
+async fn cancelled_runs_that_a_busy_worker_has_given_back_execute_no_step() -> Result<(), Error> {
+    let (_cluster, client) = start(2).await;
+    let spec = QueueSpec::new().workflow(true).partitions(4).shards(1);
+    client.queues().create_from("w", &spec).await?;
+    let calls = Calls::default();
+    let own = calls.clone();
+    let (open, gate) = tokio::sync::watch::channel(false);
+    let step = move |id: String| {
+        own.push(&id);
+        let mut gate = gate.clone();
+        async move { Ok::<_, Fail>(gate.wait_for(|is_open| *is_open).await.is_ok()) }
+    };
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("send", step, run.id().to_owned()).await
+    });
+    let ids = Vec::from_iter((0..24).map(|nth| format!("r{nth}")));
+    for id in &ids {
+        workflow.start(Message::new(()).id(id)).await?;
+    }
+    let _worker = workflow.worker().concurrency(2).start();
+    let running = async || workflow.list(Some(RunState::Running), "", 100).await;
+    until(async || calls.all().len() == 2 && running().await.unwrap().runs.len() == 2).await;
+    for id in &ids {
+        workflow.cancel(id).await?;
+    }
+    open.send_replace(true);
+    for id in &ids {
+        assert!(within_timeout(workflow.result(id)).await.is_err());
+    }
+    assert_eq!(calls.all().len(), 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn step_that_signals_a_run_in_an_unreachable_partition_does_not_wait() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let direct = cluster.client();
+    let spec = QueueSpec::new().workflow(true).partitions(2);
+    direct.queues().create_from("target", &spec).await?;
+    let targets = direct.workflow_ref::<(), ()>("target");
+    let key = key_in(1, 2);
+    targets
+        .start(Message::new(()).id("a").key(key.clone()))
+        .await?;
+    let cut = Cut::default();
+    cut.cut.send_replace(true);
+    let builder = Client::builder().endpoints(cluster.endpoints());
+    let client = builder.timeout(2 * TEST_TIMEOUT).connector(cut).build()?;
+    let target = client.workflow_ref::<(), ()>("target");
+    let step = move |key: String| {
+        let run = RunId::from("a").key(key);
+        let step = Step::current().expect("a step");
+        step.on_commit(|all| all.signal_run(&target, run, "go", &()));
+        std::future::ready(Ok::<_, Fail>(()))
+    };
+    let workflow = client.workflow("w", move |run: Run, key: String| async move {
+        run.step("signal", step, key).await
+    });
+    let _worker = workflow.worker().concurrency(1).start();
+    workflow
+        .start(Message::new(String::new()).id("searches"))
+        .await?;
+    workflow.start(Message::new(key).id("knows")).await?;
+    within_timeout(workflow.result("knows")).await?;
+    until(async || targets.show("a").await.unwrap().timeline.len() == 2).await;
     Ok(())
 }

@@ -3,19 +3,22 @@
 use quorate_machine::command::{AddressKind, EntryKind, Relay, Then, TrimRelayed};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Outbound};
-use quorate_machine::reply::Reply;
+use quorate_machine::reply::{Refusal, Reply};
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
-use super::super::{Cluster, partition_namespace, transact};
+use super::super::{Cluster, partition_namespace, partitioned, publish, transact};
 use super::steps::beyond_the_quota;
-use super::{FLOW, address, in_partition, input, send, with_message};
+use super::{
+    FLOW, address, in_partition, input, recording, send, with_message, with_step, worker, workflow,
+};
 
 impl Cluster {
-    /// The relay of an outbox's signals and commands, from a source that has not trimmed any.
+    /// The relay of an outbox's children, signals and commands, from a source that has not trimmed any.
     pub(super) fn overtaking(&self, outbox: &Outbound) -> Relay {
         let store = self.store(outbox.source);
-        let page = read::addressed(store, &outbox.key, 0).expect("memory works");
-        let numbers = Vec::from_iter(page.found.iter().map(|(number, _)| *number));
+        let (page, _) = read::queued(store, &outbox.key, 0).expect("memory works");
+        let passing = page.iter().filter(|parcel| parcel.may_overtake);
+        let numbers = Vec::from_iter(passing.map(|parcel| parcel.number));
         Relay {
             overtakes: true,
             ..read::relay(store, outbox, outbox.target, &numbers).expect("memory works")
@@ -65,7 +68,7 @@ fn signal_overtakes_once_and_only_if_its_run_has_arrived() {
 }
 
 #[test]
-fn signal_at_the_quota_holds_later_signals_of_its_run_but_no_cancel() {
+fn cancel_overtakes_a_signal_that_waits_at_the_quota() {
     let (mut cluster, outbox) = blocked();
     let large = Message {
         body: vec![b'1'; 5000].into(),
@@ -73,12 +76,49 @@ fn signal_at_the_quota_holds_later_signals_of_its_run_but_no_cancel() {
     };
     let signal = || address(AddressKind::Signal, "a");
     cluster.ok(1, with_message(in_partition(1), FLOW, large, signal()));
-    cluster.ok(1, send(1, 0, signal()));
     cluster.ok(1, send(1, 0, address(AddressKind::ForceCancel, "a")));
     let overtaking = cluster.overtaking(&outbox);
     let numbers = cluster.overtaken_by(&overtaking);
-    assert_eq!(numbers, [overtaking.parcels[2].number]);
+    assert_eq!(numbers, [overtaking.parcels[1].number]);
     assert_eq!(cluster.state("a"), RunState::Cancelled);
     cluster.ok(1, TrimRelayed { numbers });
-    assert_eq!(cluster.in_transit(), 3);
+    assert_eq!(cluster.in_transit(), 2);
+}
+
+#[test]
+fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
+    let (mut cluster, outbox) = blocked();
+    cluster.define(partitioned(workflow("parent"), 2));
+    cluster.ok(1, worker(1, "parent", 1));
+    let parent = Message {
+        partition: Some(1),
+        ..input("p", "")
+    };
+    cluster.ok(1, publish(&partition_namespace(1), "parent", &[parent]));
+    let start = transact(&partition_namespace(1), FLOW, &[input("c", "anna")]);
+    cluster.ok(1, start);
+    for (id, key) in [("free", "bob"), ("behind", "anna")] {
+        let record = recording(1, cluster.record_of(1, "parent", "p", Then::Continue));
+        cluster.ok(1, with_step(record, FLOW, input(id, key)));
+    }
+    let (page, _) = read::queued(cluster.store(1), &outbox.key, 0).expect("memory works");
+    assert_eq!(page[1].sequences, page[3].sequences);
+    assert_ne!(page[1].sequences, page[2].sequences);
+    let mut overtaking = cluster.overtaking(&outbox);
+    overtaking.parcels.truncate(1);
+    assert_eq!(cluster.overtaken_by(&overtaking), [page[2].number]);
+    assert_eq!(cluster.state("free"), RunState::Running);
+}
+
+#[test]
+fn full_outbox_still_accepts_a_signal() {
+    let (mut cluster, _) = blocked();
+    let large = Message {
+        body: vec![b'1'; 1 << 20].into(),
+        ..Message::default()
+    };
+    let start = transact(&partition_namespace(1), FLOW, &[large]);
+    let refusal = std::iter::repeat_n((), 70).find_map(|()| cluster.run(1, start.clone()).err());
+    assert!(matches!(refusal, Some(Refusal::TransitFull { .. })));
+    cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
 }

@@ -5,7 +5,7 @@ use quorate_machine::command::{
     Address, AddressKind, Attach, CreateSub, Entry, Op, Outcome, Purge, PutNamespace, Quotas,
     Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
 };
-use quorate_machine::message::Message;
+use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, State};
 use quorate_machine::reply::Refusal;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
@@ -427,4 +427,37 @@ fn step_may_reuse_an_id_that_its_subscription_has_finished() {
     let record = recording(0, cluster.record("a", Then::Suspend));
     cluster.ok(0, with_message(record, "bank", input("step", ""), other));
     assert_eq!(cluster.state("a"), RunState::Waiting);
+}
+
+#[test]
+fn child_keeps_its_parent_across_a_restart() {
+    let mut cluster = Cluster::with_workflow(workflow(FLOW));
+    let header = |name: &str| Header {
+        name: name.into(),
+        value: "flow/a".into(),
+    };
+    let headers = ["quorate-run", "quorate-step"].map(header);
+    for (id, count) in [("child", 2), ("forwarded", 1)] {
+        let message = Message {
+            headers: headers[..count].to_vec(),
+            ..input(id, "")
+        };
+        cluster.ok(0, publish("", FLOW, &[message]));
+        cluster.conclude(id, Then::Restart);
+        let (_, started) = cluster.details(0, FLOW, id).entries.remove(0);
+        assert_eq!(started.name.is_empty(), count == 1);
+    }
+}
+
+#[test]
+fn run_that_is_passed_on_goes_to_the_partition_of_its_key() {
+    let mut cluster = Cluster::modelled().defining([partitioned(workflow(FLOW), 2)]);
+    let home = quorate_terms::partitions::of_key(b"anna", 2);
+    let start = Message {
+        partition: Some(1 - home),
+        ..input("a", "anna")
+    };
+    cluster.ok(3, transact(&partition_namespace(3), FLOW, &[start]));
+    cluster.drain();
+    assert_eq!(cluster.messages(home, FLOW).len(), 1);
 }

@@ -1,0 +1,67 @@
+//! Reads which parcels of an outbox may [overtake](crate::command::Relay::overtakes) which.
+
+use twox_hash::XxHash3_64;
+
+use super::transit::stored_parcel;
+use crate::command::{Address, AddressKind};
+use crate::limits::{RELAY_BYTES, RELAY_PARCELS_MAX};
+use crate::message::KEYED;
+use crate::ops::produce::messages::Messages;
+use crate::shared;
+use crate::store::{Read, StoreError};
+use crate::tables::{Key, key};
+
+/// A parcel for a workflow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Queued {
+    /// The number of its first message.
+    pub number: u64,
+    /// Whether it is a child, a signal or a command.
+    pub may_overtake: bool,
+    /// Hashes of its runs' keys, or of the run that it signals. Parcels that share one keep their
+    /// order. A cancel has none.
+    pub sequences: Vec<u64>,
+}
+
+/// Reads a page of an outbox from the number `first` on. Also returns where the next page begins,
+/// unless this is the last.
+pub fn queued(
+    store: &impl Read,
+    outbox: &[u8],
+    first: u64,
+) -> Result<(Vec<Queued>, Option<u64>), StoreError> {
+    let namespace = key::namespace_of_transit(outbox)?;
+    let place = Key::read(outbox)?;
+    let end = key::transit_orders(&place).end();
+    let mut page = Vec::new();
+    let mut from = first;
+    let mut bytes = 0;
+    while page.len() < RELAY_PARCELS_MAX && bytes < RELAY_BYTES {
+        let Some((order, _)) = store.first(&key::transit_order(&place, from), &end)? else {
+            return Ok((page, None));
+        };
+        let stored = stored_parcel(store, key::last_u64(&order)?)?;
+        let parcel = &stored.parcel;
+        let sequences = match parcel.address.as_deref() {
+            Some(address) if address.kind().is_cancel() => Vec::new(),
+            Some(Address { run, kind, .. }) if *kind != AddressKind::Step as i32 => {
+                vec![XxHash3_64::oneshot_with_seed(1, run.as_bytes())]
+            }
+            _ if parcel.attributes & KEYED == 0 => Vec::new(),
+            _ => {
+                let body = shared::read(store, namespace, stored.shared)?;
+                bytes += body.len();
+                let messages = Messages::new(&parcel.lengths, &body, parcel.attributes, 0);
+                let keyed = messages.heads().filter(|head| !head.key.is_empty());
+                keyed.map(|head| XxHash3_64::oneshot(&head.key)).collect()
+            }
+        };
+        from = parcel.end();
+        page.push(Queued {
+            number: parcel.number,
+            may_overtake: parcel.address.is_some(),
+            sequences,
+        });
+    }
+    Ok((page, Some(from)))
+}
