@@ -89,6 +89,17 @@ impl Cluster {
             .map(drop)
     }
 
+    /// Sets the number of voters in shard 0, 3 or 5. Data nodes and members then change their roles
+    /// to reach it, and a data node replaces a member that is lost.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `INVALID`, `MEMBER_UNFIT` or `PERMISSION_DENIED`;
+    /// [`Error::NoLeader`].
+    pub async fn set_voters(&self, count: u32) -> Result<(), Error> {
+        let request = v1::SetVotersRequest { count };
+        self.calls.at_shard(0).read(request).await.map(drop)
+    }
+
     /// Starts or stops moving all data shard replicas off a node. [`remove`](Self::remove) also
     /// starts it.
     ///

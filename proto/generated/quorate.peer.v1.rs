@@ -18,6 +18,9 @@ pub struct NodeReport {
     pub can_lead: bool,
     #[prost(message, repeated, tag = "7")]
     pub replicas: ::prost::alloc::vec::Vec<ReplicaReport>,
+    /// The node serves a replica of shard 0.
+    #[prost(bool, tag = "8")]
+    pub is_member: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaReport {

@@ -1017,7 +1017,8 @@ pub enum Outcome {
     Ack = 1,
     /// Processing failed: counts an attempt and redelivers after a delay.
     Retry = 2,
-    /// Requeues the message after delay_ms without counting an attempt.
+    /// Requeues the message after delay_ms without counting an attempt. In a
+    /// workflow, a delay of 1 says that the worker has not executed the run.
     Release = 3,
     /// Extends the lease deadline while processing continues.
     Extend = 4,
@@ -11982,6 +11983,9 @@ pub struct ShardsResponse {
     /// What balancing would do next, in order.
     #[prost(message, repeated, tag = "4")]
     pub planned: ::prost::alloc::vec::Vec<PlannedMove>,
+    /// The number of voters that shard 0 keeps; 0 if it has no such number.
+    #[prost(uint32, tag = "5")]
+    pub voters: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeInfo {
@@ -12069,6 +12073,14 @@ pub struct SetBalancingRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetBalancingResponse {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetVotersRequest {
+    /// 3 or 5.
+    #[prost(uint32, tag = "1")]
+    pub count: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetVotersResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLeavingRequest {
     #[prost(string, tag = "1")]
@@ -13005,6 +13017,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.v1.Cluster", "SetBalancing"));
             self.inner.unary(req, path, codec).await
         }
+        /// Sets the number of voters in shard 0. Data nodes and members then change
+        /// their roles to reach and keep it.
+        pub async fn set_voters(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetVotersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetVotersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/SetVoters",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "SetVoters"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Starts moving all replicas off a node, or stops that. RemoveMember starts
         /// it too.
         pub async fn set_leaving(
@@ -13199,6 +13237,15 @@ pub mod cluster_server {
             request: tonic::Request<super::SetBalancingRequest>,
         ) -> std::result::Result<
             tonic::Response<super::SetBalancingResponse>,
+            tonic::Status,
+        >;
+        /// Sets the number of voters in shard 0. Data nodes and members then change
+        /// their roles to reach and keep it.
+        async fn set_voters(
+            &self,
+            request: tonic::Request<super::SetVotersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetVotersResponse>,
             tonic::Status,
         >;
         /// Starts moving all replicas off a node, or stops that. RemoveMember starts
@@ -14026,6 +14073,49 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetBalancingSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/SetVoters" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetVotersSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::SetVotersRequest>
+                    for SetVotersSvc<T> {
+                        type Response = super::SetVotersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetVotersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::set_voters(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetVotersSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -74,5 +74,6 @@ impl Unary for crate::v1::LocateRequest { const PATH: &str = "/quorate.v1.Cluste
 impl Unary for crate::v1::ShardsRequest { const PATH: &str = "/quorate.v1.Cluster/Shards"; type Answer = crate::v1::ShardsResponse; }
 impl Unary for crate::v1::MoveShardRequest { const PATH: &str = "/quorate.v1.Cluster/MoveShard"; type Answer = crate::v1::MoveShardResponse; }
 impl Unary for crate::v1::SetBalancingRequest { const PATH: &str = "/quorate.v1.Cluster/SetBalancing"; type Answer = crate::v1::SetBalancingResponse; }
+impl Unary for crate::v1::SetVotersRequest { const PATH: &str = "/quorate.v1.Cluster/SetVoters"; type Answer = crate::v1::SetVotersResponse; }
 impl Unary for crate::v1::SetLeavingRequest { const PATH: &str = "/quorate.v1.Cluster/SetLeaving"; type Answer = crate::v1::SetLeavingResponse; }
 impl Unary for crate::v1::RefoundShardRequest { const PATH: &str = "/quorate.v1.Cluster/RefoundShard"; type Answer = crate::v1::RefoundShardResponse; }

@@ -22,6 +22,8 @@ pub struct Layout {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub paused: bool,
+    /// The number of voters that shard 0 keeps, if it has such a number.
+    pub voters: Option<u32>,
     /// Planned moves, in the order they would run after those in progress.
     pub planned: Vec<PlannedMove>,
 }
@@ -147,6 +149,7 @@ impl Layout {
             nodes: wire.nodes.into_iter().map(node).collect(),
             shards: wire.shards.into_iter().map(shard).collect(),
             paused: wire.paused,
+            voters: Some(wire.voters).filter(|count| *count > 0),
             planned: wire.planned.into_iter().map(step).collect(),
         }
     }

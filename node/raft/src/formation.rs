@@ -157,19 +157,20 @@ impl Formation {
         }
     }
 
-    /// Sends every other node its identity, and retries until all have persisted theirs. Returns
-    /// the members.
-    pub async fn adopt_all(
+    /// Sends each of the first `count` nodes its identity, and retries until all have persisted
+    /// theirs. Returns the members.
+    pub async fn adopt_first(
         &self,
         me: &Me,
         client_addr: &str,
+        count: usize,
     ) -> Result<BTreeMap<u64, Peer>, FormationError> {
         self.position()?;
         let mut logged = LoggedErrors::new();
         loop {
             let answers = self.greet_all(&mut logged).await;
             let mut members = BTreeMap::new();
-            for (index, answer) in answers.iter().enumerate() {
+            for (index, answer) in answers.iter().enumerate().take(count) {
                 let id = index as u64 + 1;
                 let (name, peer_addr) = self.bootstrap[index].clone();
                 if name == me.name {
@@ -218,7 +219,7 @@ impl Formation {
                     });
                 }
             }
-            if members.len() == self.bootstrap.len() {
+            if members.len() == self.bootstrap.len().min(count) {
                 return Ok(members);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

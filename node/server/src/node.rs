@@ -30,14 +30,14 @@ use quorate_service::{RateLimiter, Service};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::data_dir::{Contents, DataDir};
 use quorate_storage::identity::Identity;
-use quorate_storage::{Watch, left_out};
+use quorate_storage::{Watch, left_out, shard_dirs};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 use crate::components::Components;
 use crate::config::{Config, Invalid, MISSING_TOKEN};
-use crate::replicas::{self, Base, Keeper, Running, as_member};
+use crate::replicas::{self, Base, Keeper, Promotion, Running, as_member};
 use crate::servers::{self, Listeners};
 use crate::start_error::StartError;
 use crate::tls::Ports;
@@ -46,7 +46,7 @@ use crate::{disk, offline, pod};
 /// A running node.
 pub struct Node {
     base: Base,
-    /// Its replica of shard 0; a data node has none.
+    /// Its replica of shard 0, unless it started as a data node.
     first: Option<Running>,
     /// Signals a fatal condition of a data node or of a data shard's replica.
     end: End,
@@ -142,10 +142,14 @@ impl Node {
         let mut tasks = Vec::new();
         let end = End::default();
         let first = if directory.is_data_node() {
-            tasks.push(spawn_until(
-                &base.stop,
-                cluster::redirect_joins(directory.clone(), inbox),
-            ));
+            let promotion = Promotion {
+                base: base.clone(),
+                dir: dir.clone(),
+                me: me.clone(),
+                end: end.clone(),
+                draining: started.draining.clone(),
+            };
+            tasks.push(tokio::spawn(promotion.run(members, inbox)));
             None
         } else {
             match start_first(&base, &dir, &formation, me.clone(), members, inbox).await {
@@ -211,7 +215,7 @@ impl Node {
     /// The node's replica of shard 0.
     ///
     /// # Panics
-    /// On a data node. See [`Self::replica`].
+    /// If the node started as a data node. See [`Self::replica`].
     pub fn shard(&self) -> &Shard {
         &self
             .first
@@ -239,7 +243,8 @@ impl Node {
             Some(why) = first_ended => why,
             why = self.end.reached() => why,
         };
-        if matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) {
+        let is_demoted = left_out::is_demoted(&self.base.config.data_dir);
+        if matches!(why, Fatal::Removed { .. } | Fatal::Recovers { .. }) && !is_demoted {
             tracing::error!("{why}");
         }
         why
@@ -288,7 +293,13 @@ fn spawn_until(
 }
 
 fn open_dir(config: &Config, parts: &Components) -> Result<DataDir, StartError> {
-    if left_out::is_to_rejoin(&config.data_dir) {
+    if left_out::is_demoted(&config.data_dir) {
+        left_out::discard(&config.data_dir)?;
+        if planted(Bug::DemotionDeletesDataShards) {
+            let mut ids = shard_dirs::list(&config.data_dir)?.into_iter();
+            ids.try_for_each(|id| shard_dirs::remove(&config.data_dir, id))?;
+        }
+    } else if left_out::is_to_rejoin(&config.data_dir) {
         let aside = left_out::set_aside(&config.data_dir)?;
         tracing::warn!(
             "a recovery left this node out: it keeps its data shards and rejoins as a new member; its former \
@@ -616,7 +627,11 @@ async fn join(
         transport: parts.transport.clone(),
         shard: None,
     };
-    Ok(joiner.join(seeds).await?)
+    let taken_in = joiner.join(seeds).await?;
+    if taken_in.joined_at == quorate_storage::identity::DATA_NODE {
+        tracing::info!("shard 0 has all its voters, so this node joins as a data node");
+    }
+    Ok(taken_in)
 }
 
 /// Sets unusable data aside, so that the node can rejoin as a new member.
@@ -640,20 +655,21 @@ async fn start_first(
     inbox: Inbox,
 ) -> Result<Running, StartError> {
     let Base { config, parts, .. } = base;
-    let mut first = base
-        .start(
-            me.clone(),
-            disk::open(config, parts, dir, FIRST).await?,
-            members,
-        )
-        .await?;
+    let files = disk::open(config, parts, dir, FIRST).await?;
+    let mut first = base.start(me.clone(), files).await?;
+    base.serve(&first.shard, members);
     let is_founder = config
         .bootstrap
         .first()
         .is_some_and(|(name, _)| *name == config.name)
         && me.node_id == 1;
     if is_founder && !first.shard.replica.is_initialized().await? {
-        let members = formation.adopt_all(&me, &base.place.client_addr).await?;
+        // The other listed nodes then find a cluster, and join it as data nodes.
+        let count = config.sharding.first_voters(config.bootstrap.len());
+        let count = count.unwrap_or(usize::MAX);
+        let members = formation
+            .adopt_first(&me, &base.place.client_addr, count)
+            .await?;
         first.shard.replica.initialize(members).await?;
     }
     first.supervise(base, dir, inbox)?;

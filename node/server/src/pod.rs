@@ -19,7 +19,8 @@ pub fn begin_anew(config: &Config) -> Result<bool, Error> {
     let Some(uid) = &config.pod_uid else {
         return Ok(false);
     };
-    if DataDir::pod(&config.data_dir).as_ref() == Some(uid) {
+    let is_same_pod = DataDir::pod(&config.data_dir).as_ref() == Some(uid);
+    if is_same_pod || left_out::is_demoted(&config.data_dir) {
         return Ok(false);
     }
     if left_out::is_marked(&config.data_dir) {

@@ -344,6 +344,22 @@ impl DataDir {
         Ok(())
     }
 
+    /// Makes a data node a member of shard 0, whose membership has included it since `joined_at`.
+    ///
+    /// # Errors
+    /// [`Error::Identity`] if the directory has no owner, [`Error::Disk`].
+    pub fn promote(&self, joined_at: u64) -> Result<Identity, Error> {
+        let promoted = Identity {
+            joined_at,
+            ..self.owner()?
+        };
+        let mut slot = self.0.identity.lock();
+        let sequence = slot.as_ref().map_or(1, |(sequence, _)| sequence + 1);
+        identity::save(&self.0.path, sequence, &promoted)?;
+        *slot = Some((sequence, promoted.clone()));
+        Ok(promoted)
+    }
+
     /// Records corruption found at run time, because a restarted node might vote or acknowledge
     /// entries before finding it again.
     pub(crate) fn mark_damaged(&self, error: &Error) {

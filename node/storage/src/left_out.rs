@@ -16,6 +16,9 @@ use crate::identity::sync_dir;
 const PENDING: &str = "aside-pending";
 /// The marker after the files were set aside. Lists the same addresses as `PENDING`.
 const SEEDS: &str = "aside-seeds";
+/// The marker of a member that becomes a data node, and whose files are all in the cluster. Lists
+/// addresses like `PENDING`.
+const DEMOTED: &str = "aside-demoted";
 
 /// Marks a directory as left out. If there are `seeds`, its node rejoins through those peer
 /// addresses at its next start.
@@ -26,6 +29,37 @@ pub fn mark(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write(dir, PENDING, &seeds.join("\n"))
 }
 
+/// Makes a member rejoin through `seeds` at its next start. Its replica of shard 0 is deleted then,
+/// unless it was left out.
+///
+/// # Errors
+/// [`Error::Disk`].
+pub fn mark_demoted(dir: &Path, seeds: &[String]) -> Result<(), Error> {
+    let marker = if is_marked(dir) { PENDING } else { DEMOTED };
+    write(dir, marker, &seeds.join("\n"))
+}
+
+/// Whether a directory was marked by [`mark_demoted`] alone.
+pub fn is_demoted(dir: &Path) -> bool {
+    dir.join(DEMOTED).exists() && !is_marked(dir)
+}
+
+/// Runs [`DataDir::discard`] on a demoted member's directory and keeps its seeds. Safe to repeat
+/// after a crash.
+///
+/// # Errors
+/// [`Error::InUse`] while a process has it open, [`Error::Disk`].
+pub fn discard(dir: &Path) -> Result<(), Error> {
+    DataDir::discard(dir)?;
+    keep_seeds(dir, DEMOTED)
+}
+
+fn keep_seeds(dir: &Path, marker: &str) -> Result<(), Error> {
+    let marker = dir.join(marker);
+    fs::rename(&marker, dir.join(SEEDS)).map_err(|e| Error::io("moving", &marker, &e))?;
+    sync_dir(dir)
+}
+
 /// Whether a directory is marked, and its files are still in place.
 pub fn is_marked(dir: &Path) -> bool {
     dir.join(PENDING).exists()
@@ -33,7 +67,7 @@ pub fn is_marked(dir: &Path) -> bool {
 
 /// Whether a directory was marked with peer addresses at which to rejoin.
 pub fn is_to_rejoin(dir: &Path) -> bool {
-    !lines(&dir.join(PENDING)).is_empty()
+    is_demoted(dir) || !lines(&dir.join(PENDING)).is_empty()
 }
 
 /// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a
@@ -43,9 +77,7 @@ pub fn is_to_rejoin(dir: &Path) -> bool {
 /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
 pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
     let aside = DataDir::set_aside(dir)?;
-    let marker = dir.join(PENDING);
-    fs::rename(&marker, dir.join(SEEDS)).map_err(|e| Error::io("moving", &marker, &e))?;
-    sync_dir(dir)?;
+    keep_seeds(dir, PENDING)?;
     Ok(aside)
 }
 
@@ -59,9 +91,9 @@ pub fn seeds(dir: &Path) -> Vec<String> {
 /// # Errors
 /// [`Error::Disk`].
 pub fn clear(dir: &Path) -> Result<(), Error> {
-    let is_there = [PENDING, SEEDS].iter().any(|name| dir.join(name).exists());
-    if is_there {
-        remove(dir, |name| name == PENDING || name == SEEDS)
+    let markers = [PENDING, SEEDS, DEMOTED];
+    if markers.iter().any(|name| dir.join(name).exists()) {
+        remove(dir, |name| markers.contains(&name))
     } else {
         Ok(())
     }

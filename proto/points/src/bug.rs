@@ -327,6 +327,8 @@ bugs! {
     ReadyBeforeAllReplicas = "ready-before-all-replicas", "P11";
     /// A partition deletes messages in transit when it sends them, before their target has them.
     OutboxTrimmedEarly = "outbox-trimmed-early", "P1";
+    /// A member that becomes a data node deletes its data shards along with shard 0.
+    DemotionDeletesDataShards = "demotion-deletes-data-shards", "P1";
     /// A partition stores a relayed message again when it is sent again.
     RelayRepeatStored = "relay-repeat-stored", "P5";
     /// A partition accepts a relay whose source has not trimmed the signals that overtook it.

@@ -49,6 +49,8 @@ pub(super) struct Shape {
     pub format: u32,
     /// There are zones, and only [`NODES`] are members of shard 0.
     pub is_sharded: bool,
+    /// Data nodes replace the members of shard 0 that are lost.
+    pub keeps_voters: bool,
 }
 
 impl Shape {
@@ -56,6 +58,7 @@ impl Shape {
         data_nodes: 0,
         format: Versions::OWN.writes,
         is_sharded: false,
+        keeps_voters: false,
     };
 }
 
@@ -117,6 +120,7 @@ impl Stage {
             program: Versions::OWN,
             nodes: NODES.len() + shape.data_nodes,
             voters_max: shape.is_sharded.then_some(NODES.len()),
+            keeps_voters: shape.keeps_voters,
             ..plan.world(dir, 2)
         });
         let first = Versions {
@@ -327,6 +331,12 @@ impl Stage {
         self.world.nodes[node].with_image(|image| *image = Image::default());
     }
 
+    /// The running nodes that have a replica of shard 0.
+    pub fn members(&self) -> Vec<usize> {
+        let nodes = &self.world.nodes;
+        Vec::from_iter((0..nodes.len()).filter(|node| nodes[*node].shard().is_some()))
+    }
+
     /// Whether all members are running and agree that they are the only members, all of them
     /// voters.
     pub fn is_whole(&self) -> bool {
@@ -363,7 +373,9 @@ impl Stage {
                     .ok()
                     .map(|s| s.digest)
             };
-            digest(0).is_some() && NODES.map(digest).all(|other| other == digest(0))
+            let digests = Vec::from_iter(stage.members().into_iter().map(digest));
+            digests.len() == NODES.len()
+                && digests.iter().all(|it| it.is_some() && *it == digests[0])
         })
     }
 
@@ -371,7 +383,7 @@ impl Stage {
     pub fn audit(&mut self) -> Outcome {
         self.heal()?;
         self.books.is_closed.set(true);
-        for node in NODES {
+        for node in self.members() {
             self.operator_call_for(
                 node,
                 "scrub and transfer leadership",

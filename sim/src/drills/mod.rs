@@ -19,6 +19,7 @@ mod jobs;
 mod kafka;
 mod neighbours;
 mod orders;
+mod overtaking;
 mod recover;
 mod relocate;
 mod restore;
@@ -80,8 +81,12 @@ pub(crate) enum Drill {
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
+    /// Signals overtake a start that waits at the quota, while leaders crash.
+    Overtaking,
     /// Revocations, moves, upgrades and outages that depend on a shard's copy of the catalogue.
     Catalogue,
+    /// Data nodes replace lost members of shard 0, and the number of voters changes.
+    Members,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
     /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
@@ -108,7 +113,11 @@ pub(crate) fn run(
     dir: &Path,
 ) -> Outcome<String> {
     interpose::arm(seed).map_err(|e| e.to_string())?;
-    let hooks = (drill == Drill::Kafka).then(kafka::hooks);
+    let hooks = match drill {
+        Drill::Kafka => Some(kafka::hooks()),
+        Drill::Overtaking => Some(overtaking::hooks()),
+        _ => None,
+    };
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
     points.follow(&hooks.unwrap_or_default());
     if drill == Drill::Founder {
@@ -124,6 +133,7 @@ pub(crate) fn run(
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
         Drill::BrokenLink | Drill::Http => shards::broken_link::SHAPE,
+        Drill::Members => shards::members::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -149,7 +159,9 @@ pub(crate) fn run(
         Drill::Amqp => amqp::run(stage),
         Drill::Conservation => conservation::run(stage),
         Drill::Jobs => jobs::run(stage),
+        Drill::Overtaking => overtaking::run(stage),
         Drill::Catalogue => shards::catalogue::run(stage),
+        Drill::Members => shards::members::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::BrokenLink => shards::broken_link::run(stage),

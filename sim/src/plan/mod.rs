@@ -324,6 +324,7 @@ impl Plan {
         WorldOptions {
             seed: self.seed,
             nodes: self.nodes,
+            keeps_voters: false,
             voters_max: self
                 .layout
                 .is_sharded()

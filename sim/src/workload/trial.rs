@@ -86,6 +86,7 @@ fn options(seed: u64, plan: &WorkloadPlan, dir: &Path) -> WorldOptions {
     let ms = Duration::from_millis;
     WorldOptions {
         voters_max: None,
+        keeps_voters: false,
         seed,
         nodes: NODES,
         clients: Workload::clients(plan),

@@ -50,6 +50,8 @@ pub(crate) struct WorldOptions {
     pub(crate) nodes: usize,
     /// If set, the nodes beyond this many join as data nodes, and each two nodes share a zone.
     pub(crate) voters_max: Option<usize>,
+    /// Whether data nodes replace the members of shard 0 that are lost.
+    pub(crate) keeps_voters: bool,
     pub(crate) clients: usize,
     /// Where the disks are; made and removed by the caller.
     pub(crate) dir: PathBuf,

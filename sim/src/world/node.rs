@@ -71,7 +71,7 @@ pub(crate) struct NodeHost {
     /// The disk's contents while no process runs.
     image: RefCell<Option<Image>>,
     /// The replica of shard 0 and the service, while the node runs.
-    shard: RefCell<Option<(Option<Shard>, Service)>>,
+    service: RefCell<Option<Service>>,
     stop: RefCell<Rc<Notify>>,
     orders: RefCell<Option<mpsc::UnboundedSender<Order>>>,
     reach: Arc<Reach>,
@@ -112,7 +112,7 @@ impl NodeHost {
             gate: RefCell::default(),
             medium: RefCell::new(medium),
             image: RefCell::new(Some(Image::default())),
-            shard: RefCell::new(None),
+            service: RefCell::new(None),
             stop: RefCell::default(),
             orders: RefCell::default(),
             reach,
@@ -162,18 +162,12 @@ impl NodeHost {
 
     /// The running node's replica of shard 0.
     pub(crate) fn shard(&self) -> Option<Shard> {
-        self.shard
-            .borrow()
-            .as_ref()
-            .and_then(|(shard, _)| shard.clone())
+        self.service()?.directory().replica(0)
     }
 
     /// The running node's service, which knows all its replicas.
     pub(crate) fn service(&self) -> Option<Service> {
-        self.shard
-            .borrow()
-            .as_ref()
-            .map(|(_, service)| service.clone())
+        self.service.borrow().clone()
     }
 
     /// The current process's data directory.
@@ -341,7 +335,7 @@ impl NodeHost {
         // There is no image of a disk whose files were removed.
         *self.image.borrow_mut() = Some(medium.borrow_mut().take_image().unwrap_or_default());
         disks.unmount(&self.root());
-        *self.shard.borrow_mut() = None;
+        *self.service.borrow_mut() = None;
         *self.orders.borrow_mut() = None;
         let fatal = self.fatal.lock().take();
         let mut phase = self.phase.borrow_mut();
@@ -387,7 +381,7 @@ impl NodeHost {
             .await
             .map_err(|e| Ended::from_start_error(&e))?;
         let _kafka = quorate_kafka::Gateway::start(&node, Default::default());
-        *self.shard.borrow_mut() = Some((node.replica(0), node.service().clone()));
+        *self.service.borrow_mut() = Some(node.service().clone());
         *self.phase.borrow_mut() = Phase::Running;
         #[expect(clippy::disallowed_methods, reason = "the plan bounds the orders")]
         let (give, orders) = mpsc::unbounded_channel();
@@ -398,11 +392,14 @@ impl NodeHost {
             why = node.ended() => Err(Ended::from_fatal(&why)),
             () = run_orders(node.service().clone(), orders) => Ok(()),
         };
-        *self.shard.borrow_mut() = None;
+        *self.service.borrow_mut() = None;
         if ended.is_ok() {
             node.drain().await;
         }
         node.shutdown().await;
+        if quorate_storage::left_out::is_demoted(&config.data_dir) {
+            return Ok(()); // it starts again as a data node
+        }
         if ended
             .as_ref()
             .is_err_and(|ended| ended.cause == Cause::Removed)
@@ -466,6 +463,7 @@ impl NodeHost {
                 .map_or_else(Sharding::default, |voters_max| Sharding {
                     zone: format!("z{}", self.id / 2),
                     voters_max,
+                    keeps_voters: self.options.keeps_voters,
                     replace_after: Duration::from_secs(10),
                     ..Sharding::default()
                 }),

@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 26] = [
+pub const DRILLS: [(&str, &[&str]); 28] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -51,6 +51,8 @@ pub const DRILLS: [(&str, &[&str]); 26] = [
     ("kafka-recovery", &["lost-numbers-reused"]),
     ("broken-link", &["no-detour"]),
     ("http", &["last-partition-unasked"]),
+    ("members", &["demotion-deletes-data-shards"]),
+    ("overtaking", &["overtaken-relayed-again"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),
     (

@@ -63,6 +63,7 @@ fn cluster_calls() -> Vec<Call> {
         ),
         ("Cluster.Scrub", Permitted, Vec::new()),
         ("Cluster.SetBalancing", Permitted, Vec::new()),
+        ("Cluster.SetVoters", Permitted, Vec::new()),
         ("Cluster.SetLeaving", Permitted, Vec::new()),
         ("Cluster.Shards", Users, Vec::new()),
         ("Cluster.Status", Users, Vec::new()),

@@ -5,6 +5,7 @@ mod bank;
 mod disasters;
 mod elastic;
 pub mod joins;
+mod members;
 mod outages;
 mod partition_commands;
 mod partitions;

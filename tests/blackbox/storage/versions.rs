@@ -282,7 +282,13 @@ fn node_exits_on_an_unsupported_format_version() {
     let (mut fake_leader, follower) = FakeLeader::of(&mut cluster);
     let _ = fake_leader.send(
         1,
-        batch(1, vec![Op::RaiseVersion(RaiseVersion { to: OWN + 1 })]),
+        batch(
+            1,
+            vec![Op::RaiseVersion(RaiseVersion {
+                to: OWN + 1,
+                voters: 0,
+            })],
+        ),
     );
     let ended = cluster.node(follower).wait_exit(s(30));
     let next = OWN + 1;

@@ -173,6 +173,14 @@ impl Cluster for Fake {
             .map(|()| Response::new(Default::default()))
     }
 
+    async fn set_voters(
+        &self,
+        _: Request<v1::SetVotersRequest>,
+    ) -> Result<Response<v1::SetVotersResponse>, Status> {
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
+    }
+
     async fn set_balancing(
         &self,
         _: Request<v1::SetBalancingRequest>,

@@ -8,6 +8,7 @@ pub(super) mod status;
 mod upgrade;
 mod upkeep;
 pub(super) mod version;
+mod voters;
 
 use quorate_client::Role;
 use serde_json::json;
@@ -134,6 +135,8 @@ That goes on if this command is interrupted.
     },
     /// Show, pause or await the balancing of data shards over the nodes.
     Rebalance(rebalance::Args),
+    /// Show or set the number of voters that shard 0 keeps.
+    Voters(voters::Args),
     /// Recover from the permanent loss of a majority, using one surviving member.
     #[command(
         subcommand,
@@ -241,6 +244,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             options,
         } => shrink::remove(&name, cancel, &options).await,
         Cmd::Rebalance(args) => rebalance::run(args).await,
+        Cmd::Voters(args) => voters::run(args).await,
         Cmd::Version { raise, options } => {
             let cluster = options.client()?.cluster();
             let raised = if raise {

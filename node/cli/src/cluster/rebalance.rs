@@ -66,8 +66,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     print(&layout, args.options.output)
 }
 
-/// Whether a planned move will run. Even while balancing is paused, missing replicas are added and
-/// leaving nodes are vacated.
+/// Whether a planned move will run. Even while balancing is paused, shard 0 keeps its voters,
+/// missing replicas are added and leaving nodes are vacated.
 fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
     let is_leaving = |name: &String| {
         layout
@@ -75,7 +75,9 @@ fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
             .iter()
             .any(|node| node.name == *name && node.leaving)
     };
-    !layout.paused || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
+    !layout.paused
+        || planned.shard == 0
+        || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
 }
 
 fn print(layout: &Layout, format: Format) -> Result<(), Failure> {

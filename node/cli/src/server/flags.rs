@@ -112,8 +112,8 @@ pub struct Args {
     /// [default: none]
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
-    /// Nodes that join when shard 0 has this many members become data nodes; 0: no limit [default:
-    /// 0]
+    /// The voters that a new cluster keeps in shard 0; further nodes become data nodes. auto: 3, or
+    /// 5 if five or more nodes bootstrap it; 0: no limit [default: auto]
     #[arg(long, value_name = "N")]
     voters_max: Option<String>,
     /// Replicas of each data shard, 3 or 5 [default: 3]

@@ -141,7 +141,7 @@ async fn handle_fatal(config: &Config, why: &Fatal) -> Result<(), Failure> {
     Err(fatal_failure(config, why))
 }
 
-/// Whether a recovery excluded this node, which should now restart as a new member.
+/// Whether a recovery or a demotion excluded this node, which should now restart as a new one.
 fn should_rejoin(why: &Fatal, config: &Config) -> bool {
     matches!(why, Fatal::Removed { .. }) && left_out::is_to_rejoin(&config.data_dir)
 }

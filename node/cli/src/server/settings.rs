@@ -398,7 +398,7 @@ fn default(key: &str) -> Option<String> {
         "log-stall-after" => Some(format!("{}s", config.raft.log_stall_after.as_secs())),
         "snapshot-rate" => Some(config.raft.snapshot_bytes_per_second.to_string()),
         "compact-above" => Some(config.compact_above_bytes.to_string()),
-        "voters-max" => Some(config.sharding.voters_max.to_string()),
+        "voters-max" => Some("auto".into()),
         "replicas" => Some(config.sharding.replicas.to_string()),
         "replace-after" => Some(format!("{}m", config.sharding.replace_after.as_secs() / 60)),
         "shards-per-node" => Some(config.sharding.shards_per_node.to_string()),

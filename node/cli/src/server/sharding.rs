@@ -13,9 +13,16 @@ impl Settings {
             "0" => Duration::ZERO,
             _ => duration("catalogue-max-age")?,
         };
+        let voters_max = match self.text("voters-max") {
+            // The chart's disruption budget assumes that all pods vote, unless it sets a number.
+            "auto" if !self.text("pod-uid").is_empty() => Some(0),
+            "auto" => None,
+            text => Some(number("voters-max", text)?),
+        };
         Ok(Sharding {
             zone: self.text("zone").into(),
-            voters_max: number("voters-max", self.text("voters-max"))?,
+            voters_max: voters_max.unwrap_or(0),
+            keeps_voters: voters_max != Some(0),
             replicas: number("replicas", self.text("replicas"))?,
             replace_after: duration("replace-after")?,
             shards_per_node: number("shards-per-node", self.text("shards-per-node"))?,

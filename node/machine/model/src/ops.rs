@@ -133,6 +133,9 @@ impl Naive {
             }
             Op::RaiseVersion(command) => {
                 self.raised_to = self.raised_to.max(command.to);
+                if self.layout.revision == 0 && self.layout.voters == 0 {
+                    self.layout.voters = command.voters;
+                }
                 Ok(Reply::VersionActive(self.version()))
             }
         }

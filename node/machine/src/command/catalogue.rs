@@ -36,6 +36,10 @@ pub struct Layout {
     /// recovery or restore. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
+    /// The number of voters that the planner keeps in shard 0; 0 if it leaves that shard alone. A
+    /// new cluster stores it before it has any revision. Since version 7.
+    #[prost(uint32, tag = "9")]
+    pub voters: u32,
 }
 
 /// A node of the cluster.
@@ -74,6 +78,10 @@ pub struct NodeEntry {
     /// The newest format version that it writes.
     #[prost(uint32, tag = "11")]
     pub writes: u32,
+    /// Whether this data node is to become a member of shard 0, or this member a data node. Since
+    /// version 7.
+    #[prost(bool, tag = "12")]
+    pub changes_role: bool,
 }
 
 /// A data shard.

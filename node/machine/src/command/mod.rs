@@ -144,4 +144,7 @@ pub struct RaiseVersion {
     /// The new active version. Ignored unless it is higher than the current one.
     #[prost(uint32, tag = "1")]
     pub to: u32,
+    /// In a new cluster's first entry: its [`Layout::voters`]. Since version 7.
+    #[prost(uint32, tag = "2")]
+    pub voters: u32,
 }

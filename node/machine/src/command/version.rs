@@ -142,6 +142,8 @@ impl Op {
             Op::Attach(one) if one.executes_runs => "a workflow",
             Op::Relay(one) if one.cargo() == Cargo::Outcomes => "this relay",
             Op::Relay(one) if one.overtakes || one.overtaken != 0 => "this relay",
+            Op::RaiseVersion(one) if one.voters != 0 => "a number of voters",
+            Op::PutLayout(one) if one.layout.voters != 0 => "a number of voters",
             Op::Relay(one) if one.parcels.iter().any(|it| it.address.is_some()) => "this relay",
             Op::CreateQueue(create)
             | Op::DeclareQueue(DeclareQueue { create, .. })

@@ -443,7 +443,7 @@ impl Input {
             Input::BeginEpoch { numbers_from } => Op::BeginEpoch(BeginEpoch {
                 numbers_from: *numbers_from,
             }),
-            Input::RaiseVersion { to } => Op::RaiseVersion(RaiseVersion { to: *to }),
+            Input::RaiseVersion { to } => Op::RaiseVersion(RaiseVersion { to: *to, voters: 0 }),
             Input::GiveNodeIds { above, count } => Op::GiveNodeIds(GiveNodeIds {
                 above: *above,
                 count: *count,

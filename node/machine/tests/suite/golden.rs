@@ -67,7 +67,10 @@ fn entries(version: u32) -> Vec<Bytes> {
             1_013,
             [
                 change_retention(),
-                vec![Op::RaiseVersion(RaiseVersion { to: version })],
+                vec![Op::RaiseVersion(RaiseVersion {
+                    to: version,
+                    voters: 0,
+                })],
             ]
             .concat(),
         ),

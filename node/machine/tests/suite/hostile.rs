@@ -285,7 +285,7 @@ fn administrative() -> Vec<Op> {
     vec![
         Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
         Op::BeginEpoch(BeginEpoch { numbers_from: 9 }),
-        Op::RaiseVersion(RaiseVersion { to: 1 }),
+        Op::RaiseVersion(RaiseVersion { to: 1, voters: 0 }),
         Op::PutUser(PutUser {
             name: "ada".into(),
             user: Some(admin()),

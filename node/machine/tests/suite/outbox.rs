@@ -416,6 +416,7 @@ fn dead_lettering_resumes_when_an_authorized_user_redeclares_the_queue_or_bindin
 fn admin_who_deletes_a_user_becomes_the_owner_of_that_users_bindings() {
     let raise = quorate_machine::command::RaiseVersion {
         to: quorate_machine::FORMAT_VERSION,
+        voters: 0,
     };
     let mut both = Both::with([Op::RaiseVersion(raise), target("dead", 9)]);
     ["app", "first", "second", "root"]

@@ -198,7 +198,13 @@ fn expired_queue_keeps_its_leases_until_its_consumers_have_ended() {
             ..World::new()
         };
         world
-            .run(RaiseVersion { to: active }.into())
+            .run(
+                RaiseVersion {
+                    to: active,
+                    voters: 0,
+                }
+                .into(),
+            )
             .expect("it is known");
         let create = CreateQueue {
             name: "jobs".into(),

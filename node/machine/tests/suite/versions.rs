@@ -36,7 +36,7 @@ fn tick() -> Op {
 }
 
 fn raise(to: u32) -> Op {
-    Op::RaiseVersion(RaiseVersion { to })
+    Op::RaiseVersion(RaiseVersion { to, voters: 0 })
 }
 
 /// An encoded version 1 batch with arbitrary bytes appended.

@@ -361,6 +361,18 @@ impl Cluster for Api {
         Ok(Response::new(v1::MoveShardResponse {}))
     }
 
+    async fn set_voters(
+        &self,
+        request: Request<v1::SetVotersRequest>,
+    ) -> Result<Response<v1::SetVotersResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        self.0
+            .set_voters(&context, request.into_inner().count)
+            .await
+            .map_err(Failure::from)?;
+        Ok(Response::new(v1::SetVotersResponse {}))
+    }
+
     async fn set_balancing(
         &self,
         request: Request<v1::SetBalancingRequest>,

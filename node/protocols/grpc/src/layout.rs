@@ -9,6 +9,7 @@ pub(super) fn overview_out(
         nodes,
         shards,
         is_paused,
+        voters,
         planned,
     }: Overview,
 ) -> v1::ShardsResponse {
@@ -78,6 +79,7 @@ pub(super) fn overview_out(
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.into_iter().map(shard).collect(),
         paused: is_paused,
+        voters,
         planned: planned.into_iter().map(step).collect(),
     }
 }

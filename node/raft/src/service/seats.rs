@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::future::join_all;
 use parking_lot::RwLock;
+use quorate_machine::command::NodeEntry;
 use quorate_proto::peer::v1 as wire;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::identity::DATA_NODE;
@@ -191,7 +192,14 @@ fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let (_, applied) = replica.applied_membership();
     let was_recovered =
         quorate_machine::read::data_loss_epoch(&replica.state().read()).is_ok_and(|it| it > 0);
-    is_sole_voter || was_recovered && !applied.contains(&sender) && applied.last() > Some(&sender)
+    // A data node keeps its id when it becomes a member.
+    let is_data_node = || {
+        let layout = quorate_machine::read::layout(&replica.state().read()).unwrap_or_default();
+        let is_sender = |node: &NodeEntry| node.is_data_node && node.id == sender;
+        replica.me().shard == 0 && layout.nodes.iter().any(is_sender)
+    };
+    let is_former = !applied.contains(&sender) && applied.last() > Some(&sender);
+    is_sole_voter || was_recovered && is_former && !is_data_node()
 }
 
 fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {

@@ -273,7 +273,8 @@ impl Keeper {
             let me = self.0.base.member(id, identity);
             peer_api.set_identity(me.clone());
             let files = disk::open_in_background(config, parts, &dir, id).await?;
-            let mut running = self.0.base.start(me, files, members).await?;
+            let mut running = self.0.base.start(me, files).await?;
+            self.0.base.serve(&running.shard, members);
             if let Err(e) = async {
                 found_if_new(&running.shard).await?;
                 running.supervise(&self.0.base, &dir, inbox)

@@ -1,7 +1,8 @@
 //! Starts and stops one replica with all its tasks. `keeper` does that for data shards as the
-//! catalogue changes.
+//! catalogue changes, and `promotion` for shard 0 on a data node.
 
 mod keeper;
+mod promotion;
 
 use std::sync::Arc;
 
@@ -26,6 +27,7 @@ use crate::disk;
 use crate::start_error::StartError;
 
 pub(crate) use keeper::Keeper;
+pub(crate) use promotion::Promotion;
 
 /// The parts of a node that its replicas share.
 #[derive(Clone)]
@@ -53,13 +55,8 @@ impl Base {
         as_member(shard, identity, &self.parts, &self.place)
     }
 
-    /// Starts a replica on its open files, and serves it.
-    pub(crate) async fn start(
-        &self,
-        me: Me,
-        files: disk::Files,
-        members: Members,
-    ) -> Result<Running, StartError> {
+    /// Starts a replica on its open files. Clients cannot use it before [`Self::serve`].
+    pub(crate) async fn start(&self, me: Me, files: disk::Files) -> Result<Running, StartError> {
         let disk::Files { log, state } = files;
         let config = &self.config;
         let parts = &self.parts;
@@ -82,8 +79,13 @@ impl Base {
         })
         .await?;
         let time = Arc::new(LeaderTime::new(replica.clone(), parts.clock.clone()));
-        let (proposer, packer) =
-            Proposer::start(replica.clone(), time.clone(), config.proposal, stop.clone());
+        let (proposer, packer) = Proposer::start(
+            replica.clone(),
+            time.clone(),
+            config.proposal,
+            config.sharding.clone(),
+            stop.clone(),
+        );
         let hub = Arc::new(Hub::default());
         let mut tasks = delivery::start(delivery::Parts {
             replica: replica.clone(),
@@ -106,18 +108,20 @@ impl Base {
             interceptor,
         };
         self.peer_api.add_replica(replica);
-        let samples_rates = parts.http_api.is_some() && config.http.is_enabled;
-        let chores = Chores {
-            samples_rates,
-            compact_above_bytes: config.compact_above_bytes,
-        };
-        self.service.serve(shard.clone(), members, chores);
         Ok(Running {
             shard,
             log,
             stop,
             tasks,
         })
+    }
+
+    pub(crate) fn serve(&self, shard: &Shard, members: Members) {
+        let chores = Chores {
+            samples_rates: self.parts.http_api.is_some() && self.config.http.is_enabled,
+            compact_above_bytes: self.config.compact_above_bytes,
+        };
+        self.service.serve(shard.clone(), members, chores);
     }
 }
 

@@ -107,6 +107,7 @@ impl Service {
             peer: peer_of(node),
         }));
         all.members.sort_by_key(|member| member.id);
+        all.members.dedup_by_key(|member| member.id);
         if first.is_none() {
             all.voters = vec![
                 hosts(&catalogue.layout, FIRST)
@@ -126,9 +127,9 @@ impl Service {
         let membership = self.nodes();
         let directory = &self.0.directory;
         // Until a new member has applied its own addition, its membership is empty or outdated.
-        if membership.members.is_empty()
-            || !directory.is_data_node() && membership.index() < me.joined_at
-        {
+        let joined_at = directory.replica(FIRST).map(|it| it.replica.me().joined_at);
+        let is_starting = joined_at.is_none() && !directory.is_data_node();
+        if membership.members.is_empty() || is_starting || Some(membership.index()) < joined_at {
             return Err(Unavailable::Forming);
         }
         // A restored member has no address until a later entry gives it one.

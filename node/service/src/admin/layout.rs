@@ -1,6 +1,7 @@
 //! Shard administration: where namespaces, replicas and leaders are, and moving them.
 
 use quorate_machine::command::{Act, Layout, NodeEntry, ShardEntry};
+use quorate_machine::reply::Refusal;
 use quorate_raft::ReplicaStatus;
 
 use super::cluster::NodeStatus;
@@ -22,6 +23,8 @@ pub struct Overview {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub is_paused: bool,
+    /// The number of voters that shard 0 keeps; 0 if it has no such number.
+    pub voters: u32,
     /// The moves planned after those in progress.
     pub planned: Vec<Move>,
 }
@@ -65,14 +68,7 @@ impl Service {
         let accounts = self.accounts(context).await?;
         let catalogue = self.0.directory.catalogue();
         let layout = self.0.directory.layout();
-        let nodes = hosts(&layout, FIRST)
-            .map(|node| node.name.clone())
-            .collect();
-        let first = ShardEntry {
-            is_active: true,
-            nodes,
-            ..ShardEntry::default()
-        };
+        let first = first_entry(&layout, &accounts);
         let info = |entry: &ShardEntry| {
             let placed = catalogue
                 .placements
@@ -110,6 +106,7 @@ impl Service {
                 .collect(),
             shards,
             is_paused: layout.is_paused,
+            voters: layout.voters,
             planned: view.plan(layout),
         })
     }
@@ -147,6 +144,23 @@ impl Service {
             Act::ChangeBalancing,
             subject,
             self.0.directory.set_paused(is_paused),
+        )
+        .await
+    }
+
+    /// Sets the number of voters in shard 0.
+    pub async fn set_voters(&self, context: &Context, count: u32) -> Result<(), CommandError> {
+        if ![3, 5].contains(&count) {
+            let problem = format!("must be 3 or 5, got {count}").into();
+            let field = "voters";
+            return Err(Refusal::Invalid { field, problem }.into());
+        }
+        let change = self.0.directory.set_voters(count);
+        self.administer(
+            context,
+            Act::ChangeBalancing,
+            format!("{count} voters"),
+            change,
         )
         .await
     }
@@ -199,6 +213,26 @@ impl Service {
         self.record_audit(context, act, subject, true).await;
         self.0.directory.await_spread(self.shard(context)?).await;
         Ok(())
+    }
+}
+
+/// Describes shard 0 like a data shard, with a change of roles as its move.
+fn first_entry(layout: &Layout, accounts: &[NodeStatus]) -> ShardEntry {
+    let nodes = Vec::from_iter(hosts(layout, FIRST).map(|node| node.name.clone()));
+    let is_learner = |node: &NodeEntry| accounts.iter().any(|it| it.id == node.id && !it.voter);
+    let to = layout.nodes.iter().find(|node| match node.is_data_node {
+        true => node.changes_role,
+        false => layout.voters > 0 && is_learner(node),
+    });
+    let has_successor = to.is_some() || nodes.len() > layout.voters as usize;
+    let from = hosts(layout, FIRST).find(|node| node.changes_role && has_successor);
+    let [from, to] = [from, to].map(|node| node.map(|it| it.name.clone()).unwrap_or_default());
+    ShardEntry {
+        is_active: true,
+        nodes,
+        from,
+        to,
+        ..ShardEntry::default()
     }
 }
 
@@ -292,6 +326,7 @@ fn planner_view(
         NodeView {
             is_up: replicas.is_some(),
             is_lost: false,
+            is_member: all().any(|it| it.shard == FIRST),
             can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
             free_bytes: sizes
                 .free_bytes

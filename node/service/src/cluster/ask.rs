@@ -91,16 +91,9 @@ impl MemberPoller {
         });
         for (addr, response) in join_all(asked).await.into_iter().flatten() {
             if response.removed {
-                if let Err(why) = self.mark_if_left_out(parts, &addr, &response).await {
+                if let Err(why) = self.accept_removal(parts, &addr, &response).await {
                     tracing::warn!("{addr} reports this member's removal, will ask again: {why}");
                     continue;
-                }
-                if me.shard == FIRST {
-                    tracing::error!(
-                        "{addr} reports that this node, {} (id {}), was removed",
-                        me.name,
-                        me.node_id
-                    );
                 }
                 return replica.end_as_removed();
             }
@@ -110,6 +103,32 @@ impl MemberPoller {
                 self.learned_addrs.extend(response.members);
             }
         }
+    }
+
+    /// Records in the replica's directory what is to follow its removal. An error means that the
+    /// report cannot be trusted yet.
+    async fn accept_removal(
+        &self,
+        parts: &Parts,
+        addr: &str,
+        response: &NodeStatus,
+    ) -> Result<(), String> {
+        let me = &parts.me;
+        let is_demoted = parts.is_demoted(addr).await?;
+        self.mark_if_left_out(parts, addr, response).await?;
+        if is_demoted {
+            tracing::warn!("shard 0 no longer needs this member, so it restarts as a data node");
+            let seeds = seeds_of(addr, response);
+            return left_out::mark_demoted(&parts.path, &seeds).map_err(|e| e.to_string());
+        }
+        if me.shard == FIRST {
+            tracing::error!(
+                "{addr} reports that this node, {} (id {}), was removed",
+                me.name,
+                me.node_id
+            );
+        }
+        Ok(())
     }
 
     /// Marks the replica's directory as left out if a forced recovery may have separated this
@@ -178,15 +197,15 @@ impl MemberPoller {
         };
         let mut seeds = Vec::new();
         if me.shard == FIRST && (has_survived || has_data_shards()?) {
-            seeds.push(addr.to_owned());
-            seeds.extend(
-                response
-                    .members
-                    .iter()
-                    .filter(|it| !it.is_empty() && *it != addr)
-                    .cloned(),
-            );
+            seeds = seeds_of(addr, response);
         }
         left_out::mark(&parts.path, &seeds).map_err(|e| e.to_string())
     }
+}
+
+/// The peer addresses of the member at `addr` and of the members that it knows.
+fn seeds_of(addr: &str, response: &NodeStatus) -> Vec<String> {
+    let others = response.members.iter().map(String::as_str);
+    let others = others.filter(|it| !it.is_empty() && *it != addr);
+    [addr].into_iter().chain(others).map(Into::into).collect()
 }

@@ -66,17 +66,29 @@ impl Parts {
                 "the shard's catalogue does not list the node yet".into(),
             )));
         }
-        let data_nodes = self.data_nodes().await?;
+        let layout = self.current_layout().await?;
+        let data_nodes = data_nodes_of(&layout);
         if let Some(known) = data_nodes
             .iter()
             .find(|node| node.peer.incarnation == new.incarnation)
         {
-            return Ok(Ok(Joined::Member {
-                id: known.id,
-                joined_at: DATA_NODE,
-            }));
+            let id = known.id;
+            if !layout.node(&new.name).is_some_and(|node| node.changes_role) {
+                let joined_at = DATA_NODE;
+                return Ok(Ok(Joined::Member { id, joined_at }));
+            }
+            tracing::info!("adding the data node {} as a member", new.name);
+            let member = Member { id, peer: new };
+            let added = self
+                .replica
+                .add_learner(member, BTreeSet::new(), &membership);
+            let joined_at = added.await?;
+            return Ok(Ok(Joined::Member { id, joined_at }));
         }
-        let same_data_node = data_nodes.iter().find(|node| node.peer.name == new.name);
+        // The layout lags behind the membership, so a member may still be listed as a data node.
+        let same_data_node = data_nodes.iter().find(|node| {
+            node.peer.name == new.name && membership.named(&new.name).next().is_none()
+        });
         for Member { id, peer } in membership.named(&new.name).chain(same_data_node) {
             if self.is_alive(peer).await {
                 return Ok(Err(NotJoined::Refused(format!(
@@ -118,34 +130,30 @@ impl Parts {
         Ok(Ok(Joined::Member { id, joined_at }))
     }
 
-    /// The cluster's data nodes, or an empty list if this task belongs to a data shard.
-    pub(super) async fn data_nodes(&self) -> Result<Vec<Member>, NotChanged> {
+    /// The cluster's layout, or an empty one if this task belongs to a data shard.
+    pub(super) async fn current_layout(&self) -> Result<Layout, NotChanged> {
         if self.me.shard != FIRST || self.replica.written_version() < OUTBOXES {
-            return Ok(Vec::new());
+            return Ok(Layout::default());
         }
         self.replica
             .read_barrier(BARRIER_TIMEOUT)
             .await
             .map_err(not_changed)?;
-        let layout = read::layout(&self.replica.state().read())
-            .map_err(|e| NotChanged::Busy(e.to_string()))?;
-        let data_nodes = layout.nodes.iter().filter(|node| node.is_data_node);
-        Ok(data_nodes
-            .map(|node| Member {
-                id: node.id,
-                peer: peer_of(node),
-            })
-            .collect())
+        read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))
     }
 
-    /// Whether shard 0 is at its member limit, and this name replaces no member.
+    /// Whether shard 0 has or awaits enough members, and this name replaces none of them.
     fn is_full(&self, membership: &Membership, name: &str) -> bool {
-        let names: BTreeSet<&str> = membership
-            .members
+        let layout = read::layout(&self.replica.state().read()).unwrap_or_default();
+        let members = membership.members.iter().map(|it| it.peer.name.as_str());
+        let mut names = BTreeSet::from_iter(members);
+        let awaited = layout
+            .nodes
             .iter()
-            .map(|it| it.peer.name.as_str())
-            .collect();
-        let limit = self.directory.settings().voters_max;
+            .filter(|it| it.is_data_node && it.changes_role);
+        names.extend(awaited.map(|it| it.name.as_str()));
+        let settings = self.directory.settings();
+        let limit = settings.voters_max.max(layout.voters as usize);
         self.me.shard == FIRST && limit > 0 && names.len() >= limit && !names.contains(name)
     }
 
@@ -250,8 +258,17 @@ impl Parts {
     }
 }
 
+pub(super) fn data_nodes_of(layout: &Layout) -> Vec<Member> {
+    let member = |node: &NodeEntry| Member {
+        id: node.id,
+        peer: peer_of(node),
+    };
+    let data_nodes = layout.nodes.iter().filter(|node| node.is_data_node);
+    data_nodes.map(member).collect()
+}
+
 /// On a data node, redirects join requests to shard 0.
-pub async fn redirect_joins(directory: Directory, mut inbox: Inbox) {
+pub async fn redirect_joins(directory: &Directory, inbox: &mut Inbox) {
     while let Some(Join { answer, .. }) = inbox.joins.recv().await {
         let host = directory.find_host(FIRST).await;
         let _ = answer.send(Ok(Joined::Elsewhere(host.map(|host| host.peer_addr))));

@@ -20,6 +20,7 @@ mod parts;
 pub mod planner;
 mod promote;
 mod remove;
+mod roles;
 pub mod settings;
 mod versions;
 mod wanted;

@@ -4,7 +4,7 @@
 //! log as it was when the round started. A short round means that the promotion will not delay
 //! commits for long.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_raft::Membership;
@@ -12,6 +12,7 @@ use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
 use super::parts::Parts;
+use super::roles::Demotions;
 use super::wanted::Wanted;
 use crate::shards::FIRST;
 
@@ -76,7 +77,9 @@ impl Rounds {
         if wanted.is_none() && parts.me.shard != FIRST {
             return;
         }
+        let demotions = Demotions::of(parts, &membership);
         let mut leftovers = membership.leftovers();
+        leftovers.extend(&demotions.learners);
         leftovers.extend(
             wanted
                 .iter()
@@ -100,6 +103,15 @@ impl Rounds {
         {
             return;
         }
+        let voters = membership.target().len();
+        if let Some(id) = demotions.surplus(voters).filter(|_| membership.committed) {
+            // The ids of the bootstrap members were never allocated, and must not be reused.
+            let reserved = parts.allocate_node_ids(membership.highest_id(), 0).await;
+            if reserved.is_ok() {
+                parts.drop_voters([id].into(), &membership).await;
+            }
+            return;
+        }
         let new: Vec<u64> = membership.learners().map(|member| member.id).collect();
         let replica = &parts.replica;
         let now = Instant::now();
@@ -107,15 +119,18 @@ impl Rounds {
         if membership.committed
             && let Some(id) = self.caught_up(now, &new, last, |id| replica.matched(id))
         {
-            parts.promote_to_voter(id, &membership, wanted).await;
+            let moving = wanted.map(|wanted| wanted.surplus(&membership, true));
+            let outgoing =
+                moving.unwrap_or_else(|| demotions.surplus(voters + 1).into_iter().collect());
+            parts.promote_to_voter(id, &membership, outgoing).await;
         }
     }
 }
 
 impl Parts {
     /// Promotes a learner. The same change removes the voter that it replaces: a voter with the
-    /// same name, or a voter whose replica is moving.
-    async fn promote_to_voter(&self, id: u64, membership: &Membership, wanted: Option<Wanted>) {
+    /// same name, or else one of `outgoing`.
+    async fn promote_to_voter(&self, id: u64, membership: &Membership, outgoing: BTreeSet<u64>) {
         let Some(new) = membership.members.iter().find(|member| member.id == id) else {
             return;
         };
@@ -126,15 +141,10 @@ impl Parts {
             .map(|m| m.id)
             .filter(|other| *other != id)
             .collect();
-        if let Some(wanted) = wanted.filter(|_| former.is_empty()) {
+        if former.is_empty() {
             // If the leader itself must leave, it is skipped here, and transfers its leadership
             // after the promotion.
-            former.extend(
-                wanted
-                    .surplus(membership, true)
-                    .into_iter()
-                    .find(|id| *id != self.me.node_id),
-            );
+            former.extend(outgoing.into_iter().find(|id| *id != self.me.node_id));
         }
         let without_vote = former
             .iter()

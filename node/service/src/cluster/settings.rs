@@ -13,6 +13,8 @@ pub struct Sharding {
     pub zone: String,
     /// Nodes that join when shard 0 has this many members become data nodes; 0: never.
     pub voters_max: usize,
+    /// Whether a new cluster keeps a fixed number of voters in shard 0; see [`Self::first_voters`].
+    pub keeps_voters: bool,
     /// The number of voters in each data shard: 3 or 5.
     pub replicas: usize,
     /// A node that is silent for this long has its replicas replaced.
@@ -29,11 +31,30 @@ impl Default for Sharding {
         Self {
             zone: String::new(),
             voters_max: 0,
+            keeps_voters: false,
             replicas: 3,
             replace_after: Duration::from_secs(15 * 60),
             shards_per_node: 4,
             catalogue_max_age: None,
         }
+    }
+}
+
+impl Sharding {
+    /// The number of voters that a new cluster keeps, if it is formed from this many nodes.
+    pub fn first_voters(&self, nodes: usize) -> Option<usize> {
+        self.keeps_voters.then_some(match self.voters_max {
+            0 if nodes >= 5 => 5,
+            0 => 3,
+            given => given,
+        })
+    }
+
+    /// The number of voters to keep in a cluster that has stored this one. A larger `voters_max`
+    /// raises it.
+    pub fn voters(&self, stored: u32) -> u32 {
+        let given = u32::try_from(self.voters_max).unwrap_or(u32::MAX);
+        if stored == 0 { 0 } else { stored.max(given) }
     }
 }
 

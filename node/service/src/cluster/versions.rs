@@ -38,7 +38,7 @@ impl Parts {
         if to <= active {
             return Ok(active);
         }
-        let op = Op::RaiseVersion(RaiseVersion { to });
+        let op = Op::RaiseVersion(RaiseVersion { to, voters: 0 });
         let version = self.replica.written_version();
         let command = [Measured::of(op).map_err(|refusal| NotChanged::Busy(refusal.to_string()))?];
         let entry = Batch::pack(version, self.time.now_ms(), command.into());
@@ -63,7 +63,7 @@ impl Parts {
     async fn check_versions(&self, to: u32, membership: &Membership) -> Result<u32, RaiseError> {
         let mut nodes = membership.members.clone();
         if !planted(Bug::FinalizeSkipsDataNode) {
-            nodes.extend(self.data_nodes().await?);
+            nodes.extend(super::join::data_nodes_of(&self.current_layout().await?));
         }
         let asked = nodes.iter().map(|member| self.ask_versions(member));
         let answers = futures::future::join_all(asked)

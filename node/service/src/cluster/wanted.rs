@@ -96,6 +96,12 @@ impl Parts {
         if surplus.is_empty() || !wanted.all_vote(membership) && !planted(Bug::VoterRemovedFirst) {
             return false;
         }
+        self.drop_voters(surplus, membership).await;
+        true
+    }
+
+    /// Removes voters if the others have a quorum. If the leader is among them, it only hands over.
+    pub(super) async fn drop_voters(&self, surplus: BTreeSet<u64>, membership: &Membership) {
         let rest: BTreeSet<u64> = membership.target().difference(&surplus).copied().collect();
         if surplus.contains(&self.me.node_id) {
             let fit = self
@@ -121,6 +127,5 @@ impl Parts {
                 Err(e) => tracing::info!("failed to remove voters {surplus:?}, will retry: {e}"),
             }
         }
-        true
     }
 }

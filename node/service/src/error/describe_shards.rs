@@ -74,6 +74,11 @@ impl Describe for CatalogueError {
                 Description::new(Reason::Invalid, "data shards need format version 6")
                     .action("run `quorate cluster upgrade finalize`")
             }
+            Self::NeedsVersion(version) => Description::new(
+                Reason::Invalid,
+                format!("this needs format version {version}"),
+            )
+            .action("run `quorate cluster upgrade finalize`"),
             Self::UnknownNode(name) => LeadError::UnknownMember(name.clone()).describe(),
             Self::UnknownShard(id) => unknown_shard(*id),
             Self::Unfit { name, problem } => LeadError::Unfit(Unfit::new(

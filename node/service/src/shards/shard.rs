@@ -50,6 +50,11 @@ pub struct Shard {
 }
 
 impl Shard {
+    /// The disk space that a new replica needs.
+    pub(crate) fn disk_bytes(&self) -> u64 {
+        self.replica.log().bytes() + self.state().quota().used_bytes
+    }
+
     /// The shard's id.
     pub fn id(&self) -> ShardId {
         self.replica.me().shard

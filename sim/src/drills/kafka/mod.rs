@@ -28,6 +28,7 @@ use writer::Writer;
 
 pub(super) const SHAPE: Shape = Shape {
     is_sharded: true,
+    keeps_voters: false,
     ..Shape::ONE_SHARD
 };
 const EVENTS: &str = "events";

@@ -10,6 +10,7 @@ use crate::drills::harness::{NODES, Outcome, Shape, Stage, ms};
 
 pub(in crate::drills) const SHAPE: Shape = Shape {
     is_sharded: true,
+    keeps_voters: false,
     ..Shape::ONE_SHARD
 };
 const QUEUE: &str = "events";

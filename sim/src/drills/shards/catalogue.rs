@@ -21,6 +21,7 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
     data_nodes: 3,
     format: Versions::OWN.writes,
     is_sharded: true,
+    keeps_voters: false,
 };
 const MEMBERS: [usize; 3] = [0, 1, 2];
 const DATA_NODES: [usize; 3] = [3, 4, 5];

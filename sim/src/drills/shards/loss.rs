@@ -15,6 +15,7 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
     data_nodes: 3,
     format: Versions::OWN.writes,
     is_sharded: true,
+    keeps_voters: false,
 };
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {

@@ -4,11 +4,13 @@
 //!
 //! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of
 //! shard 0, and the restore of all shards. `broken_link` tests relays in a partial network outage.
+//! `members` tests the changes between members of shard 0 and data nodes.
 
 pub(super) mod broken_link;
 pub(super) mod catalogue;
 pub(super) mod loss;
 pub(super) mod lost_definitions;
+pub(super) mod members;
 
 use std::rc::Rc;
 use std::time::Duration;

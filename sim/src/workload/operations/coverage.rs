@@ -25,6 +25,7 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next seven
     ("rpc MoveShard", &[]),
     ("rpc SetBalancing", &[]),
+    ("rpc SetVoters", &[]),
     ("rpc SetLeaving", &[]),
     ("Op::PutLayout", &[]),
     ("Op::PlaceNamespace", &[]),

@@ -1,10 +1,10 @@
 //! Raises the cluster's active format version. The leader must verify that every member supports
 //! the new version before proposing this; a build that does not support it stops at the entry.
 
-use crate::command::RaiseVersion;
+use crate::command::{Layout, RaiseVersion};
 use crate::error::Done;
 use crate::reply::Reply;
-use crate::store::Store;
+use crate::store::{Read as _, Store};
 use crate::tables::key;
 use crate::tables::row;
 use crate::tx::Tx;
@@ -17,6 +17,13 @@ pub(crate) fn raise_version<S: Store>(tx: &mut Tx<'_, S>, command: RaiseVersion)
     }
     if active < versions::JOINS && command.to >= versions::JOINS {
         crate::log::size::schedule_upgrade(tx)?;
+    }
+    if command.voters > 0 && tx.rows.get(&key::layout())?.is_none() {
+        let layout = Layout {
+            voters: command.voters,
+            ..Layout::default()
+        };
+        tx.put_message(&key::layout(), &layout)?;
     }
     Ok(Reply::VersionActive(active.max(command.to)))
 }

@@ -553,6 +553,7 @@ fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     assert!(bytes(&world) > 1000);
     world.ok(quorate_machine::command::RaiseVersion {
         to: quorate_machine::versions::JOINS,
+        voters: 0,
     });
     world.advance_and_tick(0);
     assert!(bytes(&world) < 1000);

@@ -292,7 +292,10 @@ fn copies_at_the_quota_may_use_what_compaction_will_free_in_later_batches_of_ver
         quorate_machine::apply(&mut world.store, &entry.encode_to_vec().into())
             .expect("it is valid");
     }
-    world.ok(RaiseVersion { to: JOINS });
+    world.ok(RaiseVersion {
+        to: JOINS,
+        voters: 0,
+    });
     let queue = QueueSettings {
         max_length: 2,
         ..QueueSettings::default()

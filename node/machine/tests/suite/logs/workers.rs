@@ -193,7 +193,10 @@ impl Model {
                 self.has_quota = true;
             }
             Step::Upgrade => {
-                world.ok(RaiseVersion { to: JOINS });
+                world.ok(RaiseVersion {
+                    to: JOINS,
+                    voters: 0,
+                });
                 world.version = None;
             }
             Step::Pass(ms) => world.advance_and_tick(*ms),

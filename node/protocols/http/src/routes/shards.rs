@@ -88,6 +88,7 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         shards,
         is_paused,
         planned,
+        ..
     } = caller.service().overview(&caller.context).await?;
     let node = |(
         NodeEntry {

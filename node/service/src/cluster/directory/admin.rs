@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
+use quorate_machine::versions::JOINS;
 use quorate_raft::directory::ReplicaReport;
 use tokio::time::timeout;
 
@@ -77,14 +78,31 @@ impl Directory {
         self.edit(change).await
     }
 
+    /// Sets the number of voters that the planner keeps in shard 0.
+    pub async fn set_voters(&self, count: u32) -> Result<(), CatalogueError> {
+        let change = |layout: &mut Layout| {
+            if layout.version < JOINS {
+                return Err(CatalogueError::NeedsVersion(JOINS));
+            }
+            let limit = self.settings().voters(count);
+            if limit != count {
+                let problem =
+                    format!("runs with --voters-max {limit}; lower that on all nodes first");
+                return Err(CatalogueError::unfit(&self.me()?.name, problem));
+            }
+            layout.voters = count;
+            Ok(())
+        };
+        self.edit(change).await
+    }
+
     /// Starts or stops moving all replicas off a node. Returns how many shards may still need the
     /// node.
     pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
         let change = |layout: &mut Layout| {
-            let entry = NodeEntry {
-                is_leaving,
-                ..node(layout, name)?.clone()
-            };
+            let mut entry = node(layout, name)?.clone();
+            entry.is_leaving = is_leaving;
+            entry.changes_role &= !is_leaving;
             layout.put_node(entry);
             if layout
                 .nodes

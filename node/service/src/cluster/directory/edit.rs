@@ -131,7 +131,14 @@ impl Directory {
             layout.numbers_from =
                 read::numbers_from(&first.state().read()).unwrap_or(layout.numbers_from);
         }
+        layout.voters = self.settings().voters(layout.voters);
         let membership = first.replica.membership();
+        for node in layout.nodes.iter_mut().filter(|node| !node.is_data_node) {
+            if node.changes_role && membership.named(&node.name).next().is_none() {
+                node.changes_role = false;
+                node.is_data_node = true;
+            }
+        }
         layout
             .nodes
             .retain(|node| node.is_data_node || membership.named(&node.name).next().is_some());
@@ -142,10 +149,11 @@ impl Directory {
                 .all(|other| other.id <= member.id)
             {
                 let known = layout.node(&member.peer.name).cloned().unwrap_or_default();
-                let is_leaving = known.is_leaving && known.id == member.id;
+                let is_same = known.id == member.id;
                 layout.put_node(NodeEntry {
                     zone: known.zone,
-                    is_leaving,
+                    is_leaving: known.is_leaving && is_same,
+                    changes_role: known.changes_role && is_same && !known.is_data_node,
                     ..entry_of(member.id, &member.peer)
                 });
             }
@@ -162,6 +170,7 @@ impl Directory {
                 *node = NodeEntry {
                     is_data_node: true,
                     is_leaving: node.is_leaving,
+                    changes_role: node.changes_role,
                     ..entry_of(node.id, &peer)
                 };
             }

@@ -10,6 +10,8 @@ pub enum CatalogueError {
     Shard(ShardError),
     /// Data shards and data nodes need format version 6.
     NeedsUpgrade,
+    /// The change needs this format version.
+    NeedsVersion(u32),
     /// There is no such node.
     UnknownNode(String),
     /// There is no such data shard.

@@ -140,6 +140,7 @@ impl Directory {
     /// Whether the node is part of a cluster without being a member of shard 0.
     pub fn is_data_node(&self) -> bool {
         self.me().is_ok_and(|me| me.joined_at == DATA_NODE)
+            && !self.0.replicas.read().contains_key(&FIRST)
     }
 
     /// The node's settings.
@@ -193,7 +194,14 @@ impl Directory {
     pub fn layout(&self) -> Layout {
         let catalogue = self.catalogue();
         match self.replica(FIRST).filter(|_| catalogue.revision == 0) {
-            Some(first) => self.with_current_nodes(&first, Layout::default()),
+            Some(first) => {
+                let stored = read::layout(&first.state().read()).unwrap_or_default();
+                let layout = Layout {
+                    voters: stored.voters,
+                    ..Layout::default()
+                };
+                self.with_current_nodes(&first, layout)
+            }
             None => catalogue.layout.clone(),
         }
     }
@@ -205,7 +213,7 @@ impl Directory {
 
     /// The catalogue's revision and its encoding.
     pub fn encoded(&self) -> (u64, Bytes) {
-        let catalogue = self.catalogue();
+        let catalogue = self.refresh();
         let mut encoded = self.0.encoded.lock();
         if encoded.0 < catalogue.revision {
             *encoded = (catalogue.revision, catalogue.encode_to_vec().into());

@@ -240,12 +240,17 @@ impl Directory {
         if self.refresh().revision >= revision {
             return true;
         }
-        let fetched = self.0.links.fetch(addr, self.cluster_id()).await;
-        match fetched.and_then(|bytes| Catalogue::decode(bytes).map_err(|e| e.to_string())) {
+        match self.fetch(addr).await {
             Ok(catalogue) => self.adopt(catalogue),
             Err(why) => tracing::debug!("failed to fetch the catalogue from {addr}: {why}"),
         }
         self.catalogue().revision >= revision
+    }
+
+    /// The catalogue of the node at `addr`.
+    pub(in crate::cluster) async fn fetch(&self, addr: &str) -> Result<Catalogue, String> {
+        let bytes = self.0.links.fetch(addr, self.cluster_id()).await?;
+        Catalogue::decode(bytes).map_err(|e| e.to_string())
     }
 
     /// Stores a report, and returns whether its node already counted as up.
@@ -294,6 +299,7 @@ impl Directory {
                 && !self.peer_api().is_drained()
                 && replicas.iter().all(|shard| shard.replica.may_lead()),
             replicas: data_shards.map(replica_report).collect(),
+            is_member: !self.is_data_node(),
         }
     }
 
@@ -305,12 +311,12 @@ impl Directory {
             .map(|leader| leader.peer.peer_addr)
     }
 
-    /// The member of shard 0 that a data node tries next, in rotation.
+    /// The member of shard 0 that a data node or a new member tries next, in rotation.
     fn next_seed(&self, turn: usize) -> Option<String> {
         let all = self.seeds(FIRST);
         all.get(turn % all.len().max(1))
             .cloned()
-            .filter(|_| self.is_data_node())
+            .filter(|_| self.is_data_node() || !self.is_caught_up())
     }
 }
 
@@ -334,6 +340,6 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
         numbers_from,
         leads_in: if leadership.mine { leadership.term } else { 0 },
         settled_at: leadership.mine.then(settled_at).flatten().unwrap_or(0),
-        bytes: shard.replica.log().bytes() + shard.state().quota().used_bytes,
+        bytes: shard.disk_bytes(),
     }
 }

@@ -150,7 +150,7 @@ impl Directory {
         }
         let to = catalogue.layout.version;
         if shard.replica.active_version() < to {
-            propose(shard, Op::RaiseVersion(RaiseVersion { to })).await?;
+            propose(shard, Op::RaiseVersion(RaiseVersion { to, voters: 0 })).await?;
         }
         Ok(())
     }

@@ -4,7 +4,8 @@
 //! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the
 //! planner replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from
 //! holding a majority, evens out replica counts (`replicas`), and then evens out leader counts
-//! (`leaders`). It never moves shard 0. `blocked` explains the moves that it cannot make.
+//! (`leaders`). `voters` chooses the members of shard 0, and `blocked` explains the moves that it
+//! cannot make.
 
 mod blocked;
 mod leaders;
@@ -12,6 +13,7 @@ mod replicas;
 mod task;
 #[cfg(test)]
 mod tests;
+mod voters;
 
 use std::collections::BTreeMap;
 
@@ -49,6 +51,8 @@ pub struct NodeView {
     pub is_lost: bool,
     /// The node may be given leaderships.
     pub can_lead: bool,
+    /// The node runs a replica of shard 0.
+    pub is_member: bool,
     /// Disk space above its reserve.
     pub free_bytes: u64,
 }
@@ -110,7 +114,7 @@ impl View {
     /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing
     /// is not paused.
     pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
-        let mut all = Vec::new();
+        let mut all = self.clone().plan_roles(&mut layout);
         layout.is_paused = false;
         loop {
             layout

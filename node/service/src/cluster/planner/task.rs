@@ -179,7 +179,10 @@ impl Planner {
         if !self.is_warm() {
             return Vec::new();
         }
-        View::reported(&self.directory, layout, Some(self.leads_since)).start_moves(layout)
+        let view = View::reported(&self.directory, layout, Some(self.leads_since));
+        let mut moves = view.start_moves(layout);
+        moves.extend(view.start_role_change(layout));
+        moves
     }
 }
 
@@ -209,6 +212,7 @@ impl View {
                 is_lost: silent_since
                     .is_some_and(|since| since.elapsed() >= settings.replace_after),
                 can_lead: up.is_some_and(|report| report.can_lead),
+                is_member: up.is_some_and(|report| report.is_member),
                 free_bytes: up.map_or(0, |report| report.free_bytes),
             }
         };
@@ -223,13 +227,11 @@ impl View {
             ))
         };
         let first = directory.me().ok().map(|me| {
-            (
-                FIRST,
-                ShardView {
-                    leader: me.name.clone(),
-                    bytes: 0,
-                },
-            )
+            let view = ShardView {
+                leader: me.name.clone(),
+                bytes: directory.replica(FIRST).map_or(0, |it| it.disk_bytes()),
+            };
+            (FIRST, view)
         });
         Self {
             nodes: layout

@@ -12,6 +12,7 @@ const HEALTHY: NodeView = NodeView {
     is_lost: false,
     can_lead: true,
     free_bytes: 1 << 30,
+    is_member: false,
 };
 
 struct Cluster {

@@ -20,7 +20,7 @@ use quorate_machine::compression::Policy;
 use quorate_machine::limits::ENTRY_ROWS;
 use quorate_machine::read;
 use quorate_machine::reply::Outcome;
-use quorate_machine::versions::OUTBOXES;
+use quorate_machine::versions::{JOINS, OUTBOXES};
 use quorate_raft::{NotDone, Replica};
 use quorate_simpoint::{Bug, Component, Holding, buggify, planted, spend, touched};
 use tokio::sync::{Semaphore, mpsc, oneshot};
@@ -35,6 +35,7 @@ pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
+use crate::cluster::settings::Sharding;
 /// How long a simulation may delay a proposal.
 const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
@@ -58,6 +59,7 @@ impl Proposer {
         replica: Replica,
         time: Arc<LeaderTime>,
         limits: Limits,
+        sharding: Sharding,
         stop: CancellationToken,
     ) -> (Self, JoinHandle<()>) {
         let (queue, waiting) = mpsc::channel(limits.waiting_commands_max);
@@ -65,6 +67,7 @@ impl Proposer {
             replica,
             time,
             entry_bytes: limits.entry_bytes,
+            sharding,
             batcher: Batcher::new(limits, waiting),
             in_flight: Arc::new(Semaphore::new(limits.entries_in_flight_max)),
         };
@@ -169,6 +172,7 @@ struct Packer {
     replica: Replica,
     time: Arc<LeaderTime>,
     entry_bytes: usize,
+    sharding: Sharding,
     batcher: Batcher,
     in_flight: Arc<Semaphore>,
 }
@@ -193,6 +197,16 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
 }
 
 impl Packer {
+    /// Gives a new shard its version, and a new cluster its number of voters.
+    fn first_raise(&self, to: u32) -> RaiseVersion {
+        let founders = self.replica.membership().members.len();
+        let voters = self.sharding.first_voters(founders).filter(|_| to >= JOINS);
+        RaiseVersion {
+            to,
+            voters: voters.map_or(0, |count| count.try_into().unwrap_or(u32::MAX)),
+        }
+    }
+
     /// Compresses the message batches of an entry. `bytes` is the entry's uncompressed size, to
     /// which the size limits were applied.
     fn compress(&self, commands: &mut [Measured], bytes: usize) {
@@ -237,7 +251,7 @@ impl Packer {
             // A new cluster's version raise goes last, since no caller waits for its reply. It fits
             // in the space reserved for the entry's header.
             commands.extend(
-                first.and_then(|to| Measured::of(Op::RaiseVersion(RaiseVersion { to })).ok()),
+                first.and_then(|to| Measured::of(Op::RaiseVersion(self.first_raise(to))).ok()),
             );
             let version = first.unwrap_or_else(|| self.replica.written_version());
             let bytes: usize = commands.iter().map(Measured::bytes).sum();

@@ -1,0 +1,129 @@
+//! Makes a running data node a member of shard 0, when the catalogue asks for that.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_machine::catalogue::Catalogue;
+use quorate_raft::peers::Me;
+use quorate_raft::{End, Fatal, Joiner};
+use quorate_service::cluster::planner::keep_planning;
+use quorate_service::cluster::{self, Inbox, Members};
+use quorate_service::shards::FIRST;
+use quorate_storage::DataDir;
+use quorate_storage::identity::DATA_NODE;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::{Base, Running};
+use crate::disk;
+use crate::start_error::StartError;
+
+/// A join restarts after this long, with the catalogue's latest addresses.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What a data node needs to start a replica of shard 0.
+pub(crate) struct Promotion {
+    pub(crate) base: Base,
+    pub(crate) dir: DataDir,
+    pub(crate) me: Me,
+    /// Stops the node.
+    pub(crate) end: End,
+    /// Cancelled when the node begins to stop.
+    pub(crate) draining: CancellationToken,
+}
+
+impl Promotion {
+    /// Waits to be promoted, and then runs the replica until the node stops.
+    pub(crate) async fn run(self, members: Members, mut inbox: Inbox) {
+        let joined_at = tokio::select! {
+            biased;
+            () = self.base.stop.cancelled() => return,
+            joined_at = self.join() => joined_at,
+            () = cluster::redirect_joins(self.base.service.directory(), &mut inbox) => return,
+        };
+        let mut running = match Box::pin(self.start(joined_at, inbox)).await {
+            Ok(running) => running,
+            Err(e) => {
+                let why = format!("failed to start the replica of shard 0: {e}");
+                return self.end.because(Fatal::Failed(why));
+            }
+        };
+        let replica = running.shard.replica.clone();
+        tokio::select! {
+            biased;
+            () = self.base.stop.cancelled() => {}
+            why = replica.ended() => self.end.because(why),
+            () = self.serve(&mut running, members) => {}
+        }
+        drop(replica);
+        self.base.stop.cancelled().await;
+        running.close(&self.base).await;
+    }
+
+    /// Returns the index of a membership that includes this node.
+    async fn join(&self) -> u64 {
+        let directory = self.base.service.directory();
+        // After a crash, the leader may have added this node already.
+        let is_wanted = |known: &Arc<Catalogue>| {
+            let own = known.layout.node(&self.me.name);
+            own.is_some_and(|it| it.id == self.me.node_id && (it.changes_role || !it.is_data_node))
+        };
+        let joiner = Joiner {
+            name: self.me.name.clone(),
+            incarnation: self.me.incarnation,
+            peer_addr: self.me.place.peer_addr.clone(),
+            client_addr: self.me.place.client_addr.clone(),
+            versions: self.me.versions,
+            transport: self.base.parts.transport.clone(),
+            shard: Some((FIRST, self.me.cluster_id.to_vec().into())),
+        };
+        loop {
+            drop(directory.subscribe().wait_for(is_wanted).await);
+            // A node that was removed would otherwise be admitted as a new one.
+            if directory.is_confirmed_within(JOIN_TIMEOUT) {
+                match timeout(JOIN_TIMEOUT, joiner.join(&directory.seeds(FIRST))).await {
+                    Ok(Ok(it)) if it.node_id == self.me.node_id && it.joined_at != DATA_NODE => {
+                        return it.joined_at;
+                    }
+                    Ok(Err(refused)) => tracing::warn!("{refused}"),
+                    _ => {}
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    async fn start(&self, joined_at: u64, inbox: Inbox) -> Result<Running, StartError> {
+        let Base { config, parts, .. } = &self.base;
+        tracing::info!("this data node becomes a member of shard 0");
+        let dir = self.dir.clone();
+        let identity = disk::blocking(parts, move || dir.promote(joined_at)).await?;
+        let me = self.base.member(FIRST, identity);
+        let files = disk::open_in_background(config, parts, &self.dir, FIRST).await?;
+        let mut running = self.base.start(me.clone(), files).await?;
+        self.base.peer_api.set_identity(me);
+        if let Err(e) = running.supervise(&self.base, &self.dir, inbox) {
+            running.close(&self.base).await;
+            return Err(e);
+        }
+        Ok(running)
+    }
+
+    /// Never returns. Until the replica has caught up, the node answers like a data node.
+    async fn serve(&self, running: &mut Running, members: Members) {
+        let shard = running.shard.clone();
+        while shard.replica.applied_membership().0 < shard.replica.me().joined_at {
+            sleep(POLL_INTERVAL).await;
+        }
+        let service = &self.base.service;
+        self.base.serve(&shard, members);
+        running.spawn(keep_planning(service.directory().clone(), shard.clone()));
+        if let Some(backups) = self.base.parts.backups.clone() {
+            let backups = backups.run(service.clone(), shard);
+            self.draining.run_until_cancelled(backups).await;
+        }
+        std::future::pending().await
+    }
+}

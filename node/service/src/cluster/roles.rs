@@ -1,0 +1,59 @@
+//! Turns members of shard 0 into data nodes, once the planner has marked them. A marked data node
+//! asks to join by itself.
+
+use std::collections::BTreeSet;
+
+use quorate_machine::read;
+use quorate_raft::Membership;
+
+use super::parts::Parts;
+use crate::shards::FIRST;
+
+/// The members that are to become data nodes.
+#[derive(Default)]
+pub(super) struct Demotions {
+    pub(super) learners: BTreeSet<u64>,
+    voters: BTreeSet<u64>,
+    /// The number of voters that must remain.
+    wanted: usize,
+}
+
+impl Demotions {
+    pub(super) fn of(parts: &Parts, membership: &Membership) -> Self {
+        if parts.me.shard != FIRST {
+            return Self::default();
+        }
+        let layout = read::layout(&parts.replica.state().read()).unwrap_or_default();
+        let marked = layout.nodes.iter().filter(|node| {
+            node.changes_role
+                && !node.is_data_node
+                && membership.members.iter().any(|it| it.id == node.id)
+        });
+        let (voters, learners) = marked
+            .map(|node| node.id)
+            .partition(|id| membership.is_voter(*id));
+        Self {
+            learners,
+            voters,
+            wanted: layout.voters as usize,
+        }
+    }
+
+    /// A marked voter that is not needed if there are this many.
+    pub(super) fn surplus(&self, voters: usize) -> Option<u64> {
+        self.voters.last().copied().filter(|_| voters > self.wanted)
+    }
+}
+
+impl Parts {
+    /// Whether the member at `addr`, which has reported this member's removal, lists it as a data
+    /// node or as marked to become one.
+    pub(super) async fn is_demoted(&self, addr: &str) -> Result<bool, String> {
+        if self.me.shard != FIRST {
+            return Ok(false);
+        }
+        let layout = self.directory.fetch(addr).await?.layout;
+        let own = layout.node(&self.me.name);
+        Ok(own.is_some_and(|it| it.id == self.me.node_id && (it.is_data_node || it.changes_role)))
+    }
+}

@@ -1,0 +1,69 @@
+//! Shard 0 keeps its number of voters.
+
+use super::{add, place, run};
+use crate::harness::{Cluster, Load, s, until};
+
+/// Waits until shard 0 has this many members, which all vote and answer, and returns their names.
+fn await_voters(cluster: &Cluster, count: u64) -> Vec<String> {
+    until("the voters", s(120), || {
+        let first = run(cluster, "shard list -o json")
+            .lines()
+            .into_iter()
+            .next()?;
+        let names: Vec<String> = serde_json::from_value(first["nodes"].clone()).ok()?;
+        let is_settled = first["tolerance"] == count / 2 && first["state"] == "active";
+        (is_settled && names.len() as u64 == count).then_some(names)
+    })
+}
+
+#[test]
+fn new_cluster_keeps_three_voters_and_replaces_a_lost_one() {
+    let mut cluster = Cluster::start(3, &["--replace-after", "5s"]);
+    add(&mut cluster, &[]);
+    assert_eq!(await_voters(&cluster, 3), ["n1", "n2", "n3"]);
+    let shard = place(&cluster, "shop");
+    let load = Load::start(&cluster, &cluster.endpoints());
+    cluster.kill(2);
+    until("the successor", s(120), || {
+        (await_voters(&cluster, 3) == ["n1", "n2", "n4"]).then_some(())
+    });
+
+    cluster.restart(2);
+    until("the former member is a data node", s(60), || {
+        let has_rejoined = cluster.nodes()[2]
+            .log_tail()
+            .contains("joins as a data node");
+        (has_rejoined && cluster.nodes()[2].get("/readyz").0 == 200).then_some(())
+    });
+    assert!(!cluster.nodes()[2].data_dir.join("log").exists());
+    run(&cluster, "cluster rebalance --wait").ok();
+    run(&cluster, "cluster remove n1").ok();
+    assert_eq!(await_voters(&cluster, 3), ["n2", "n3", "n4"]);
+    assert!(super::has_replica(&cluster, 2, shard));
+    cluster.node(0).wait_exit(s(30)).fails(8, &["was removed"]);
+    cluster.forget(0);
+    load.verify(&cluster);
+}
+
+#[test]
+fn bootstrap_list_of_four_gives_three_voters_and_a_data_node() {
+    let cluster = Cluster::start(4, &[]);
+    assert_eq!(await_voters(&cluster, 3), ["n1", "n2", "n3"]);
+    assert_eq!(
+        run(&cluster, "cluster voters -o json").ok().json()["voters"],
+        3
+    );
+}
+
+#[test]
+fn cluster_without_a_number_of_voters_changes_only_when_asked() {
+    let mut cluster = Cluster::start(4, &["--voters-max", "0"]);
+    add(&mut cluster, &[]);
+    assert!(run(&cluster, "cluster voters -o json").ok().json()["voters"].is_null());
+    await_voters(&cluster, 5);
+    for count in [3, 5] {
+        run(&cluster, &format!("cluster voters {count}")).ok();
+        run(&cluster, "cluster rebalance --wait").ok();
+        await_voters(&cluster, count);
+    }
+}
