@@ -85,9 +85,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     stage.operator_call("the signals arrive", received)?;
     let show = async |client: Client| workflow(&client).show("b").await;
-    if stage.operator_call("look for the start", async move |client| {
-        Ok(show(client).await.is_ok())
-    })? {
+    let has_arrived = async |client: Client| Ok(workflow(&client).show("b").await.is_ok());
+    if stage.operator_call("look for the start", has_arrived)? {
         return Err("the start did not wait".into());
     }
     stage.operator_call("lift the quota", |client| set_quota(client, 0))?;
