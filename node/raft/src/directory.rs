@@ -72,7 +72,8 @@ impl Links {
             let part = self
                 .call_with_timeout(addr, SLOW_TIMEOUT, self.client_for(addr).fetch(request))
                 .await?;
-            if *revision.get_or_insert(part.revision) != part.revision || part.data.is_empty() {
+            let is_cut_short = part.data.is_empty() && part.length > 0;
+            if *revision.get_or_insert(part.revision) != part.revision || is_cut_short {
                 return Err("the catalogue changed during the transfer".into());
             }
             all.extend_from_slice(&part.data);

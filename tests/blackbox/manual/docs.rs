@@ -445,8 +445,12 @@ fn documented_membership_commands_work() {
         .collect();
     until("three members", s(60), || (roles() == 3).then_some(()));
     let _fourth = start(here(joins, 4));
-    until("the fourth to have its vote", s(60), || {
-        (roles() == 4).then_some(())
+    let has_fourth = || {
+        let status = Command::new(&endpoint, &["cluster", "status"]).run();
+        status.stdout.contains("data nodes without replicas: n4")
+    };
+    until("the fourth to be a data node", s(60), || {
+        has_fourth().then_some(())
     });
     let run = |lines: &str| {
         for line in lines.lines() {
@@ -461,7 +465,7 @@ fn documented_membership_commands_work() {
         .ok();
     assert!(left.stdout.contains("n4"), "{}", left.stdout);
     until("the fourth to be gone", s(30), || {
-        (roles() == 3).then_some(())
+        (!has_fourth()).then_some(())
     });
     // Only the second node survives.
     let _second = nodes.remove(1);

@@ -177,6 +177,7 @@ fn cluster_formed_from_identical_pods_shrinks_by_removing_the_highest_ordinals()
         first.join(","),
         "--join".to_owned(),
         seeds.join(","),
+        "--voters-max=0".to_owned(),
     ];
     for &pod in &pods {
         let advertised = cluster.nodes()[pod]

@@ -33,7 +33,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
 /// P8: member ids are never reused, a removed node learns of its removal, and no data is lost.
 #[test]
 fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     cluster.quorate(&["publish", "q", "one"]).ok();
     let fourth = cluster.add("n4");
@@ -147,7 +147,7 @@ fn duplicate_node_name_is_rejected() {
 /// rejoin, whatever is on its volume.
 #[test]
 fn removed_member_can_rejoin_only_after_its_pod_is_recreated() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
     cluster.quorate(&["queue", "create", "q"]).ok();
     let fourth = cluster.add("n4");
     let pod = |uid: &str| vec![("QUORATE_POD_UID".to_owned(), uid.to_owned())];

@@ -63,7 +63,11 @@ fn cluster_calls() -> Vec<Call> {
         ),
         ("Cluster.Scrub", Permitted, Vec::new()),
         ("Cluster.SetBalancing", Permitted, Vec::new()),
-        ("Cluster.SetVoters", Permitted, Vec::new()),
+        (
+            "Cluster.SetVoters",
+            Permitted,
+            v1::SetVotersRequest { count: 3 }.encode_to_vec(),
+        ),
         ("Cluster.SetLeaving", Permitted, Vec::new()),
         ("Cluster.Shards", Users, Vec::new()),
         ("Cluster.Status", Users, Vec::new()),

@@ -203,7 +203,10 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
     fourth.set_flags([join, flags(&secured.dir, "n4")].concat());
     fourth.start();
     fourth.wait_ready();
-    assert_eq!(secured.members(), 4);
+    until("the fourth node", s(30), || {
+        let status = secured.quorate(&["cluster", "status"]).ok().stdout;
+        status.contains("without replicas: n4").then_some(())
+    });
 }
 
 #[test]

@@ -42,7 +42,7 @@ fn first_body(cluster: &Cluster, namespace: &str) -> String {
 
 #[test]
 fn survivors_of_shard_0_rejoin_with_their_data_shards() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
     (0..3).for_each(|_| drop(add(&mut cluster, &[])));
     pin(&cluster, place(&cluster, "shop"), [0, 1, 4]);
     let bank = place(&cluster, "bank");
@@ -307,7 +307,7 @@ fn waiting_for_balance_includes_missing_replicas_while_it_is_paused() {
 
 #[test]
 fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
-    let mut cluster = Cluster::start(3, &[]);
+    let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
     cluster.converge();
     cluster.kill(0);
     (0..2).for_each(|_| drop(add(&mut cluster, &[])));

@@ -37,7 +37,18 @@ pub(crate) async fn run(
         let weakest = Quorum::of(&replicas);
         is_lost = weakest.failure_tolerance().is_none();
         lost_shard = weakest.shard;
-        print(&replicas, frame)
+        print(&replicas, frame)?;
+        if frame.format == Format::Json || shard.is_some() || is_lost {
+            return Ok(());
+        }
+        let nodes = cluster.layout().await.map(|layout| layout.nodes);
+        let mut idle = nodes.unwrap_or_default();
+        idle.retain(|node| node.data_node && replicas.iter().all(|it| it.name != node.name));
+        if idle.is_empty() {
+            return Ok(());
+        }
+        let names = Vec::from_iter(idle.into_iter().map(|node| node.name)).join(", ");
+        frame.line(&format!("data nodes without replicas: {names}"))
     };
     watch.show(options, render).await?;
     if watch.is_on() || !is_lost {

@@ -469,7 +469,8 @@ fn is_switch(key: &str) -> bool {
 
 /// Whether a setting accepts a plain number: a count or a size in bytes.
 fn is_numeric(key: &str) -> bool {
-    default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
+    key == "voters-max"
+        || default(key).is_some_and(|it| it.parse::<u64>().is_ok() || it.ends_with("iB"))
 }
 
 fn is_duration(key: &str) -> bool {
