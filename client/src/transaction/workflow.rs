@@ -93,6 +93,23 @@ impl Transaction {
         self.push_addressed(workflow, Message::new(value), JSON, address)
     }
 
+    /// Takes out the first signal for a run. Returns false if there is none.
+    pub(crate) fn remove_signal(&mut self, run: &str) -> bool {
+        let addresses = &mut self.parts.addresses;
+        let is_it = |it: &v1::RunAddress| it.kind() == v1::RunAddressKind::Signal && it.run == run;
+        let Some(index) = addresses.iter().position(is_it) else {
+            return false;
+        };
+        let nth = addresses.remove(index).nth;
+        addresses[index..].iter_mut().for_each(|it| it.nth -= 1);
+        self.parts.publish.remove(nth as usize);
+        self.unlocated.retain(|signal| signal.address != index);
+        for signal in &mut self.unlocated {
+            signal.address -= usize::from(signal.address > index);
+        }
+        true
+    }
+
     /// Gives each signal the partition of its run. Runs never move, so that stays correct.
     pub(super) async fn locate_runs(&mut self) -> Result<(), Error> {
         let partitions = try_join_all(
@@ -122,6 +139,9 @@ impl Transaction {
     }
 
     async fn partition_of_run(&self, signal: &Unlocated) -> Result<u32, Error> {
+        if let Some(partition) = signal.run.partition {
+            return Ok(partition);
+        }
         let address = &self.parts.addresses[signal.address];
         let (earlier, rest) = self.parts.publish.split_at(address.nth as usize);
         let workflow = &rest[0].queue;
@@ -143,7 +163,8 @@ impl Transaction {
         }
         // A finished run still accepts the repeat of a signal with an id.
         let found = locate(&self.core, workflow, &signal.run, address.id.is_empty());
-        if certain.is_none() && self.leases.is_empty() {
+        let may_wait = self.leases.is_empty() && self.parts.arrival() != v1::Arrival::Skip;
+        if certain.is_none() && may_wait {
             return Ok(found.await?.unwrap_or(0));
         }
         // A partition that is down must not hold up the worker, or a commit that could relay.

@@ -11,7 +11,7 @@ use quorate_terms::workflows::RECORD_ENTRIES_MAX;
 use super::host::{oversize, step_entry};
 use super::operation::{Call, Ending, OpId, StepResult};
 use super::state::{Replay, Stage, Step, bounded_error, new_entry, size};
-use crate::error::{Error, Unmet};
+use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
 /// No more is added to a record of this size. One more value still fits in a request.
@@ -208,6 +208,19 @@ impl Replay {
         if !batch.messages.is_empty() {
             self.calls_per_record = RECORD_ENTRIES_MAX.min(2 * self.calls_per_record);
         }
+    }
+
+    /// The run whose refusal of a step's signal would keep this one from being undone. An unknown
+    /// run may be about to start, so the step is tried twice.
+    pub(super) fn ended_receiver<'a>(&self, batch: &Batch, error: &'a Error) -> Option<&'a str> {
+        let completion = self.completions.get(batch.completions.checked_sub(1)?)?;
+        let is_gone = match error.reason()? {
+            Reason::RunFinished => true,
+            Reason::UnknownRun => completion.entry.attempt > 1,
+            _ => false,
+        };
+        let is_ending = self.is_failing() || self.is_cancelled;
+        error.details()?.get("id").filter(|_| is_gone && is_ending)
     }
 
     /// The batch was refused. Returns false if neither its transaction nor its messages can be the

@@ -450,9 +450,19 @@ impl Execution {
         }
         let mut transaction =
             transaction.with_record(job, progress.record(job, batch.entries.clone()));
-        let committed = {
-            let commit = pin!(commit(&mut transaction, batch.messages.is_empty()));
-            job.await_partition(Duration::ZERO, commit).await
+        let committed = loop {
+            let committed = {
+                let commit = pin!(commit(&mut transaction, batch.messages.is_empty()));
+                job.await_partition(Duration::ZERO, commit).await
+            };
+            let refusal = committed.as_ref().err();
+            let ended = refusal.and_then(|it| self.replay.lock().ended_receiver(&batch, it));
+            match ended {
+                Some(run) if transaction.remove_signal(run) => {
+                    tracing::warn!("a signal is left out, because the run {run:?} is gone");
+                }
+                _ => break committed,
+            }
         };
         let journaled = match committed {
             Ok(journaled) => journaled,

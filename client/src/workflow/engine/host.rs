@@ -114,6 +114,12 @@ impl Replay {
         let count = self.occurrences.entry(base.clone()).or_default();
         *count += 1;
         let name = format!("{base}#{count}");
+        // A patch names its first operation, which exposes code that takes the old branch.
+        let is_new_patch =
+            |it: &&mut JournalEntry| it.kind() == JournalKind::Patched && it.argument.is_empty();
+        for patch in self.notes.iter_mut().filter(is_new_patch) {
+            patch.argument.clone_from(&name);
+        }
         if self.is_cancelled {
             self.has_seen_cancel = true;
             self.rejections += 1;

@@ -233,14 +233,26 @@ impl Replay {
                 && (is_abandoned || (note.kind, note.link) == (entry.kind, entry.link))
         };
         let found = self.notes.iter().position(is_same);
-        self.lacks_patch |=
-            entry.kind() == JournalKind::Patched && self.unasked_patches.contains(&entry.name);
+        if entry.kind() == JournalKind::Patched && self.unasked_patches.contains(&entry.name) {
+            self.lacks_patch = true;
+            if !self.has_issued(&entry.argument) {
+                let recorded = format!("the patch {:?} with {:?}", entry.name, entry.argument);
+                self.mismatch(entry, &recorded);
+            }
+        }
         // The code may drop a patch once it has only the new branch.
         if found.and_then(|at| self.notes.remove(at)).is_none()
             && entry.kind() != JournalKind::Patched
         {
             self.mismatch(entry, &format!("another end of {:?}", entry.name));
         }
+    }
+
+    /// Whether the code has issued this operation. That holds for the empty name.
+    fn has_issued(&self, name: &str) -> bool {
+        name.rsplit_once('#').is_none_or(|(base, occurrence)| {
+            self.occurrences.get(base) >= occurrence.parse().ok().as_ref()
+        })
     }
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {

@@ -616,3 +616,70 @@ async fn skipping_time_delivers_a_delayed_message_before_a_later_timeout() -> Re
     assert_eq!(cluster.skipping_time(workflow.result("a")).await?, 7);
     Ok(())
 }
+
+#[tokio::test]
+async fn old_code_does_not_pass_a_patch_whose_step_is_not_recorded_yet() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let (begin, mut begun) = tokio::sync::watch::channel(false);
+    let hang = move |_: u32| {
+        begin.send_replace(true);
+        std::future::pending::<Result<u32, Fail>>()
+    };
+    let version = |checks: fn(&Run) -> bool| {
+        let hang = hang.clone();
+        client.workflow("w", move |run: Run, (): ()| async move {
+            if checks(&run) {
+                run.step("fraud", hang, 1).await?;
+            }
+            run.step("charge", same, 1).await
+        })
+    };
+    let patched = version(|run| run.patched("fraud"));
+    let worker = patched.worker().grace(Duration::ZERO).start();
+    patched.start(()).await?;
+    begun.changed().await.expect("the step begins");
+    worker.stop().await?;
+    assert_eq!(version(|_| false).check().await?.len(), 1);
+    assert_eq!(version(|_| true).check().await?, []);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let other = client.workflow("other", |_: Run, (): ()| async { Ok(()) });
+    let _other = other.worker().start();
+    let ended = other.start(Message::new(()).id("ended")).await?.run;
+    other.result(ended).await?;
+    client
+        .queues()
+        .create_from("sales", &QueueSpec::new())
+        .await?;
+    let sales = client.queue::<u32>("sales");
+    let calls = Calls::default();
+    let own = calls.clone();
+    let other = client.workflow_ref::<(), ()>("other");
+    let charge = move |cents: u32| {
+        Step::current().expect("a step").on_commit(|all| {
+            all.signal_run(&other, "ended", "paid", &cents)
+                .publish(&sales, cents)
+                .signal_run(&other, "unknown", "paid", &cents)
+        });
+        same(cents)
+    };
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", charge, 5).undo(own.step("refund")).await
+    });
+    workflow.create(&parks_at_once()).await?;
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    assert_eq!(workflow.wait("a", DAY).await?.run.state, RunState::Parked);
+    workflow.cancel("a").await?;
+    let ended = cluster.skipping_time(error_of(&workflow, "a")).await;
+    assert!(ended.contains("cancelled"), "{ended}");
+    assert_eq!(calls.all(), ["refund 5"]);
+    assert_eq!(client.queues().stat("sales", "").await?.length, 1);
+    Ok(())
+}
