@@ -6,7 +6,7 @@ import socket
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import psycopg
 import pytest
@@ -52,6 +52,42 @@ def test_rows_that_were_published_before_a_crash_are_not_published_again(command
         commands.run("receive", "orders", "--count=1")
         database.insert("orders", body="2")
     assert values(orders) == [2]
+
+
+@contextmanager
+def failing_begin(port):
+    """A proxy for the database that turns the first claim's BEGIN into a syntax error."""
+    failed = threading.Event()
+
+    def copy(source, target):
+        with suppress(OSError), target:
+            while data := source.recv(65536):
+                if b"BEGIN ISOLATION" in data and not failed.is_set():
+                    failed.set()
+                    data = data.replace(b"BEGIN ISOLATION", b"BEGUN ISOLATION")
+                target.sendall(data)
+            target.shutdown(socket.SHUT_RDWR)
+
+    def accept():
+        with suppress(OSError):
+            while client := listener.accept()[0]:
+                server = socket.create_connection(("127.0.0.1", port))
+                for ends in (client, server), (server, client):
+                    threading.Thread(target=copy, args=ends, daemon=True).start()
+
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        threading.Thread(target=accept, daemon=True).start()
+        yield listener.getsockname()[1]
+    assert failed.is_set()
+
+
+def test_a_claim_whose_transaction_does_not_begin_deletes_nothing(commands, postgres, database):
+    orders = commands.create("orders")
+    database.insert("orders", body="1")
+    with failing_begin(postgres.port) as port:
+        commands.outbox(database.url.replace(f":{postgres.port}/", f":{port}/") + "?sslmode=disable")
+        database.await_rows(0)
+    assert values(orders) == [1]
 
 
 def test_a_published_row_that_is_locked_holds_nothing_and_is_deleted_later(commands, database):
@@ -165,6 +201,18 @@ def test_rows_wait_at_a_quota(commands, database, relay):
     database.sql(f"INSERT INTO quorate_outbox (queue, key, body) {rows}")
     until("the refusal", lambda: "QUOTA_REACHED" in str(database.errors()))
     assert commands.run("receive", "orders", "--count=30", "--body").split() == list(map(str, range(1, 31)))
+
+
+def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
+    orders = commands.create("orders")
+    namespace = commands.environment["QUORATE_NAMESPACE"]
+    commands.run("namespace", "update", namespace, "--max-messages-per-second=20")
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 200)")
+    database.await_rows(0)
+    database.insert("orders", body="1")
+    until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
+    assert database.sql("UPDATE quorate_outbox SET body = '2' RETURNING body") == []
+    assert values(orders)[200:] == [1]
 
 
 def test_a_signal_ends_its_run_beyond_the_quota(commands, database, relay):

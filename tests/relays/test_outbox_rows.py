@@ -197,6 +197,38 @@ def test_locked_rows_that_fail_hold_only_their_keys(commands, database):
     assert (values(other), [it for it in values(orders) if it]) == ([0], list(range(1, 2501)))
 
 
+def test_a_locked_row_of_a_queue_that_was_missing_holds_only_its_key(commands, database, relay):
+    database.insert("orders", key="a", body="1")
+    held(database, 1)
+    with database.connect() as operator:
+        operator.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        database.insert("orders", key="a", body="2")
+        database.insert("orders", key="b", body="0")
+        held(database, 3)
+        orders = commands.create("orders")
+        database.await_rows(2)
+    database.await_rows(0)
+    assert values(orders) == [0, 1, 2]
+
+
+def test_a_signal_whose_key_is_corrected_stays_in_the_list_of_its_run(commands, database, relay):
+    commands.run("workflow", "create", "checkout")
+    for key in "ba":
+        database.insert("checkout", key=key, run="o-1", event="paid")
+    held(database, 2)
+    lists = database.sql("UPDATE quorate_outbox SET key = 'c' WHERE key = 'b' RETURNING list")
+    assert lists == database.sql("SELECT list FROM quorate_outbox WHERE key = 'a'")
+
+
+def test_a_row_just_below_the_byte_quota_holds_only_its_key(commands, database, relay):
+    orders = commands.create("orders")
+    commands.run("namespace", "update", commands.environment["QUORATE_NAMESPACE"], "--max-bytes=100000")
+    database.insert("orders", key="a", body="x" * 99_990)
+    database.insert("orders", key="b", body="1")
+    database.await_rows(1)
+    assert values(orders) == [1]
+
+
 def test_rows_whose_queue_is_corrected_stay_ahead_of_later_ones(commands, database, relay):
     orders = commands.create("orders")
     for body in "12":
@@ -342,10 +374,10 @@ def test_rows_start_and_signal_runs(commands, database, relay, options):
 
     database.insert("checkout", key="k1", run="o-1", event="paid", body="4")
     database.insert("checkout", key="k1", id="next", body="7")
-    database.insert("checkout", run="next", body="4")
+    with pytest.raises(psycopg.errors.CheckViolation, match="both_run_and_event"):
+        database.insert("checkout", run="next", body="4")
     database.insert("checkout", run="o-2", event="paid", body="yes")
-    late, incomplete, not_json = held(database, 3)
+    late, not_json = held(database, 2)
     assert "RUN_FINISHED" in late
-    assert "both run and event" in incomplete
     assert "must be JSON" in not_json
     assert checkout.show("next").state == "queued"

@@ -209,6 +209,18 @@ def test_a_rejected_message_holds_up_later_ones_if_the_subscription_blocks(comma
     assert "is parked; waiting behind it: 1" in commands.run("explain", "q")
 
 
+def test_a_subscription_that_blocks_since_the_start_of_the_command_is_obeyed(commands, endpoint):
+    queue = commands.create("q", *QUICK)
+    endpoint.respond = lambda request: Response(400 if request.value == 0 else 200)
+    queue.publish(-1)
+    push(commands, endpoint)
+    until("the first message", lambda: queue.stats().length == 0)
+    commands.run("sub", "update", "q", "default", "--on-exhausted=block")
+    queue.publish_many(quorate.Message(number, key="a") for number in range(2))
+    parked(queue)
+    assert "is parked; waiting behind it: 1" in commands.run("explain", "q")
+
+
 def test_a_message_that_hangs_its_handler_is_parked(commands, endpoint):
     queue, over = commands.create("q", *QUICK), threading.Event()
     endpoint.respond = lambda _: over.wait(PATIENCE) and None

@@ -40,6 +40,8 @@ pub struct RunId {
     pub id: String,
     /// The key with which it was started; empty if that is unknown or there was none.
     pub key: Bytes,
+    /// Where a search has found it.
+    pub(crate) partition: Option<u32>,
 }
 
 impl RunId {
@@ -65,6 +67,7 @@ impl From<String> for RunId {
         Self {
             id,
             key: Bytes::new(),
+            partition: None,
         }
     }
 }

@@ -387,15 +387,13 @@ impl<I, O> Workflow<I, O> {
         Ok(!committed.receipts().any(|receipt| receipt.duplicate))
     }
 
-    /// Checks that a signal can find the partition of a run.
+    /// Finds the partition of a run, so that a commit with a signal for it need not search.
     #[doc(hidden)]
-    pub async fn locate(&self, run: RunId) -> Result<(), Error> {
-        match self.core.counts().get(&self.core.calls, &self.name).await? {
-            0 => Ok(()),
-            _ => runs::locate(&self.core, &self.name, &run, false)
-                .await
-                .map(drop),
+    pub async fn locate(&self, mut run: RunId, unfinished: bool) -> Result<RunId, Error> {
+        if self.core.counts().get(&self.core.calls, &self.name).await? > 0 {
+            run.partition = runs::locate(&self.core, &self.name, &run, unfinished).await?;
         }
+        Ok(run)
     }
 
     /// Reads a run with its timeline.

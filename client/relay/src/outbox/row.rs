@@ -51,6 +51,8 @@ pub(super) struct Row {
     pub(super) namespace: String,
     pub(super) key: String,
     pub(super) run: String,
+    /// The run of a signal, if its partition has been found.
+    pub(super) located: Option<RunId>,
     pub(super) event: String,
     pub(super) message_id: String,
     pub(super) subject: String,
@@ -104,7 +106,8 @@ impl Row {
     }
 
     pub(super) fn run_id(&self) -> RunId {
-        RunId::from(&self.run).key(self.key.clone())
+        let given = || RunId::from(&self.run).key(self.key.clone());
+        self.located.clone().unwrap_or_else(given)
     }
 
     /// Signals have none, because they end the runs that a full workflow waits for.

@@ -26,6 +26,9 @@ CREATE TABLE IF NOT EXISTS quorate_outbox (
     -- PostgreSQL would silently store bytes as hexadecimal text.
     CONSTRAINT binary_data_belongs_in_body_bytes
         CHECK (left(body, 2) <> chr(92) || 'x' OR substr(body, 3) !~ '^[0-9a-f]+$'),
+    -- Half a signal has no place in any order. A run is started by its id.
+    CONSTRAINT a_signal_has_both_run_and_event
+        CHECK ((coalesce(run, '') = '') = (coalesce(event, '') = '')),
     -- A few huge numbers could exceed what a read can return.
     CONSTRAINT headers_have_at_most_1_mib CHECK (octet_length(headers::text) <= 1048576),
     -- In other encodings, one such row would make every read fail.
@@ -56,7 +59,11 @@ CREATE CONSTRAINT TRIGGER quorate_outbox_notify AFTER INSERT ON quorate_outbox
 -- A row with another queue or key no longer waits with its old ones.
 CREATE OR REPLACE FUNCTION quorate_outbox_release() RETURNS trigger LANGUAGE plpgsql AS $release$
 BEGIN
-    NEW.list = 0; NEW.attempts = 0; NEW.error = NULL; NEW.retry_at = NULL;
+    NEW.retry_at = NULL;
+    -- A signal keeps its place among those of its run.
+    IF (NEW.queue = OLD.queue AND NEW.run = OLD.run AND NEW.run <> '') IS NOT TRUE THEN
+        NEW.list = 0; NEW.attempts = 0; NEW.error = NULL;
+    END IF;
     RETURN NEW;
 END
 $release$;

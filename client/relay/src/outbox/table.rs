@@ -7,12 +7,11 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use futures::future::try_join;
 use quorate_terms::limits::{BODY_BYTES_MAX, MESSAGE_KEY_BYTES_MAX};
 use tokio_postgres::types::{ToSql, Type};
 
 use super::locked::{ON_CONFLICT, SEQUENCE, is_unaffected};
-use super::row::{FRESH, HEADERS_JSON_MAX, List, Row, RowId};
+use super::row::{HEADERS_JSON_MAX, KEY_LISTS, List, Row, RowId};
 use crate::Error;
 use crate::postgres::Connection;
 
@@ -37,8 +36,8 @@ const TEXT_COLUMNS: [&str; 8] = [
     "content_type",
     "namespace",
 ];
-/// Changes when an operator gives a row another queue, key or run.
-const TARGET: &str = "hashtext((queue, key, run)::text)";
+/// Changes when an operator gives a row another queue, key or run. A signal follows only its run.
+const TARGET: &str = "hashtext((queue, run, CASE WHEN coalesce(run, '') = '' THEN key END)::text)";
 /// Makes the statement's commit durable. A deletion that a crash rolls back would publish its rows
 /// again.
 const SYNCHRONOUS: &str = "CASE current_setting('synchronous_commit')
@@ -86,7 +85,8 @@ impl Table<'_> {
         };
         let texts = TEXT_COLUMNS.map(bounded).join(", ");
         // The disjunction keeps the planner from a join, which could lose the order of the index.
-        let filter = match self.has_notes && matches!(wanted, [(FRESH, _)]) {
+        let is_mixed = wanted.iter().all(|(list, _)| !KEY_LISTS.contains(list));
+        let filter = match self.has_notes && is_mixed {
             true => format!("AND (list <> wanted OR {})", is_unaffected()),
             false => String::new(),
         };
@@ -142,16 +142,26 @@ impl Table<'_> {
             (&serials as _, Type::INT8_ARRAY),
             (&versions as _, Type::TEXT_ARRAY),
         ];
-        let ((), deleted) = try_join(
-            self.connection.script(BEGIN),
-            self.delete_free(&serials, "xmin::text = ANY($2)", &parameters),
-        )
-        .await?;
+        // Not pipelined: if BEGIN failed, the deletion would commit on its own.
+        self.connection.script(BEGIN).await?;
+        let deleted = self
+            .delete_free(&serials, "xmin::text = ANY($2)", &parameters)
+            .await?;
         if deleted < rows.len() {
             self.end_claim(false).await?;
             self.note_locked(&serials).await?;
         }
         Ok(deleted == rows.len())
+    }
+
+    /// Keeps the claim from timing out. It returns only if the claim is lost.
+    pub(super) async fn keep_claim(&self) -> Error {
+        loop {
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            if let Err(error) = self.connection.script("SELECT").await {
+                return error;
+            }
+        }
     }
 
     pub(super) async fn end_claim(&self, is_published: bool) -> Result<(), Error> {
@@ -360,6 +370,7 @@ fn decode(row: &tokio_postgres::Row) -> Result<Row, tokio_postgres::Error> {
         queue: text(4)?,
         key: text(5)?,
         run: text(6)?,
+        located: None,
         event: text(7)?,
         message_id: text(8)?,
         subject: text(9)?,

@@ -27,6 +27,8 @@ const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a partition that is down can delay a batch with a signal for it.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An estimate of the bytes that a message takes besides its body and headers.
+const ROW_OVERHEAD: usize = 1024;
 
 pub(super) struct Term<'a> {
     client: &'a Client,
@@ -111,6 +113,7 @@ impl<'a> Term<'a> {
     }
 
     async fn retry_page(&mut self, lists: Range<List>) -> Result<Page, Error> {
+        let is_of_keys = KEY_LISTS.contains(&lists.start);
         let heads = self.table.heads(lists).await?;
         let due = Vec::from_iter(heads.iter().filter(|head| head.is_due));
         let mut page = Page {
@@ -126,12 +129,15 @@ impl<'a> Term<'a> {
             true => (head.list, 1),
             false => (head.list, ROWS_MAX / due.len()),
         });
-        let rows = self.table.read(&Vec::from_iter(wanted)).await?;
+        let mut rows = self.table.read(&Vec::from_iter(wanted)).await?;
         // The size of the rows may have cut the page short.
         if let Some(row) = rows.last().filter(|row| row.list < last_due.list) {
             page.last = Some(row.list);
         }
-        let rows = self.table.without_locked(rows).await?;
+        // A queue's list has many keys, so its locked rows get notes instead.
+        if is_of_keys {
+            rows = self.table.without_locked(rows).await?;
+        }
         page.has_published = self.relay(rows).await?;
         Ok(page)
     }
@@ -191,7 +197,11 @@ impl<'a> Term<'a> {
         if !self.table.claim(&claimed).await? {
             return Ok(false);
         }
-        let published = self.marker.commit(all, &ids).await;
+        let published = tokio::select! {
+            biased;
+            published = self.marker.commit(all, &ids) => published,
+            error = self.table.keep_claim() => return Err(error),
+        };
         if published.is_ok() {
             self.metrics.published.inc_by(ids.len() as u64);
         }
@@ -208,12 +218,10 @@ impl<'a> Term<'a> {
         ) {
             return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
-        let limit = error
-            .details()
-            .and_then(|it| it.get("limit")?.parse::<usize>().ok());
-        let never_fits = error.reason() == Some(&Reason::QuotaReached)
-            && limit.is_some_and(|it| it <= row.body_size + row.headers_size);
-        if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
+        // What else the namespace stores may leave no space for such a row, however long it waits.
+        let quota = byte_quota(error).unwrap_or(usize::MAX);
+        let is_large = row.body_size + row.headers_size + ROW_OVERHEAD > quota / 2;
+        if !error.is_backpressure() && !error.retryable() || is_large || row.is_signal() {
             return batch.fail(row, Scope::Row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
@@ -264,10 +272,11 @@ async fn prepare(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
     if let Ok(Part::Signal(_)) = part {
         let client = client.with_timeout(LOCATE_TIMEOUT);
         let workflow = client.workflow_ref::<(), ()>(&row.queue);
-        if let Err(error) = Box::pin(workflow.locate(row.run_id())).await
-            && !is_refusal(&error)
-        {
-            part = Err(describe(&error));
+        // A finished run still accepts the repeat of a signal with an id.
+        match Box::pin(workflow.locate(row.run_id(), row.message_id.is_empty())).await {
+            Ok(run) => row.located = Some(run),
+            Err(error) if is_refusal(&error) => {}
+            Err(error) => part = Err(describe(&error)),
         }
     }
     (row, part)
@@ -283,6 +292,14 @@ fn is_refusal(error: &ClusterError) -> bool {
         ClusterError::Config(_) | ClusterError::Encode(_) => true,
         _ => false,
     }
+}
+
+/// The byte quota that has refused a request.
+fn byte_quota(error: &ClusterError) -> Option<usize> {
+    let details = error.details()?;
+    let is_of_bytes = details.get("what")?.contains("bytes");
+    let limit = details.get("limit")?.parse().ok();
+    limit.filter(|_| is_of_bytes && error.reason() == Some(&Reason::QuotaReached))
 }
 
 fn describe(error: &ClusterError) -> String {

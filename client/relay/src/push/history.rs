@@ -13,8 +13,6 @@ const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The most that a message waits if it is refused again and again while others succeed.
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
-/// How often refused messages are leased, unless a rate limit needs less.
-const LEASE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A message's partition and position.
 pub(super) type Place = (u32, u64);
@@ -41,8 +39,6 @@ pub(super) struct History {
     forgotten: BTreeMap<u32, u64>,
     /// Until then, messages that were refused before leave the requests to the others.
     pub(super) yield_until: Option<Instant>,
-    /// The time between two leases under the subscription's rate limit.
-    pub(super) pace: Duration,
     /// Since the last success.
     blamed: VecDeque<(String, Instant)>,
 }
@@ -101,19 +97,7 @@ impl History {
         let left = self.yield_until?.checked_duration_since(Instant::now())?;
         let times = self.postponed.get(id).map_or(0, |state| state.times);
         (!left.is_zero() && self.is_repeat(id, place))
-            .then(|| left.min(BACKOFF_MAX) + self.extra_wait(times))
-    }
-
-    /// How long a message waits beyond the pause. The refused ones leave half of the leases to
-    /// others.
-    pub(super) fn extra_wait(&self, times: u32) -> Duration {
-        let backoff = Duration::from_secs((1 << times.min(9)) - 1).min(BACKOFF_MAX);
-        let count = match self.forgotten.is_empty() {
-            true => self.postponed.len(),
-            false => POSTPONED_MAX,
-        };
-        let others = count.saturating_sub(1) as u32;
-        backoff.max(LEASE_INTERVAL.max(2 * self.pace) * others)
+            .then(|| left.min(BACKOFF_MAX) + backoff(times))
     }
 
     /// Whether the endpoint has accepted a request that began after its last refusal of a message.
@@ -138,6 +122,11 @@ impl History {
             .extend(has_space.then(|| (id.into(), Instant::now())));
         has_space
     }
+}
+
+/// How long a message waits beyond the pause, after so many refusals while others succeeded.
+pub(super) fn backoff(times: u32) -> Duration {
+    Duration::from_secs((1 << times.min(9)) - 1).min(BACKOFF_MAX)
 }
 
 #[cfg(test)]
@@ -171,18 +160,6 @@ mod tests {
         assert_eq!([1, count, count + 1].map(yields), [true, true, false]);
         tokio::time::advance(BACKOFF_MAX).await;
         assert_eq!([1, count].map(yields), [false, false]);
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn refused_messages_use_half_of_a_rate_limit() {
-        let mut history = History {
-            pace: Duration::from_secs(1),
-            ..History::default()
-        };
-        history.postpone("first".into(), (0, 1), 0, false);
-        assert_eq!(history.extra_wait(0), Duration::ZERO);
-        (0..30).for_each(|nth| history.postpone(nth.to_string(), (0, nth), 0, false));
-        assert_eq!(history.extra_wait(0), Duration::from_secs(60));
     }
 
     #[tokio::test(start_paused = true)]

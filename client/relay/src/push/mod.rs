@@ -6,11 +6,12 @@ mod history;
 mod pause;
 mod pusher;
 mod signature;
+mod slots;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::{Client, OnExhausted};
+use quorate_client::{Client, SubscriptionSettings};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -54,7 +55,7 @@ pub async fn run(
         "signed"
     };
     tracing::info!("pushing {} to {origin}, {signed}", settings.queue);
-    let pusher = Arc::new(Pusher::new(settings, monitor));
+    let pusher = Arc::new(Pusher::new(client, settings, monitor));
     tokio::select! {
         biased;
         ended = Box::pin(push(client, &pusher, stop)) => ended,
@@ -68,13 +69,10 @@ async fn push(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let settings = &pusher.settings;
-    let Some(blocks) = stop
-        .run_until_cancelled(blocks_on_failure(client, settings))
-        .await
-    else {
+    let checked = stop.run_until_cancelled(check_subscription(client, settings));
+    if checked.await.transpose()?.is_none() {
         return Ok(());
-    };
-    let blocks = blocks?;
+    }
     let worker = client
         .raw_queue(&settings.queue)
         .worker()
@@ -84,31 +82,39 @@ async fn push(
         // Rate limits count leases, so each request must follow its lease at once.
         .prefetch(0)
         .grace(settings.endpoint.timeout + GRACE_MARGIN);
-    let handler = |job| pusher.clone().handle(job, blocks, stop.clone());
+    let handler = |job| pusher.clone().handle(job, stop.clone());
     Ok(worker.run_until(stop.cancelled(), handler).await?)
 }
 
-/// Whether a message that fails for good must hold up later ones. Waits for the cluster.
-async fn blocks_on_failure(client: &Client, settings: &Settings) -> Result<bool, Error> {
+/// The defaults if the subscription is missing, which the worker reports.
+async fn subscription_settings(
+    partition: &Client,
+    settings: &Settings,
+) -> Result<SubscriptionSettings, Error> {
+    let subscriptions = partition.subscriptions(&settings.queue);
+    let all = Box::pin(subscriptions.list()).await?;
+    let own = all.into_iter().find(|it| it.name == settings.subscription);
+    Ok(own.map(|it| it.settings).unwrap_or_default())
+}
+
+/// Refuses a subscription that could lose messages. Waits for the cluster.
+async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
     // All partitions have the same settings, and the others may be down.
-    let subscriptions = client.partition(0).subscriptions(&settings.queue);
-    let all = loop {
-        match Box::pin(subscriptions.list()).await.map_err(Error::from) {
+    let first = client.partition(0);
+    let own = loop {
+        match subscription_settings(&first, settings).await {
             Err(error) if error.is_transient() => tracing::warn!("{error}; retrying"),
             other => break other?,
         }
         sleep(READINESS_INTERVAL).await;
     };
-    // The worker reports a missing subscription.
-    let own = all.into_iter().find(|it| it.name == settings.subscription);
-    let own = own.map(|it| it.settings).unwrap_or_default();
     if own.auto_ack {
         return Err(Error::Config(
             "the subscription acknowledges on delivery, so an outage would lose its messages"
                 .into(),
         ));
     }
-    Ok(own.on_exhausted == Some(OnExhausted::Block))
+    Ok(())
 }
 
 /// Follows the subscription's rate limit. The command is ready while the cluster answers.
@@ -119,9 +125,8 @@ async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -
     loop {
         let options = Box::pin(subscriptions.options()).await;
         if let Ok(all) = &options {
-            let own = all.get(&settings.subscription);
-            let pace = own.and_then(|it| it.rate_period.checked_div(it.rate));
-            pusher.set_pace(pace.unwrap_or_default());
+            let own = all.get(&settings.subscription).cloned();
+            pusher.slots.lock().follow(&own.unwrap_or_default());
         }
         let failure = options.err().map(Error::from);
         monitor.report(

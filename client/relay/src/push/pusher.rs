@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use quorate_client::{Handled, Job, Outcome};
+use quorate_client::{Client, Handled, Job, OnExhausted, Outcome};
 use quorate_terms::limits::RESULT_BYTES_MAX;
 use quorate_terms::workflows::STEP_HEADER;
 use reqwest::StatusCode;
@@ -17,8 +17,9 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Reply;
-use super::history::{History, Place, Postponed};
+use super::history::{History, Place, Postponed, backoff};
 use super::pause::{LONGEST, Pause};
+use super::slots::Slots;
 use super::{Settings, headers};
 use crate::Monitor;
 
@@ -28,6 +29,8 @@ const TURN: Duration = Duration::from_secs(1);
 
 pub(super) struct Pusher {
     pub(super) settings: Settings,
+    pub(super) slots: Mutex<Slots>,
+    client: Client,
     pause: Mutex<Pause>,
     history: Mutex<History>,
     requests: Family<[(&'static str, &'static str); 1], Counter>,
@@ -35,9 +38,11 @@ pub(super) struct Pusher {
 }
 
 impl Pusher {
-    pub(super) fn new(settings: Settings, monitor: &Monitor) -> Self {
+    pub(super) fn new(client: &Client, settings: Settings, monitor: &Monitor) -> Self {
         Self {
             settings,
+            slots: Mutex::default(),
+            client: client.clone(),
             pause: Pause::new().into(),
             history: Mutex::default(),
             requests: monitor.register("push_requests", "Requests, by what became of the message"),
@@ -51,7 +56,6 @@ impl Pusher {
     pub(super) async fn handle(
         self: Arc<Self>,
         job: Job<Bytes>,
-        blocks: bool,
         stop: CancellationToken,
     ) -> Handled {
         let id = headers::webhook_id(&job);
@@ -59,7 +63,7 @@ impl Pusher {
         let paused_until = self.pause.lock().until();
         let yielded = self.history.lock().try_yield(&id, place);
         if let Some(wait) = yielded {
-            return Outcome::snooze(wait).into();
+            return self.snooze(&job, wait);
         }
         if let Some(until) = paused_until {
             // Other commands get their turn during a long pause. Detaching instead could delete a
@@ -77,16 +81,14 @@ impl Pusher {
                 self.history.lock().succeeded(sent);
                 match Box::pin(accept(&job, &body, is_text)).await {
                     Ok(handled) => ("acknowledged", handled),
-                    Err(reason) => park(reason),
+                    Err(reason) => Box::pin(self.give_up(&job, reason)).await,
                 }
             }
             Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
             Reply::Declined(reason) if is_step(&job) => ("declined", job.fail(&reason).into()),
-            // Only its last attempt parks a message in its place.
-            Reply::Declined(reason) | Reply::Rejected(reason, _) if blocks => {
-                ("retried", Handled::Fail(reason))
+            Reply::Declined(reason) | Reply::Rejected(reason, _) => {
+                Box::pin(self.give_up(&job, reason)).await
             }
-            Reply::Declined(reason) | Reply::Rejected(reason, _) => park(reason),
             Reply::Truncated(reason) => ("retried", Handled::Fail(reason)),
             Reply::Failed(reason, after) => {
                 tracing::warn!("the request has failed: {reason}");
@@ -104,7 +106,10 @@ impl Pusher {
                     let paused_until = self.pause.lock().until();
                     self.history.lock().yield_until = paused_until.map(|until| until + TURN);
                 }
-                return Outcome::snooze(wait).into();
+                return match reply {
+                    Reply::Unreachable(_) => Outcome::snooze(wait).into(),
+                    _ => self.snooze(&job, wait),
+                };
             }
         };
         self.pause.lock().reset();
@@ -123,8 +128,20 @@ impl Pusher {
             && self.settings.endpoint.probe().await.is_some_and(is_served)
     }
 
-    pub(super) fn set_pace(&self, pace: Duration) {
-        self.history.lock().pace = pace;
+    fn snooze(&self, job: &Job<Bytes>, wait: Duration) -> Handled {
+        Outcome::snooze(wait + self.slots.lock().reserve(&job.meta)).into()
+    }
+
+    /// Parks a message. If it must hold up later ones, only its last attempt parks it in its place.
+    async fn give_up(&self, job: &Job<Bytes>, reason: String) -> (&'static str, Handled) {
+        // The setting may have changed since the command started.
+        let partition = self.client.partition(place_of(job).0);
+        let current = super::subscription_settings(&partition, &self.settings).await;
+        if !current.is_ok_and(|it| it.on_exhausted != Some(OnExhausted::Block)) {
+            return ("retried", Handled::Fail(reason));
+        }
+        tracing::warn!("the message is parked: {reason}");
+        ("parked", Outcome::park(reason).into())
     }
 
     fn count(&self, outcome: &'static str) {
@@ -191,7 +208,7 @@ impl Pusher {
             .times
             .saturating_add((is_singled_out || before.times > 0).into());
         history.postpone(id, place, times, is_suspect);
-        wait + history.extra_wait(times)
+        wait + backoff(times)
     }
 }
 
@@ -201,11 +218,6 @@ fn place_of(job: &Job<Bytes>) -> Place {
 
 fn is_step(job: &Job<Bytes>) -> bool {
     job.meta.header(STEP_HEADER).is_some()
-}
-
-fn park(reason: String) -> (&'static str, Handled) {
-    tracing::warn!("the message is parked: {reason}");
-    ("parked", Outcome::park(reason).into())
 }
 
 /// Acknowledges a message with the response as its result, or says why it must be parked.
