@@ -142,7 +142,8 @@ class Builder:
     def values(self, path: Path, count: int) -> list[Any]:
         names = self.value_of(path)
         if not isinstance(names, Names):
-            return [names]
+            # An array of numbers that is filled beside the target may have no value of its own.
+            return [0 if names is None else names]
         if self.target[-1] in path:
             return [names.missing(0)] if self.shape is Shape.MISSING else names.distinct(count)
         # The nearest array above the target, or else the request.

@@ -43,7 +43,7 @@ class Database:
     def sql(self, statement: str, parameters: Sequence[object] | None = None) -> list[tuple[Any, ...]]:
         with self.connect(autocommit=True) as connection:
             cursor = connection.execute(statement.encode(), parameters)
-            return cursor.fetchall() if (cursor.statusmessage or "").startswith("SELECT") else []
+            return cursor.fetchall() if cursor.description is not None else []
 
     def insert(self, queue: str, **columns: object) -> None:
         names, places = ", ".join(["queue", *columns]), ", ".join(["%s"] * (len(columns) + 1))
