@@ -92,7 +92,9 @@ impl Replay {
         self.unchecked = 0;
         self.scans += 1;
         let at = log.get(index).map_or(Duration::ZERO, |entry| entry.at);
-        if let Err(problem) = check::check(&self.store) {
+        let checked = check::check(&self.store);
+        if let Err(problem) = checked.and_then(|()| check::check_ownership(&self.store, self.scans))
+        {
             report.safety(
                 "P10",
                 INVARIANT,

@@ -8,6 +8,7 @@ mod messages;
 mod namespaces;
 mod options;
 mod outbox;
+mod ownership;
 mod producers;
 mod retain;
 mod routes;
@@ -26,11 +27,21 @@ use std::collections::BTreeSet;
 use crate::store::Read;
 use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
+pub use ownership::check_ownership;
 use view::{View, ensure, failed, scan};
 
 /// Returns the first violated invariant, if any. Call it only between entries, when all deliverable
 /// messages have been leased.
 pub fn check(store: &impl Read) -> Result<(), String> {
+    check_rows(store)?;
+    let digest = crate::read::digest(store).map_err(failed)?;
+    let recount = crate::digest::recount(store).map_err(failed)?;
+    ensure(digest == recount, || {
+        format!("the stored state checksum is {digest:02x?}, but the records give {recount:02x?}")
+    })
+}
+
+fn check_rows(store: &impl Read) -> Result<(), String> {
     let mut view = View::read(store)?;
     for (id, queue) in view.queues.clone() {
         messages::check(store, &mut view, id, &queue)?;
@@ -63,12 +74,7 @@ pub fn check(store: &impl Read) -> Result<(), String> {
         view.expected
             .insert(key::deadline_job(job.due_ms, id).to_vec());
     }
-    check_indexes(store, &view)?;
-    let digest = crate::read::digest(store).map_err(failed)?;
-    let recount = crate::digest::recount(store).map_err(failed)?;
-    ensure(digest == recount, || {
-        format!("the stored state checksum is {digest:02x?}, but the records give {recount:02x?}")
-    })
+    check_indexes(store, &view)
 }
 
 /// Checks that the index tables hold the expected rows, plus only rows that a sweep or tick has yet

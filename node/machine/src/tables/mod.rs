@@ -18,6 +18,7 @@ mod limits;
 mod log;
 mod namespace;
 mod outbox;
+pub mod ownership;
 mod receipt;
 pub(crate) mod row;
 mod status;
@@ -35,7 +36,7 @@ pub use outbox::Blocked;
 pub use trace::EventKind;
 
 /// The tables. The number is the first byte of the key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(u8)]
 pub enum Table {
     /// Single rows. Key: 1 = replicated time (u64, ms); 2 = counters for ids (`row::Ids`); 3 = the
@@ -44,7 +45,7 @@ pub enum Table {
     /// are besides `default` (`row::Namespaces`), absent until the first such namespace is created;
     /// 7 = the key of the subscription that the next tick scans first, absent if the tick starts
     /// with the first subscription that has messages to scan; 8 = `catalogue::Progress` and 9 =
-    /// `command::Layout`, both absent until the cluster has a catalogue.
+    /// `command::Layout`, both absent until the cluster has a catalogue or a number of voters.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,

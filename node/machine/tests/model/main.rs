@@ -389,6 +389,7 @@ impl Machine {
         compare::sent(&self.store, &applied, naive)?;
         compare::reads(&self.store, naive)?;
         check::check(&self.store)?;
+        check::check_ownership(&self.store, self.store.len() as u64)?;
         if read::digest(&self.store).ok() != digest::recount(&self.store).ok() {
             return Err("the digest is not that of the rows".into());
         }

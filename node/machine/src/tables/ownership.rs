@@ -1,0 +1,115 @@
+//! Says to which namespace each row belongs, and so which rows go with it to another shard.
+
+use bytes::Bytes;
+
+use super::key::{self, Due};
+use super::row::{self, Consumer, Job, Producer, StoredParcel, Unsent};
+use super::{Key, Table};
+use crate::command::StepOutcome;
+use crate::store::{Read, StoreError};
+
+/// What a row belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RowOwner {
+    /// The shard: its time and counters, its copy of the catalogue, and its audit records.
+    Shard,
+    /// The namespace or partition with this id.
+    Namespace(u32),
+    /// The row only awaits a sweep, and no longer names its namespace. It suits any shard.
+    Any,
+}
+
+/// Finds the owner of a row of `store`.
+///
+/// # Errors
+/// The row cannot be decoded, or the store fails.
+pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
+    use Table as T;
+    let table = Table::try_from(i32::from(u8::from_be_bytes(field(key, 0)?)));
+    let of_value = |namespace| Ok(RowOwner::Namespace(namespace));
+    match table.map_err(|_| unknown(key))? {
+        T::Meta | T::NamespaceTombstone | T::Act => Ok(RowOwner::Shard),
+        T::User | T::Caller | T::Heir | T::Placement => Ok(RowOwner::Shard),
+        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => at(key, 1),
+        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => at(key, 1),
+        T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => at(key, 1),
+        T::MessageId | T::Latest | T::LatestIn | T::Trace => at(key, 1),
+        T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => at(key, 1),
+        T::SubConsumer | T::Waiting | T::Held | T::Failures | T::Status => at(key, 1),
+        T::Run | T::ReadyRun | T::ParkedRun => at(key, 1),
+        T::Lane | T::Queued | T::Next | T::ParkedLane => at(key, 1),
+        T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => at(key, 1),
+        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => at(key, 1),
+        T::Transit | T::TransitOrder | T::Tagged | T::Onward => at(key, 1),
+        T::Relayed | T::Passed | T::Avoided => at(key, 1),
+        T::Journal | T::JournalEntry | T::ReturnAddress => at(key, 1),
+        T::FinishedId | T::FinishedRun => at(key, 1),
+        T::BindingCount => at(key, 2),
+        T::NamespaceName => at(&value, 0),
+        T::Parcel => at(&row::decode::<StoredParcel>(key, value)?.outbox, 1),
+        T::Consumer => of_value(row::decode::<Consumer>(key, value)?.namespace),
+        T::Producer => of_value(row::decode::<Producer>(key, value)?.namespace),
+        T::Job => of_value(row::decode::<Job>(key, value)?.namespace),
+        T::Pending => of_value(row::decode::<Unsent>(key, value)?.namespace),
+        T::ProducerRun | T::Receipt => of_producer(store, key, 1),
+        T::Deadline => of_timer(store, key),
+        T::Garbage => of_garbage(key, value),
+    }
+}
+
+fn of_timer(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
+    /// Where the fields after the time and the kind begin.
+    const FIELDS: usize = 10;
+    match key::deadline(key)?.1.ok_or_else(|| unknown(key))? {
+        Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => at(key, FIELDS),
+        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => at(key, FIELDS),
+        Due::Status | Due::Refill => at(key, FIELDS + 1),
+        Due::Outbox => at(&key::of_deadline_outbox(key)?.1, 1),
+        Due::IdleProducer => of_producer(store, key, FIELDS),
+        Due::Job => {
+            let job = key::job(u64::from_be_bytes(field(key, FIELDS)?));
+            of_row(store, &job)
+        }
+    }
+}
+
+/// The kinds are listed at [`Table::Garbage`].
+fn of_garbage(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
+    match key.get(1) {
+        _ if *key == *key::unmeasured_logs() => Ok(RowOwner::Any),
+        Some(2) => Ok(RowOwner::Any),
+        Some(0 | 1 | 3..=7 | 9..=13 | 15 | 16 | 18) => at(key, 2),
+        Some(8) => at(key, 3),
+        Some(14) => row::decode(key, value).map(|it: Unsent| RowOwner::Namespace(it.namespace)),
+        Some(17) => {
+            row::decode(key, value).map(|it: StepOutcome| RowOwner::Namespace(it.namespace))
+        }
+        _ => Err(unknown(key)),
+    }
+}
+
+/// The owner of the producer whose id is at `offset`.
+fn of_producer(store: &impl Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
+    let producer = u64::from_be_bytes(field(key, offset)?);
+    of_row(store, &key::producer(producer))
+}
+
+/// The owner of another row, which may have been deleted.
+fn of_row(store: &impl Read, key: &Key) -> Result<RowOwner, StoreError> {
+    let found = store.get(key)?;
+    found.map_or(Ok(RowOwner::Any), |value| owner_of(store, key, value))
+}
+
+/// The namespace whose id is at `offset`.
+fn at(bytes: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
+    field(bytes, offset).map(|id| RowOwner::Namespace(u32::from_be_bytes(id)))
+}
+
+fn field<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], StoreError> {
+    let found = bytes.get(offset..).and_then(<[u8]>::first_chunk);
+    found.copied().ok_or_else(|| unknown(bytes))
+}
+
+fn unknown(key: &[u8]) -> StoreError {
+    StoreError(format!("cannot find the owner of the row {key:02x?}"))
+}
