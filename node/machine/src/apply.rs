@@ -1,5 +1,6 @@
 //! Applies one Raft log entry to the queue state. It runs the entry's commands in order, then
-//! forwards dead letters and the outcomes of steps, then hands deliverable messages to consumers.
+//! forwards dead letters and the outcomes of workflow steps, then hands deliverable messages to
+//! consumers.
 
 use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
@@ -35,8 +36,8 @@ pub struct Applied {
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// The steps that were rolled back, each with the index of its command. They are reported
-    /// because the command's refusal can depend on them.
+    /// The background work that was rolled back, each step with the index of its command. It is
+    /// reported because the command's refusal can depend on it.
     pub undone: Vec<(usize, Step)>,
     /// The number of rows read and written. A long row counts as several.
     pub rows: u64,

@@ -12,7 +12,7 @@ const STEP_BYTES: usize = 256 << 10;
 /// The metadata that every node and shard needs. Nodes exchange it in this encoding.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Catalogue {
-    /// Grows with every change. 0: the cluster has never had a data shard or a data node.
+    /// Grows with every change. 0 means that the cluster has never had a data shard or a data node.
     #[prost(uint64, tag = "1")]
     pub revision: u64,
     /// Nodes and shards.
@@ -21,7 +21,7 @@ pub struct Catalogue {
     /// Sorted by name.
     #[prost(message, repeated, tag = "3")]
     pub users: Vec<UserCopy>,
-    /// Sorted by id.
+    /// The users who inherited deleted users' topology, sorted by the deleted user's id.
     #[prost(message, repeated, tag = "4")]
     pub heirs: Vec<HeirCopy>,
     /// Sorted by name. Namespaces that are not listed are in shard 0.
@@ -125,8 +125,8 @@ impl Catalogue {
         all
     }
 
-    /// The records in which `copy` differs from this catalogue. Heirs of deleted users come first,
-    /// so that no exchange or binding lacks an owner between two steps.
+    /// The records in which `copy` differs from this catalogue. Records that name a deleted user's
+    /// heir come first, so that no exchange or binding lacks an owner between two sync steps.
     fn differences(&self, copy: &Self) -> impl Iterator<Item = Record> {
         let has_heir = |heir: &HeirCopy| {
             copy.heirs

@@ -29,7 +29,7 @@ pub(crate) struct Digested<'a, S> {
     /// Caches whether the garbage table is empty, as it usually is. That saves a lookup for each
     /// kind of pending work. `None` until the first lookup.
     garbage_empty: Cell<Option<bool>>,
-    /// The sum at [`Digested::begin`], while writes can be rolled back.
+    /// The digest as of [`Digested::begin`]. Set only while writes can be rolled back.
     sum_before: Option<u128>,
     undo: Undo,
 }

@@ -29,7 +29,8 @@ pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
 /// The maximum number of missing children to report.
 const MISSING_MAX: usize = 10;
 
-/// Whether the message being published belongs to a fan-in or an event.
+/// Whether the message being published belongs to a fan-in or an event, and so which limits it is
+/// exempt from.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Joining {
     No,
@@ -108,8 +109,8 @@ pub(crate) struct Continuation {
     pub(crate) queue: String,
     /// The encoded message, in Base64.
     message: String,
-    /// When the state machine publishes the message; 0 if the message is a timer that falls due by
-    /// itself.
+    /// When the state machine publishes the message; 0 if the message is already stored as a
+    /// delayed message, which becomes due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
     /// The partition that has the record, as `namespace@partition`. It is stored here because a
@@ -244,7 +245,7 @@ impl Record {
             )
     }
 
-    /// Whether the record is kept when one transaction both deletes it and reports a child or a
+    /// Whether the record survives a transaction that deletes it and also reports a child or a
     /// signal for it. Without the record, late children would restart the fan-in.
     pub(crate) fn is_spared(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
@@ -316,7 +317,7 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
     })
 }
 
-/// Whether a write replaces another value with an incomplete fan-in.
+/// Whether a KV write turns an existing value into an incomplete fan-in.
 pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
     let is_open =
         |value| serde_json::from_slice(value).is_ok_and(|it: Record| it.open_children().is_some());

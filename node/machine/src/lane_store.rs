@@ -37,7 +37,7 @@ struct Page {
 }
 
 impl LaneStore {
-    /// The encoded lane, as the last entry left it.
+    /// The encoded lane, without the current entry's changes.
     pub(crate) fn get(
         &mut self,
         store: &impl Read,
@@ -84,7 +84,7 @@ impl LaneStore {
         Ok(page)
     }
 
-    /// Forgets a subscription whose rows may be deleted.
+    /// Drops the cached pages of a subscription whose rows may be deleted.
     pub(crate) fn forget(&mut self, sub: SubId) {
         self.has_singles.remove(&sub);
         self.pages.retain(|bound, _| bound.sub != sub);

@@ -48,11 +48,12 @@ pub const TRACE_READ_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Every this many bytes of a row count as one more row against the work budget.
 pub const LONG_ROW_BYTES: usize = 4096;
 
-/// A run without unread signals accepts one of this size beyond the byte quota.
+/// A workflow run without unread signals accepts one signal of up to this size, even if that
+/// exceeds the byte quota.
 pub const SIGNAL_RESERVE_BYTES: u64 = 4096;
 
-/// Once an entry has copied this many bytes of a namespace's inputs into journals, it postpones
-/// further commands for its runs.
+/// Once an entry has copied this many bytes of a namespace's workflow inputs into journals, it
+/// postpones further commands for that namespace's runs.
 pub const ENTRY_INPUT_BYTES: u64 = 8 << 20;
 
 /// Rows that a tick may always touch to garbage-collect deleted queues, regardless of other work.
@@ -70,8 +71,8 @@ pub const PENDING_COPIES_MAX: u64 = 100_000;
 /// A queue with this many bytes of pending copies refuses publishes.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
-/// The maximum copies of a namespace's publishes that wait for their first attempt. Further large
-/// fan-outs are refused.
+/// Maximum number of a namespace's routed message copies that wait for their first delivery
+/// attempt. Further large fan-outs are refused.
 pub const FAN_OUT_PENDING_MAX: u64 = 1_000_000;
 /// Rows that routing the messages of one transaction may touch: enough for [`FAN_OUT_MAX`] queues.
 pub const ROUTING_ROWS_MAX: u64 = 2 * COMMAND_ROWS_MAX;
@@ -99,7 +100,7 @@ pub const DELETION_RETRY_MS: u64 = 1000;
 /// owners.
 pub const TOPOLOGY_OVERHEAD_BYTES: u64 = 128;
 
-/// The maximum owners that a binding or dead-letter exchange remembers.
+/// Maximum number of users recorded as owners of one binding or dead-letter exchange.
 pub const OWNERS_MAX: usize = 8;
 
 /// Rows that an entry may always touch to assign messages, regardless of other work.
@@ -163,7 +164,8 @@ pub const APPENDER_BYTES: u64 = 256;
 /// A namespace at its byte quota can still begin transactions while its producers use less than
 /// this.
 pub const APPENDERS_RESERVE_BYTES: u64 = 256 * APPENDER_BYTES;
-/// A namespace at its byte quota still records this much of failure reasons and progress.
+/// Bytes of failure reasons and progress reports that a namespace may store even when it is at its
+/// byte quota.
 pub const FAILURES_RESERVE_BYTES: u64 = 1 << 20;
 /// The number of keys by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
@@ -171,7 +173,8 @@ pub const KV_RESERVE_KEYS: u64 = 16_384;
 /// The number of bytes by which [`QuotaUse::Reserve`](crate::command::QuotaUse) may exceed the KV
 /// quota.
 pub const KV_RESERVE_BYTES: u64 = 4 << 20;
-/// The longest that compaction leaves a new record alone when its namespace is near its byte quota.
+/// Maximum time for which a new record is exempt from compaction when its namespace is near its
+/// byte quota.
 pub const SPARED_NEAR_QUOTA_MS: u64 = 10_000;
 /// By how much forwarded copies of a compacted log's messages may exceed the byte quota, on top of
 /// the bytes that compaction is about to free.
@@ -183,8 +186,8 @@ pub const TOMBSTONES_RESERVE_BYTES: u64 = 1 << 20;
 pub const JOINS_RESERVE_BYTES: u64 = 1 << 20;
 /// For this long after a data loss, a new queue starts above all earlier offsets instead of at 0.
 pub const LOST_OFFSETS_MS: u64 = 24 * 3_600_000;
-/// How often to recheck a log whose next chunk has an event time in the future, or is spared by
-/// compaction.
+/// How often to recheck a log whose next chunk has an event time in the future, or is too new to be
+/// compacted.
 pub const RETAIN_RECHECK_MS: u64 = 60_000;
 /// How many of a producer's latest batches a partition remembers, to recognize retries.
 pub const APPENDER_BATCHES: usize = 5;
@@ -195,7 +198,8 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
 /// Messages without a key avoid a partition whose outbox has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
-/// The maximum parcels in one query about where they were relayed next.
+/// Maximum number of parcels in one query that asks whether their messages are still in transit to
+/// further partitions.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
 /// The extra delay on a waiter's timer if its message belongs to another partition. It lets the
 /// timeout replace the timer before the timer falls due.
@@ -203,8 +207,8 @@ pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
 /// How long a waiter's timeout is postponed if a subscription has not scanned the waiter's timer
 /// yet.
 pub const JOIN_RETRY_MS: u64 = 20;
-/// The maximum waiters' timers that one attempt to set a queue's limits removes from the queue. A
-/// timer counts once for each subscription.
+/// Maximum number of event timers (delayed messages) removed from a queue in one attempt to set its
+/// limits. A timer counts once for each subscription.
 pub const TIMERS_WITHDRAWN_MAX: usize = 256;
 /// If a new `latest` subscription takes longer than this to reach a partition, it starts there at
 /// its creation time instead.
@@ -220,9 +224,11 @@ pub const JOURNAL_BYTES_MAX: u64 = 1 << 30;
 pub const JOURNAL_BYTES_MIN: u64 = 64 << 10;
 /// The shortest time for which finished runs can be kept.
 pub const KEEP_RUNS_MS_MIN: u64 = 1000;
-/// The messages and keys that a workflow's steps store may reach twice the byte quota, plus this.
+/// Messages and KV keys written by workflow steps may use up to twice the byte quota, plus this
+/// many bytes.
 pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
 /// Rows that an entry may always touch to deliver outcomes and clean up journals.
 pub const WORKFLOW_ROWS_MIN: u64 = 1024;
-/// The maximum runs that one step of a discard ends. Each may copy its input to its journal.
+/// Maximum number of workflow runs that a discard job ends at a time. Ending one may copy its input
+/// to its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;

@@ -80,8 +80,8 @@ pub(crate) fn draining_allowance<S: Store>(
             .iter()
             .any(|one| one.queue.is_empty() || one.queue == EXCHANGES)
     };
-    // A fan-in or event can add a message without quota, whose bytes the next step may turn into
-    // keys. That loop must end once keys and records alone fill the quota.
+    // A fan-in or event can add a message without a quota check, and the next transaction may turn
+    // those bytes into KV keys. Stop that cycle once keys and records alone fill the quota.
     let lasting = stored
         .saturating_sub(counts.bytes)
         .saturating_sub(counts.pinned_bytes)

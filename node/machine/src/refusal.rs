@@ -459,7 +459,8 @@ fn describe_version(version: u64) -> String {
     }
 }
 
-/// The wording of a limit for people. Clients still receive `what` unchanged in the error details.
+/// Rewords the name of a limit for error messages. Clients still receive `what` unchanged in the
+/// error details.
 fn plain_limit(what: &str) -> &str {
     if what.starts_with("rows that a transaction") {
         "stored records accessed by one transaction; split it into smaller transactions"

@@ -73,12 +73,13 @@ pub enum Reply {
         /// others.
         onward: Option<Span>,
     },
-    /// The reply to a [`crate::command::Relay`] that overtakes, or whose source does not know of
-    /// the last one that did.
+    /// The reply to a [`crate::command::Relay`] that delivers parcels out of order, or whose source
+    /// has not learned the result of the last such relay.
     Overtaken {
         /// The partition has everything below this number.
         next: u64,
-        /// It also has these parcels. The source must trim them before its next relay.
+        /// Parcels that the partition has also received, out of order. The source must delete them
+        /// before its next relay.
         numbers: Vec<u64>,
     },
     /// The reply to [`crate::command::Transact`].
@@ -200,16 +201,16 @@ pub struct Transacted {
     /// The result of each of its joins.
     #[prost(enumeration = "crate::command::JoinOutcome", repeated, tag = "8")]
     pub outcomes: Vec<i32>,
-    /// Set if the transaction has a record.
+    /// Set if the transaction has a `Record` for a workflow run's journal.
     #[prost(message, optional, tag = "9")]
     pub journaled: Option<Journaled>,
 }
 
-/// Where the entries of a [`Record`](crate::command::Record) went.
+/// Where in the journal the entries of a [`Record`](crate::command::Record) were appended.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Journaled {
-    /// The number of the first entry. Any lower number that the worker has not seen belongs to an
-    /// entry from elsewhere.
+    /// The number of the first appended entry. Any lower number that the worker has not seen
+    /// belongs to an entry that it did not write, such as a signal.
     #[prost(uint64, tag = "1")]
     pub first: u64,
     /// The time of the entries.
@@ -220,7 +221,7 @@ pub struct Journaled {
     pub replays: bool,
 }
 
-/// The numbers that a shard gave to messages for other partitions.
+/// A range of relay numbers, which a shard assigns to messages for other partitions.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Span {
     /// The lowest number.
@@ -242,7 +243,7 @@ impl Span {
     }
 }
 
-/// Where messages went.
+/// The queue and positions at which a transaction stored one batch.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Placed {
     /// Name of the queue.

@@ -81,7 +81,7 @@ pub(crate) fn take<S: Store>(
     Ok(begin)
 }
 
-/// Where a name without a tombstone starts.
+/// The first position and token of a new queue whose name has no tombstone.
 fn floor(counters: &Namespace) -> Tombstone {
     let next_position = counters.floor_position.max(1);
     let next_token = counters.floor_token.max(1);

@@ -53,7 +53,7 @@ impl Placing {
     }
 }
 
-/// What an entry has put in transit.
+/// Tracks the parcels that an entry has added to outboxes for other partitions.
 #[derive(Default)]
 pub(crate) struct Sent {
     /// The relay numbers that the current command has used.
@@ -120,7 +120,8 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // Starts that wait must leave space for what ends runs.
+    // Child runs, signals and commands get a higher limit, so that an outbox full of waiting starts
+    // still accepts the messages that let runs finish.
     let quarters = match address.map(Address::kind) {
         None => 4,
         Some(AddressKind::Step) => 5,

@@ -48,10 +48,10 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) receipts: Receipts,
     /// The tenants whose rows in `Table::Unthrottled` may be out of date.
     pub(crate) tenants: BTreeSet<(SubId, u64)>,
-    /// Rows that transactions through exchanges have touched, by namespace.
+    /// The rows touched by transactions that publish through exchanges, per namespace.
     pub(crate) routed: BTreeMap<u32, u64>,
-    /// The size of the inputs that were copied into new journals, also by refused transactions, by
-    /// namespace. Its partitions count together.
+    /// The bytes of workflow inputs copied into new journals, per namespace, including those of
+    /// refused transactions. A namespace's partitions count together.
     pub(crate) copied_inputs: BTreeMap<String, u64>,
     pub(crate) placing: Placing,
     pub(crate) joining: Joining,
@@ -334,7 +334,8 @@ impl<'a, S: Store> Tx<'a, S> {
             .collect()
     }
 
-    /// How many queues get a routed message in the entry that routes it.
+    /// How many target queues get their copy of a routed message in the entry that routes it. The
+    /// others get theirs in later entries.
     pub(crate) fn copies_at_once(&self) -> usize {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
@@ -360,7 +361,7 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.numbers_from()?.max(self.queue(queue)?.next_position))
     }
 
-    /// Sets a row that is not kept decoded.
+    /// Encodes and writes a row directly, bypassing the caches of decoded rows.
     pub(crate) fn put_message(&mut self, key: &Key, row: &impl Message) -> Result<(), StoreError> {
         self.rows.put(key, row.encode_to_vec().into())
     }

@@ -39,9 +39,9 @@ pub enum Kind {
     /// The consumer `first` of a deleted subscription was ended: by the deletion itself, or by a
     /// tick before any deadline.
     Ended,
-    /// The consumer `first` lost its leases from before a seek or purge up to the position `end`,
-    /// and was migrated if no such lease was left. Done by the seek or purge itself, or by a tick
-    /// before any deadline.
+    /// The consumer `first` lost the leases that it held before a seek or purge, up to the position
+    /// `end`. If no such lease was left, it moved to the subscription's new id. Done by the seek or
+    /// purge itself, or by a tick before any deadline.
     Followed,
     /// Leases end.
     Lease,

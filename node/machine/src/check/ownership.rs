@@ -1,4 +1,4 @@
-//! Checks that a namespace's rows are all that it needs, and that nothing else needs them.
+//! Checks that namespaces are self-contained: none depends on the rows of another.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use crate::store::{Read, Store as _};
 use crate::tables::ownership::{RowOwner, owner_of};
 use crate::tables::{Table, key};
 
-/// Divides the state between one namespace and all others, and checks the invariants of both
-/// parts. `turn` selects the namespace.
+/// Divides the state between one namespace and all others, and checks the invariants of both parts.
+/// `turn` selects which namespace is split off.
 pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     let mut rows = Vec::new();
     let mut from = key::all(Table::Meta).to_vec();
@@ -24,14 +24,14 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     let Some(chosen) = namespaces.iter().nth(nth as usize) else {
         return Ok(());
     };
-    // With one namespace, its part is the whole state.
+    // With only one namespace there is nothing to divide.
     for (is_chosen, what) in [(false, "without"), (true, "with only")] {
         if is_chosen && namespaces.len() == 1 {
             break;
         }
         let mut part = MemoryStore::default();
         for (owner, key, value) in &rows {
-            // The names stay, because a row of the shard counts them.
+            // Keep namespace names in both parts, because a shard-wide counter includes them.
             let is_common = !namespaces.contains(owner) || key[0] == Table::NamespaceName as u8;
             if is_common || (owner == chosen) == is_chosen {
                 part.put(key, value.clone()).map_err(failed)?;

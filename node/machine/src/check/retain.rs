@@ -75,8 +75,8 @@ fn check_retention_start(
             .map(|_| crate::log::info(store, id, chunk))
             .transpose()
             .map_err(failed)?;
-        // A log keeps only a total size, so only its oldest chunk can be checked against the
-        // limits.
+        // A log queue stores only its total size, so only its oldest chunk can be checked against
+        // the limits.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
         let is_outside = is_measured && is_beyond(queue, chunk, info.as_ref(), 0);
         ensure(passed || swept || !is_outside, || {

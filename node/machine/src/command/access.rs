@@ -17,8 +17,8 @@ pub enum Access<'a> {
     Transaction(&'a Transact),
     /// The caller must be the named user or a cluster administrator.
     User(&'a str),
-    /// No permission. The operation names a session that was authorized when it was opened, and
-    /// that only the session's own stream knows.
+    /// No permission is needed. The operation names a session that was authorized when it was
+    /// opened, and whose id is known only to that session's stream.
     Session,
     /// The caller must be a cluster administrator.
     ClusterAdmin,

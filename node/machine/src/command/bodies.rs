@@ -76,8 +76,8 @@ impl Op {
     }
 }
 
-/// The batches that have an element in `places`. Log appends are excluded, since they never share a
-/// chunk.
+/// The message batches that have an entry in `Bodies::places`. Log appends are excluded, since they
+/// never share a chunk.
 fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
@@ -173,7 +173,7 @@ impl Bodies {
         Self::decode(entry.clone()).map_err(|error| Unreadable::Undecodable(error.to_string()))
     }
 
-    /// Gives the commands their messages back, as slices of the entry.
+    /// Puts the grouped messages back into their commands, as slices of the entry.
     pub(crate) fn restore(self, mut batch: Batch) -> Result<Batch, Unreadable> {
         if self == Self::default() {
             return Ok(batch);

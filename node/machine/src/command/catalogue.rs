@@ -36,8 +36,8 @@ pub struct Layout {
     /// recovery or restore. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
-    /// The number of voters that the planner keeps in shard 0; 0 if it leaves that shard alone. A
-    /// new cluster stores it before it has any revision. Since version 7.
+    /// The number of voters that the replica planner maintains in shard 0; 0 if it does not manage
+    /// that shard. A new cluster stores this before the layout has a revision. Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
 }
@@ -78,8 +78,8 @@ pub struct NodeEntry {
     /// The newest format version that it writes.
     #[prost(uint32, tag = "11")]
     pub writes: u32,
-    /// Whether this data node is to become a member of shard 0, or this member a data node. Since
-    /// version 7.
+    /// Whether the node is switching roles: from data node to member of shard 0, or the reverse.
+    /// Since version 7.
     #[prost(bool, tag = "12")]
     pub changes_role: bool,
 }
@@ -135,13 +135,13 @@ pub struct Placement {
     /// [`ClosePlacement`] records the result.
     #[prost(bool, tag = "5")]
     pub is_closing: bool,
-    /// The last numbers used by an earlier namespace of this name.
+    /// The last position, lease token and KV version used by an earlier namespace of this name.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
 }
 
-/// The last numbers that a deleted namespace used. A new namespace of the same name continues above
-/// them, so that no number is reused.
+/// The last position, lease token and KV version that a deleted namespace used. A new namespace of
+/// the same name continues above them, so that none is reused.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Floor {
     /// The last position that was used.
@@ -172,7 +172,7 @@ pub struct UserCopy {
     pub user: Option<User>,
 }
 
-/// Records which user inherited a deleted user's topology.
+/// Records which user inherited a deleted user's topology (exchanges and bindings).
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct HeirCopy {
     /// The deleted user.
@@ -218,8 +218,8 @@ pub struct ClosePlacement {
     /// The revision of the placement that began the deletion.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// The last numbers that the namespace used. Absent if the namespace was not empty and so is
-    /// not deleted.
+    /// The last position, lease token and KV version that the namespace used. Absent if the
+    /// namespace was not empty and so is not deleted.
     #[prost(message, optional, tag = "3")]
     pub ended_at: Option<Floor>,
 }
@@ -240,7 +240,7 @@ pub struct SyncCatalogue {
     /// The users that are out of date in the copy.
     #[prost(message, repeated, tag = "4")]
     pub users: Vec<UserCopy>,
-    /// The heirs that are out of date in the copy.
+    /// The heir records that are out of date in the copy.
     #[prost(message, repeated, tag = "5")]
     pub heirs: Vec<HeirCopy>,
     /// The placements that are out of date in the copy.

@@ -44,8 +44,8 @@ pub struct Attach {
     /// version 6.
     #[prost(bool, tag = "12")]
     pub once: bool,
-    /// Whether the consumer executes workflow runs. It must be set for a workflow's queue, and only
-    /// for that. Since version 7.
+    /// Whether the consumer executes workflow runs. Must be set if, and only if, the queue is a
+    /// workflow. Since version 7.
     #[prost(bool, tag = "13")]
     pub executes_runs: bool,
 }

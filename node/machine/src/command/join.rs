@@ -1,4 +1,5 @@
-//! The steps of fan-ins and events, together called joins. Since version 7.
+//! Commands for joins: fan-ins, which wait for a number of children to finish, and events, which
+//! wait for a signal. Since version 7.
 
 use bytes::Bytes;
 
@@ -24,7 +25,7 @@ pub struct Join {
     /// The queue that `message` is published to. Empty for a signal.
     #[prost(string, tag = "6")]
     pub queue: String,
-    /// The encoded message to publish when the join is decided.
+    /// The encoded message to publish when the join completes or times out.
     #[prost(bytes = "bytes", tag = "7")]
     pub message: Bytes,
     /// For a signal: the event's JSON.
@@ -34,19 +35,20 @@ pub struct Join {
     /// that an older client wrote in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// Makes this a removal instead of a step: it cancels the waiter in `queue`, or deletes the
-    /// record if `queue` is empty. Used only between partitions.
+    /// If set, cancels the event's waiter in `queue`, or deletes the join's record if `queue` is
+    /// empty, instead of applying a step. Used only between partitions.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: keeps the record if it is still open. See [`Join::is_continued`].
+    /// With `removes`: keeps the record if the join is still incomplete. See
+    /// [`Join::is_continued`].
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }
 
 impl Join {
     /// Whether a transaction's first step with this key is a child or a signal. If so, deleting the
-    /// key in that transaction leaves an open record in place. Puts are applied before steps, so
-    /// the step would otherwise find its record gone.
+    /// key in that transaction does not delete an incomplete join's record. Key writes are applied
+    /// before steps, so the step would otherwise find its record gone.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -74,7 +76,7 @@ pub enum JoinKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum JoinOutcome {
-    /// The step decided the join, and the join's message is published.
+    /// The step completed the join, and the join's message is published.
     Delivered = 0,
     /// The step is recorded, and the join is still open.
     Kept = 1,

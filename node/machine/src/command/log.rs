@@ -155,7 +155,7 @@ pub struct Append {
     /// The latest event time of its messages; absent if they have none.
     #[prost(uint64, optional, tag = "7")]
     pub time_ms: Option<u64>,
-    /// If set, a repeated batch is stored once.
+    /// The producer's sequence number. If set, a retried batch is stored only once.
     #[prost(message, optional, tag = "8")]
     pub sequence: Option<Sequence>,
     /// The batch's size as the producer sent it. Retention counts at most this many bytes for the
@@ -183,8 +183,8 @@ pub struct Sequence {
     /// partition sees from the producer.
     #[prost(bool, tag = "5")]
     pub follows: bool,
-    /// Who may use the producer id. The same id with another owner is a different producer, so no
-    /// user can take over another's sequence numbers.
+    /// Identifies the user who may use the producer id. The same id with another owner is a
+    /// different producer, so no user can take over another's sequence numbers.
     #[prost(fixed64, tag = "6")]
     pub owner: u64,
 }

@@ -25,8 +25,8 @@ pub struct PartitionQueue {
     /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, a queue that already has this many partitions does not take over the namespace's
-    /// local KV keys. Since version 7.
+    /// If set, repeating a queue's current partition count does not make the namespace's local KV
+    /// keys follow that count. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
 }
@@ -44,23 +44,24 @@ pub struct Relay {
     /// A [`Cargo`].
     #[prost(enumeration = "Cargo", tag = "3")]
     pub cargo: i32,
-    /// The queue that the parcels are for. Empty for definitions, joins and outcomes, and for
-    /// messages that are routed by subject.
+    /// The queue that the parcels are for. Empty for queue definitions, join steps and step
+    /// outcomes, and for messages that are routed by subject.
     #[prost(string, tag = "4")]
     pub queue: String,
-    /// In ascending order.
+    /// The parcels, in ascending order of their numbers.
     #[prost(message, repeated, tag = "5")]
     pub parcels: Vec<Parcel>,
-    /// For unplaced messages: the source has trimmed every parcel below this number. Since
-    /// version 7.
+    /// For `Cargo::Unplaced`: the source partition has deleted every parcel below this number.
+    /// Since version 7.
     #[prost(uint64, tag = "6")]
     pub floor: u64,
-    /// The parcels are children, signals and commands, and pass earlier parcels that the workflow
-    /// refuses. Since version 7.
+    /// If set, the parcels (child runs, signals, cancels and resumes) are delivered ahead of
+    /// earlier parcels that the workflow refuses. Since version 7.
     #[prost(bool, tag = "7")]
     pub overtakes: bool,
-    /// The last number of the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken), whose
-    /// parcels the source had trimmed before it built this command. Since version 7.
+    /// The last parcel number in the latest [`Reply::Overtaken`](crate::reply::Reply::Overtaken).
+    /// It confirms that the source deleted those parcels before it built this command. Since
+    /// version 7.
     #[prost(uint64, tag = "8")]
     pub overtaken: u64,
 }
@@ -101,8 +102,8 @@ impl Cargo {
     }
 }
 
-/// Messages that were published together. They have consecutive numbers, which a shard never
-/// reuses.
+/// Messages that were published together and are relayed to another partition. They have
+/// consecutive relay numbers, which a shard never reuses.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Parcel {
     /// The number of the first message.
@@ -127,8 +128,8 @@ pub struct Parcel {
     /// For placed and routed messages: the id of their queue in partition 0.
     #[prost(uint64, tag = "7")]
     pub origin: u64,
-    /// For placed messages: the number of the source's latest definition of their queue. The
-    /// messages wait until the target partition has that definition too.
+    /// For `Cargo::Placed`: the relay number of the queue's latest definition in the source
+    /// partition. The messages wait until the target partition has that definition too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
     /// Whether the parcel holds the message of a fan-in or an event. Since version 7.
@@ -139,7 +140,7 @@ pub struct Parcel {
     /// the earlier messages have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
-    /// Connects the parcel's only message with a workflow run. Since version 7.
+    /// Links the parcel's single message to a workflow run. Since version 7.
     #[prost(message, optional, boxed, tag = "11")]
     pub address: Option<Box<super::Address>>,
 }
@@ -198,7 +199,7 @@ pub struct Definition {
     /// that the queue was deleted.
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
-    /// The number of partitions by which the namespace's local KV keys are placed.
+    /// The number of partitions over which the namespace's local KV keys are spread.
     #[prost(uint32, tag = "3")]
     pub key_partitions: u32,
     /// The settings of the queue itself.
@@ -211,7 +212,7 @@ pub struct Definition {
     /// name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The number of the sender's last definition from before a data loss.
+    /// The relay number of the sender's last definition from before a data loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
     /// Partition 0 has lost the definitions between `known` and this number, if there were any.
@@ -224,8 +225,8 @@ pub struct Definition {
     /// nothing has changed.
     #[prost(message, optional, boxed, tag = "10")]
     pub before: Option<Box<Definition>>,
-    /// In a definition that a partition sends back to partition 0: the number of the outdated
-    /// definition that prompted it.
+    /// In a definition that a partition sends back to partition 0: the relay number of the outdated
+    /// definition that this one replies to.
     #[prost(uint64, tag = "11")]
     pub answers: u64,
     /// The log settings, if the queue is a log queue.

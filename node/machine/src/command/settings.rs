@@ -28,8 +28,8 @@ pub struct QueueSettings {
     /// compression. Since version 6.
     #[prost(enumeration = "Compression", tag = "8")]
     pub compression: i32,
-    /// Whether each message starts a workflow run. Fixed when the queue is created. This and the
-    /// following settings are kept by an update that omits them. Since version 7.
+    /// Whether each message starts a workflow run. Fixed when the queue is created. An update that
+    /// omits this or a following setting leaves it unchanged. Since version 7.
     #[prost(bool, optional, tag = "9")]
     pub workflow: Option<bool>,
     /// How long a finished run is kept, in milliseconds.
@@ -62,7 +62,7 @@ impl QueueSettings {
         }
     }
 
-    /// Whether any setting of workflows is given.
+    /// Whether any workflow setting is given.
     pub(crate) fn has_workflow_settings(&self) -> bool {
         let limits = self
             .keep_runs_ms
@@ -72,7 +72,8 @@ impl QueueSettings {
     }
 }
 
-/// Absent and zero both mean the default, so replacing one with the other is no change.
+/// Returns `given` if it differs from `existing`, and otherwise `existing`. Absent and zero both
+/// mean the default, so they count as equal.
 fn changed_or<T: Copy + Default + PartialEq>(given: Option<T>, existing: Option<T>) -> Option<T> {
     given
         .filter(|given| *given != existing.unwrap_or_default())

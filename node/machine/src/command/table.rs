@@ -417,7 +417,7 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Deletes the parcels that their target partitions have accepted.
+    /// Deletes the parcels (relayed batches) that their target partitions have accepted.
     40 TrimRelayed {
         validate: validate::trim_relayed(c),
         precheck: Ok(()),

@@ -56,10 +56,10 @@ pub struct QueueOptions {
 /// bodies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
-    /// A `max_length` of 1 stands for 0, which the settings cannot express.
+    /// If set, the length limit is 0. The settings store it as 1, because 0 means no limit there.
     #[prost(bool, tag = "1")]
     pub zero_length: bool,
-    /// A `max_bytes` of 1 stands for 0, which the settings cannot express.
+    /// If set, the byte limit is 0. The settings store it as 1, because 0 means no limit there.
     #[prost(bool, tag = "2")]
     pub zero_bytes: bool,
 }

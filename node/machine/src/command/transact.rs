@@ -70,10 +70,11 @@ pub struct Transact {
     /// version 7.
     #[prost(enumeration = "QuotaUse", tag = "18")]
     pub quota_use: i32,
-    /// Entries for the journal of a run, applied before the publishes. Since version 7.
+    /// Entries to append to a workflow run's journal, applied before the publishes. Since version
+    /// 7.
     #[prost(message, optional, boxed, tag = "19")]
     pub record: Option<Box<super::Record>>,
-    /// Connects some of the batches in `publish` with runs. Since version 7.
+    /// Links some of the batches in `publish` to workflow runs. Since version 7.
     #[prost(message, repeated, tag = "20")]
     pub addresses: Vec<super::Address>,
     /// The indexes of the leases in `settle` whose report is the text of a failure. If such a

@@ -4,7 +4,8 @@
 use bytes::Bytes;
 use quorate_terms::workflows::ENTRY_OVERHEAD_BYTES;
 
-/// Appends entries to a run's journal, and may end the run's lease. Only the holder can record.
+/// Appends entries to a workflow run's journal, and may end the run's lease. Only the worker that
+/// holds the lease may send it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Record {
     /// The workflow's queue.
@@ -13,11 +14,11 @@ pub struct Record {
     /// The position of the run's message.
     #[prost(uint64, tag = "2")]
     pub position: u64,
-    /// The token of its lease.
+    /// The token of the run's lease.
     #[prost(uint64, tag = "3")]
     pub token: u64,
-    /// How many records the run has had. Any other number is refused, so that a repeated request
-    /// appends nothing.
+    /// How many `Record`s were applied to the run before this one. Any other number is refused, so
+    /// that a repeated request appends nothing.
     #[prost(uint64, tag = "4")]
     pub sequence: u64,
     /// Entries of the kinds that [a worker writes](EntryKind::is_recorded).
@@ -26,15 +27,16 @@ pub struct Record {
     /// A [`Then`].
     #[prost(enumeration = "Then", tag = "6")]
     pub then: i32,
-    /// With [`Then::Suspend`]: when the run is ready again; 0: only after a new entry.
+    /// With [`Then::Suspend`]: when the run becomes ready again; 0 if only a new journal entry
+    /// wakes it.
     #[prost(uint64, tag = "7")]
     pub until_ms: u64,
     /// With [`Then::Suspend`]: the number of the first entry that the worker has not seen. If that
     /// entry existed before this record, the run is ready at once.
     #[prost(uint64, tag = "8")]
     pub seen: u64,
-    /// What the run waits for, why it parks or fails, or the seed after a restart. A failure may
-    /// include a stack trace, as in [`quorate_terms::failure`].
+    /// Depending on `then`: what the run waits for, why it parks or fails, or the seed after a
+    /// restart. A failure may include a stack trace, as in [`quorate_terms::failure`].
     #[prost(string, tag = "9")]
     pub text: String,
     /// The run's result, or its input after a restart.
@@ -48,9 +50,10 @@ pub struct Record {
 pub enum Then {
     /// The worker keeps the lease.
     Continue = 0,
-    /// The run keeps its key, but needs no worker until its time or its next entry.
+    /// The run releases its worker until its wake-up time or its next journal entry. It still
+    /// blocks later runs with the same key.
     Suspend = 1,
-    /// The run is parked with its key.
+    /// The run is parked, together with later runs that have the same key.
     Park = 2,
     /// The run begins again with a new input. Only its unread signals stay in the journal.
     Restart = 3,
@@ -60,7 +63,7 @@ pub enum Then {
     Fail = 5,
     /// The run ends because it was cancelled.
     Cancel = 6,
-    /// The run's code has failed, and no step was interrupted. It counts as an attempt.
+    /// The run's code failed without interrupting a step. This counts as a failed attempt.
     Retry = 7,
 }
 
@@ -73,7 +76,8 @@ pub struct Entry {
     /// When it was appended, by replicated time. The state machine sets it.
     #[prost(uint64, tag = "2")]
     pub time_ms: u64,
-    /// An operation with its occurrence, such as `reserve#2`, or the name of an event or a patch.
+    /// An operation's name and occurrence number, such as `reserve#2`, or the name of an event or a
+    /// patch.
     #[prost(string, tag = "3")]
     pub name: String,
     /// An input, a result or a signal's value.
@@ -82,7 +86,7 @@ pub struct Entry {
     /// A failure, with an optional stack trace.
     #[prost(string, tag = "5")]
     pub error: String,
-    /// The id of a step's message or of a signal, or the seed of a start.
+    /// The id of a step's message or of a signal. In a `Started` entry, the run's seed.
     #[prost(string, tag = "6")]
     pub id: String,
     /// The queue of a step's message.
@@ -107,7 +111,7 @@ pub struct Entry {
     /// In [`EntryKind::Resume`]: from now on, replay accepts changed arguments in earlier entries.
     #[prost(bool, tag = "13")]
     pub ignores_arguments: bool,
-    /// In [`EntryKind::Resume`]: the run publishes its open steps again.
+    /// In [`EntryKind::Resume`]: the run publishes the messages of its unfinished steps again.
     #[prost(bool, tag = "14")]
     pub republishes: bool,
     /// In an unread signal: a copy was sent to the workflow's queue for unread signals.
@@ -117,10 +121,10 @@ pub struct Entry {
     /// be stored.
     #[prost(bool, tag = "16")]
     pub has_returned: bool,
-    /// In [`EntryKind::StepRetry`]: an earlier attempt may have succeeded without a record.
+    /// In [`EntryKind::StepRetry`]: an earlier attempt may have succeeded without being recorded.
     #[prost(bool, tag = "17")]
     pub may_have_returned: bool,
-    /// In the outcome of a step: its message was a run, which keeps its id.
+    /// In the outcome of a step: the step's message started a child run, whose id stays in use.
     #[prost(bool, tag = "18")]
     pub is_of_run: bool,
 }
@@ -134,7 +138,7 @@ impl Entry {
         }
     }
 
-    /// What the entry counts against the journal's limit and the byte quota.
+    /// The bytes that the entry counts against the journal's limit and the byte quota.
     pub fn size(&self) -> u64 {
         let texts = [
             &self.name,
@@ -199,7 +203,7 @@ pub enum EntryKind {
     Withdrawn = 40,
     /// The run took the new branch of a patch.
     Patched = 41,
-    /// The run has failed, and undoes its steps.
+    /// The run has failed, and is undoing its steps (compensation).
     Compensating = 42,
     /// A child run was asked to cancel.
     CancelSent = 43,
@@ -214,7 +218,7 @@ impl EntryKind {
     }
 }
 
-/// Connects a published batch of one message with a run.
+/// Links a published single-message batch to a workflow run.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Address {
     /// The index of the batch in [`Transact::publish`](super::Transact::publish).
@@ -238,10 +242,12 @@ pub struct Address {
     /// See [`Entry::ignores_arguments`].
     #[prost(bool, tag = "7")]
     pub ignores_arguments: bool,
-    /// The run of the transaction's [`Record`]. The state machine sets it.
+    /// The calling run: the one that the transaction's [`Record`] belongs to. The state machine
+    /// sets it.
     #[prost(message, optional, tag = "8")]
     pub caller: Option<RunRef>,
-    /// See [`Entry::republishes`]. In a step: its message was published before.
+    /// See [`Entry::republishes`]. For a step, it means that the step's message was published
+    /// before.
     #[prost(bool, tag = "9")]
     pub republishes: bool,
 }
@@ -250,7 +256,7 @@ pub struct Address {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum AddressKind {
-    /// The message is stored as usual, and its outcome is returned to the caller.
+    /// The message is stored as usual, and its outcome is returned to the calling run.
     Step = 0,
     /// The message's body becomes a signal in the run's journal.
     Signal = 1,
@@ -265,7 +271,8 @@ pub enum AddressKind {
 }
 
 impl AddressKind {
-    /// Whether only a run's holder may use it, together with a [`Record`].
+    /// Whether this kind is allowed only for the worker that holds a run's lease, together with a
+    /// [`Record`].
     pub fn needs_caller(self) -> bool {
         matches!(self, Self::Step | Self::CancelChild)
     }
@@ -275,13 +282,14 @@ impl AddressKind {
         matches!(self, Self::Cancel | Self::ForceCancel | Self::CancelChild)
     }
 
-    /// Whether it is an operator's act, which the audit log records.
+    /// Whether this kind is an operator action, which the audit log records.
     pub fn is_audited(self) -> bool {
         matches!(self, Self::Cancel | Self::ForceCancel | Self::Resume)
     }
 }
 
-/// Identifies a run for good. Its id could be reused, but its position cannot.
+/// Identifies a workflow run permanently, by position: a run's id can be reused, but its position
+/// cannot.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RunRef {
     /// The run's partition, as `namespace@partition`.

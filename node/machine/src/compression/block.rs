@@ -6,8 +6,8 @@
 //! ```
 //!
 //! The data is an LZ4 block or a Zstandard frame of the encoded messages, and the checksum covers
-//! the decompressed bytes. The heads repeat what the state machine needs of each message,
-//! uncompressed: the length of its body (varint), then the length (varint) and bytes of its fields
+//! the decompressed bytes. The heads are an uncompressed copy of what the state machine needs from
+//! each message: the length of its body (varint), then the length (varint) and bytes of its fields
 //! other than the body and the content type.
 
 use bytes::{BufMut, Bytes};

@@ -35,7 +35,7 @@ impl Body {
         is_compressed(&self.stored)
     }
 
-    /// The head of a message by its index, if the row is compressed.
+    /// The uncompressed metadata of the message at `index`, if the row is compressed.
     pub(crate) fn head(&self, index: usize) -> Option<Bytes> {
         let heads = self
             .heads

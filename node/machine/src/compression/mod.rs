@@ -160,7 +160,7 @@ pub(crate) fn is_well_formed(lengths: &[u32], stored: &Bytes) -> bool {
     stored_bytes == stored.len() && lengths.next().is_none()
 }
 
-/// The head of each compressed message.
+/// The uncompressed metadata of each compressed message.
 pub(crate) fn heads(stored: &Bytes) -> impl Iterator<Item = Head> {
     blocks(stored).flat_map(move |(_, Block { mut heads, .. })| {
         std::iter::from_fn(move || block::next_head(stored, &mut heads))

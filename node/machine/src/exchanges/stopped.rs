@@ -7,7 +7,8 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Routes messages again as if no binding were stopped.
+/// A second routing pass that treats stopped bindings (those whose owners lack permission) as
+/// working.
 pub(crate) struct Missed<'m>(Walk<'m>);
 
 impl<'m> Missed<'m> {

@@ -426,7 +426,7 @@ fn rewrite<S: Store>(
     let chunk = chunk::holding(&tx.rows, id, key::last_u64(&place)?)?;
     let info = info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
-    // Dead letters refer to their original's body.
+    // Pending dead letters still refer to the body of their original message.
     let is_referenced = !tx.unsent.is_empty()
         || tx.has_unsent()?
         || tx.version < JOINS && tx.queue(id)?.pending > 0;

@@ -52,7 +52,7 @@ pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Store
     Ok(())
 }
 
-/// Configures the logs from `at` on. True if none is left.
+/// Configures the log queues from the key `at` on. Returns true if none is left.
 pub(crate) fn upgrade<S: Store>(
     tx: &mut Tx<'_, S>,
     at: &mut Option<Key>,

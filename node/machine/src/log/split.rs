@@ -1,4 +1,4 @@
-//! Replaces a compacted chunk by its stretches of remaining messages.
+//! Splits a compacted chunk into one chunk for each contiguous range of remaining messages.
 
 use std::ops::Range;
 

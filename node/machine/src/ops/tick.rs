@@ -98,7 +98,7 @@ struct Part {
 }
 
 impl Part {
-    /// For work that has recorded its own steps.
+    /// The result for work that has already recorded its own steps.
     const REPORTED: Self = Self {
         queue: 0,
         sub: 0,

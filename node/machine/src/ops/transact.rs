@@ -123,7 +123,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
     finish_commit(tx, command, acked_seq, done?)
 }
 
-/// `caller` is the run of the transaction's record.
+/// Publishes the transaction's batches. `caller` is the workflow run that the transaction records
+/// journal entries for, if any.
 fn publish_all<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -263,8 +264,9 @@ fn settle_all<S: Store>(
     Ok(())
 }
 
-/// Acknowledges a step's message with a failure. If no run waits for this subscription, nobody
-/// would learn of the failure, so the message is parked instead.
+/// Acknowledges a workflow step's message and reports the step as failed. If no run awaits the
+/// outcome from this subscription, the failure would go unnoticed, so the message is parked
+/// instead.
 fn fail_step<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -57,7 +57,8 @@ pub fn partition_shards(store: &impl Read, name: &str) -> Result<BTreeMap<u32, u
     Ok(found)
 }
 
-/// The last numbers used by this shard's previous namespace of this name.
+/// The last position, lease token and KV version used by this shard's previous namespace of this
+/// name.
 pub fn namespace_floor(store: &impl Read, name: &str) -> Result<Floor, ReadError> {
     let former: Option<Ends> = row::get(
         store,

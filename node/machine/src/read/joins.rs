@@ -107,8 +107,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     }
     let publishes = match (join.kind(), record.as_ref()) {
         (JoinKind::Signal, _) => false,
-        // Any child may turn out to be the last and publish, because other children may be in
-        // transit.
+        // Any child may turn out to be the last one, which publishes the fan-in's message, because
+        // other children may still be in transit.
         (JoinKind::Child, record) => {
             record.is_none_or(|it| it.open_children().is_some())
                 || lookup::whole_queue(store, namespace, &join.queue).is_ok()
@@ -203,7 +203,7 @@ pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool
     Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-/// Which earlier steps for the same join a request must not overtake.
+/// Which kinds of earlier relayed steps for the same join a request must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Earlier {
     /// Only removals.

@@ -66,7 +66,7 @@ pub struct Wanted {
     pub from_time_ms: u64,
 }
 
-/// Messages with consecutive offsets.
+/// A contiguous range of messages in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Stretch {
     /// The offset of the first message.

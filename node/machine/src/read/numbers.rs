@@ -12,9 +12,10 @@ pub const NUMBERS_PER_MS: u64 = 1000;
 /// 100,000 messages per second.
 const LOST_MAX: u64 = 100_000_000_000;
 
-/// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this state survives: it is
-/// above any number that the lost members may have issued. Scans every queue and subscription.
-/// `wall_ms` is the time in milliseconds since 1970. Fails only if the store does.
+/// The value for [`BeginEpoch`](crate::command::BeginEpoch) if only this replica's state survives:
+/// it is above any position, token or id that the lost members may have issued. Scans every queue
+/// and subscription. `wall_ms` is the time in milliseconds since 1970. Fails only if the store
+/// does.
 pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreError> {
     let ids: Ids = row::get(store, &key::ids())?.unwrap_or_default();
     let mut highest = ids

@@ -62,7 +62,8 @@ pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, Sto
 pub struct Onward {
     /// The parcel's first number in its source partition.
     pub parcel: u64,
-    /// This shard's numbers for some of the parcel's messages that are still in transit.
+    /// The relay numbers, in this shard, of some of the parcel's messages that are still in
+    /// transit.
     pub span: Span,
 }
 

@@ -1,4 +1,5 @@
-//! Reads which parcels of an outbox may [overtake](crate::command::Relay::overtakes) which.
+//! Reads the ordering constraints that decide which of an outbox's parcels may
+//! [overtake](crate::command::Relay::overtakes) others.
 
 use twox_hash::XxHash3_64;
 
@@ -11,15 +12,15 @@ use crate::shared;
 use crate::store::{Read, StoreError};
 use crate::tables::{Key, key};
 
-/// A parcel for a workflow.
+/// The ordering constraints of a parcel that waits to be relayed to a workflow.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Queued {
     /// The number of its first message.
     pub number: u64,
-    /// Whether it is a child, a signal or a command.
+    /// Whether the parcel holds a child run, a signal, a cancel or a resume.
     pub may_overtake: bool,
-    /// Hashes of its runs' keys, or of the run that it signals. Parcels that share one keep their
-    /// order. A cancel has none.
+    /// Hashes of the keys of the runs that the parcel starts, or of the id of the run that it
+    /// signals. Parcels that share a hash keep their order. Empty for a cancel.
     pub sequences: Vec<u64>,
 }
 

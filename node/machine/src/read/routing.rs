@@ -1,4 +1,5 @@
-//! Routes messages through exchanges without storing them, for a partition that has no exchanges.
+//! Computes where exchanges route messages, without storing the messages. Partition 0 does this for
+//! the other partitions, which store no exchanges.
 
 use std::collections::BTreeMap;
 

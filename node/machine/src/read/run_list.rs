@@ -22,7 +22,7 @@ pub struct RunCounts {
     pub by_state: [u64; RunState::ALL.len()],
     /// All runs that have ever finished.
     pub total: Endings,
-    /// All signals that their runs never consumed.
+    /// The total number of signals that were never consumed by their runs.
     pub unread_signals: u64,
 }
 
@@ -97,7 +97,7 @@ pub fn runs(
     ))
 }
 
-/// The least order and position that follow a cursor in this partition.
+/// The lowest sort key (order and position) that comes after a paging cursor in this partition.
 #[derive(Clone, Copy, Default)]
 struct Start {
     order: u64,
@@ -156,7 +156,7 @@ impl List {
             0 => chunk::at_time(store, queue, start.order, 0, found.queue.next_position)?,
             position => position,
         };
-        // A run that is parked only with its key counts as queued.
+        // A run that is parked only because an earlier run of its key is parked counts as queued.
         let may_match = |message: State| match state {
             None => message != State::Done,
             Some(RunState::Queued) => matches!(message, State::Ready | State::Parked),

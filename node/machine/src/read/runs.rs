@@ -17,7 +17,7 @@ use crate::tables::{Failure, LaneId, RunId, SubId, Table, key, time};
 use crate::workflows::journal;
 use crate::workflows::settings::Limits;
 
-/// How many parked runs are searched for the one that holds a key.
+/// Maximum number of parked runs to search for the one that blocks a key.
 const PARKED_SEARCH_MAX: usize = 1000;
 
 /// A workflow run, without its journal.
@@ -58,9 +58,11 @@ pub struct RunDetails {
     pub result: Bytes,
     /// The stack trace of its error; may be empty.
     pub stack: String,
-    /// The id of the earlier run that holds its key, in the state `Queued`; may be empty.
+    /// In the state `Queued`: the id of the earlier run with the same key that this run waits for;
+    /// may be empty.
     pub behind: String,
-    /// The entries with their numbers. Before the latest start, only signals that were unread then.
+    /// The journal entries with their numbers. Of those before the latest restart, only signals
+    /// that were unread at that time are included.
     pub entries: Vec<(u64, Entry)>,
     /// The number at which the next page begins.
     pub next: u64,
@@ -239,7 +241,8 @@ fn entries(
     Ok((found, next))
 }
 
-/// The failure for which a run is parked or retried. Earlier ones stay stored after a record.
+/// The failure that caused a run to be parked or retried. Older failures are ignored: they stay
+/// stored even after the run has made progress.
 fn current_failure(message: &Peeked) -> Option<&Failure> {
     let is_parked = message.state == State::Parked && !message.with_key;
     message
@@ -248,7 +251,8 @@ fn current_failure(message: &Peeked) -> Option<&Failure> {
         .filter(|_| is_parked || message.attempt > 1)
 }
 
-/// `message` is the state of an unfinished run's message.
+/// Builds a run's summary from its journal header. `message` is the run's queue message, if the run
+/// is unfinished.
 pub(super) fn describe(header: &Journal, position: u64, message: Option<&Peeked>) -> RunInfo {
     let mut info = RunInfo {
         id: header.id.clone(),
@@ -287,7 +291,7 @@ pub(super) fn describe(header: &Journal, position: u64, message: Option<&Peeked>
     info
 }
 
-/// The id of the run that holds the key of the run at `position`, if that is another one.
+/// The id of the other run, if any, that blocks the run at `position` because it has the same key.
 fn holder_of_key(store: &impl Read, found: &Found, position: u64) -> Result<String, StoreError> {
     let queue = found.id.queue;
     let lane = LaneId {

@@ -70,7 +70,7 @@ pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Resul
     Ok(count(store, id, &queue, &sub)?)
 }
 
-/// What decides whether a receive can get a message.
+/// The state that decides whether a receive request can get a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Readiness {
     /// The queue's id.

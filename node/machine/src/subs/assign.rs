@@ -50,10 +50,11 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
         none_yet: true,
     };
     let mut done = BTreeSet::new();
-    // Usually earlier entries left nothing, which saves a lookup per subscription.
+    // Usually no subscription is left over from earlier entries, which saves a lookup per
+    // subscription.
     let mut some_left = true;
     while budget.has_remaining(tx) {
-        // Subscriptions that were not reached sort first.
+        // Subscriptions that have not had a turn yet sort first.
         let Some((row, _)) = tx.rows.first(&all, &all.end())? else {
             some_left = false;
             break;
@@ -289,8 +290,8 @@ fn reserved_for_suspects<S: Store>(
     Ok(None)
 }
 
-/// Gives each consumer in turn more messages of the keys that it holds, lowest position first.
-/// Returns whether the budget ran out.
+/// Gives each consumer in turn more messages of the keys that it already holds leases for, lowest
+/// position first. Returns whether the budget ran out.
 fn continue_keys<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -499,7 +500,7 @@ fn lease_ready<S: Store>(
     lease(tx, id, consumer, part, budget)
 }
 
-/// Leases `count` messages of the tail.
+/// Leases `count` messages from the tail: those at or after the cursor, which were never delivered.
 fn lease_new<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -73,8 +73,8 @@ fn expire_waiting<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<(), StoreError> {
-    // Process stretches with the same outcome. Removing a message does not change whether its key
-    // is parked.
+    // Process contiguous ranges whose keys are all parked, or all not parked. Removing a message
+    // does not change whether its key is parked.
     let mut next: Option<(u64, bool)> = None;
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
         let parked = tx.lane(LaneId { sub, lane })?.parked;

@@ -86,7 +86,7 @@ pub(crate) fn recount<S: Store>(
     Ok(fits)
 }
 
-/// Adds a stored row to its namespace's count, or subtracts it.
+/// Adds a stored failure row to its namespace's byte count, or subtracts it.
 pub(crate) fn count<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &[u8],

@@ -373,7 +373,7 @@ pub(crate) fn park<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), Store
     advance(tx, id)
 }
 
-/// Unparks a key. Returns how many messages that frees.
+/// Unparks a key. Returns how many messages are no longer parked.
 pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<u64, StoreError> {
     let lane = tx.lane(id)?;
     if !lane.parked {

@@ -181,8 +181,8 @@ fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(
     }
 }
 
-/// Lists the first throttled run of each changed tenant as unthrottled, if the tenant is within its
-/// limits.
+/// For each tenant whose counters changed: if the tenant is within its limits again, makes its
+/// first throttled run available for delivery.
 pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     while let Some((id, number)) = tx.tenants.pop_first() {
         let place = key::tenant(id, number);

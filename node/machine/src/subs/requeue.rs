@@ -32,8 +32,8 @@ pub(crate) struct Failed<'a> {
     pub(crate) reason: &'a str,
 }
 
-/// Requeues failed messages, or exhausts them if they have no attempts left. `part` is a leased run
-/// that has been removed from the rows and counters.
+/// Requeues failed messages, or applies the `on_exhausted` policy if they have no attempts left.
+/// `part` is a leased run that has been removed from the rows and counters.
 pub(crate) fn fail<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -269,8 +269,8 @@ fn leases_after<S: Store>(
     Ok(found)
 }
 
-/// Revokes all or part of a leased run. With `over`, the lease has expired, which is a failure. The
-/// caller handles later leases.
+/// Revokes all or part of a leased run. If `over` is set, the lease has expired, which counts as a
+/// failure. The caller handles later leases.
 fn revoke<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -90,8 +90,8 @@ impl Run {
         self.deaths >= DEATHS_IN_COMPANY
     }
 
-    /// Whether the runs differ only in their positions, and so can be merged. Leased runs never
-    /// are, because their tokens would have to be consecutive.
+    /// Whether the runs differ only in their positions, and so can be merged. Leased runs are never
+    /// merged, because their tokens would have to be consecutive.
     pub(crate) fn is_like(&self, other: &Run) -> bool {
         !matches!(self.state, State::Leased { .. })
             && Run {

@@ -18,7 +18,7 @@ use crate::tables::{EventKind, Key, SubId, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// The value of a `leaving` row whose consumer died.
+/// The value of a `key::leaving` row if the consumer died instead of detaching.
 const DIED: &[u8] = &[1];
 
 /// Starts releasing the leases of a consumer whose session is ending.

@@ -44,7 +44,7 @@ pub(crate) struct Consumer {
     /// Whether the consumer holds a suspected poison message. It gets no other messages meanwhile.
     #[prost(bool, tag = "13")]
     pub alone: bool,
-    /// Whether and how it lost its stream.
+    /// Whether and how the consumer was disconnected; an `Away`.
     #[prost(enumeration = "Away", tag = "14")]
     pub away: i32,
     /// The consumer's role. Since version 5.

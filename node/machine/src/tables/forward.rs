@@ -65,7 +65,8 @@ pub(crate) struct Unsent {
     /// If set, the copies go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
-    /// The queue that could not accept these staged messages at the first attempt.
+    /// The name of the queue that refused these staged messages at the first attempt, and is now
+    /// their only target.
     #[prost(string, tag = "18")]
     pub only: String,
     /// The source queue's purge count when the copies entered their outbox.
@@ -75,7 +76,8 @@ pub(crate) struct Unsent {
     /// otherwise 0.
     #[prost(uint64, tag = "20")]
     pub staged: u64,
-    /// The staged messages that each queue still lacks. Each target counts as one copy.
+    /// For each target queue, the staged messages that it has not received yet. Each target counts
+    /// as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
     /// If set, the copies were moved to the separate outbox for this class.

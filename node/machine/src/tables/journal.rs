@@ -13,7 +13,7 @@ pub(crate) struct Workflow {
     /// The sum of `stored_bytes` over its journals.
     #[prost(uint64, tag = "3")]
     pub stored_bytes: u64,
-    /// The time of its timer for the oldest finished run; 0 if it has none.
+    /// When the timer that expires the oldest finished run fires; 0 if no timer is set.
     #[prost(uint64, tag = "4")]
     pub expiry_ms: u64,
     /// The finished runs that are still kept.
@@ -22,7 +22,7 @@ pub(crate) struct Workflow {
     /// All runs that have ever finished.
     #[prost(message, required, tag = "6")]
     pub total: Endings,
-    /// All signals that their runs never consumed.
+    /// The total number of signals that were never consumed by their runs.
     #[prost(uint64, tag = "7")]
     pub unread_signals: u64,
 }
@@ -66,10 +66,11 @@ pub(crate) struct Journal {
     /// The number of the next entry.
     #[prost(uint64, tag = "5")]
     pub next: u64,
-    /// How many records workers have made.
+    /// How many `Record` commands workers have applied to the run.
     #[prost(uint64, tag = "6")]
     pub records: u64,
-    /// The entries that replay needs: those from `first` on, and the signals that were unread then.
+    /// The number of entries that replay needs: those from `first` on, and the signals that were
+    /// unread when the run last restarted.
     #[prost(uint64, tag = "7")]
     pub entries: u64,
     /// The size of those entries.
@@ -79,10 +80,10 @@ pub(crate) struct Journal {
     pub unread: u64,
     #[prost(uint64, tag = "10")]
     pub unread_bytes: u64,
-    /// What the journal counts against the byte quota.
+    /// The bytes that the journal counts against the byte quota.
     #[prost(uint64, tag = "11")]
     pub stored_bytes: u64,
-    /// It has an [`EntryKind::Cancel`].
+    /// Whether the journal has an [`EntryKind::Cancel`] entry.
     #[prost(bool, tag = "12")]
     pub is_cancelled: bool,
     /// What the run waited for when it last suspended.
@@ -91,12 +92,12 @@ pub(crate) struct Journal {
     /// The kind of the entry that ended the run; unspecified while it is unfinished.
     #[prost(enumeration = "EntryKind", tag = "14")]
     pub ending: i32,
-    /// The number of that entry.
+    /// The number of the entry that ended the run.
     #[prost(uint64, tag = "15")]
     pub last: u64,
     #[prost(uint64, tag = "16")]
     pub ended_ms: u64,
-    /// The reason in that entry, without a stack trace.
+    /// The failure reason in the entry that ended the run, without a stack trace.
     #[prost(string, tag = "17")]
     pub error: String,
     /// The run is no longer kept, and its rows are being deleted.
@@ -105,10 +106,10 @@ pub(crate) struct Journal {
     /// The number of the latest [`EntryKind::Cancel`] or [`EntryKind::Resume`]; 0 if there is none.
     #[prost(uint64, tag = "19")]
     pub last_command: u64,
-    /// See [`crate::command::Record::until_ms`], of the last suspension.
+    /// The [`crate::command::Record::until_ms`] of the run's last suspension.
     #[prost(uint64, tag = "20")]
     pub until_ms: u64,
-    /// Once it has ended: a hash of the step that started it as a child; 0 if there was none.
+    /// For a finished child run: a hash of the parent's step that started it. Otherwise 0.
     #[prost(fixed64, tag = "21")]
     pub called_by: u64,
     /// The number and size of the entries that workers have written since the latest start.
@@ -121,13 +122,14 @@ pub(crate) struct Journal {
     pub forwarded: u64,
 }
 
-/// What a journal keeps about the id of a signal.
+/// The row that deduplicates a signal by its id within one journal.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct SignalId {
     /// The number of the signal's entry.
     #[prost(uint64, tag = "1")]
     pub number: u64,
-    /// From then on, the id no longer deduplicates if the run has restarted since.
+    /// After this time, the id no longer deduplicates signals, provided that the run has restarted
+    /// since the signal arrived.
     #[prost(uint64, tag = "2")]
     pub expires_ms: u64,
 }

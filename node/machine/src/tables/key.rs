@@ -488,9 +488,9 @@ pub(crate) fn all_leaving() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
-/// Marks a subscription with deliverable messages and consumers that could take them. `reached`
-/// means that the subscription has already had a turn, so it sorts after subscriptions that have
-/// not.
+/// Marks a subscription that still has deliverable messages and consumers that could take them.
+/// `reached` is set if the subscription has already had its turn at assignment, and makes it sort
+/// after those that have not.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

@@ -36,7 +36,7 @@ pub(crate) struct Bucket {
     /// deliveries do not depend on which entry reads the bucket first.
     #[prost(bool, tag = "2")]
     pub is_empty: bool,
-    /// The time of its row in [`super::Table::Deadline`].
+    /// When the bucket's timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "3")]
     pub due_ms: u64,
     /// The revision of the subscription's limits when the bucket was written. If the limits have

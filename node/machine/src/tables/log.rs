@@ -98,7 +98,7 @@ pub(crate) struct Log {
     /// needs.
     #[prost(uint64, tag = "7")]
     pub purged_to: u64,
-    /// The time of its compaction timer; 0: it has none.
+    /// When the log's compaction timer fires; 0 if no timer is set.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
     /// The log's size counters. Absent until the log is appended to or configured in version 7.
@@ -116,10 +116,11 @@ impl Log {
 /// What counts towards a log's size limits. See [`crate::log::size`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct LogSize {
-    /// The queue's published bytes when counting began.
+    /// The queue's `bytes_published` at the time when size counting began.
     #[prost(uint64, tag = "1")]
     pub uncounted_to: u64,
-    /// The total weight of the chunks that are still within the retention limits.
+    /// The size of the chunks that are still within the retention limits, as a sum of fixed-point
+    /// byte weights.
     #[prost(uint64, tag = "2")]
     pub kept: u64,
     /// The part of `kept` that compaction has not indexed yet.
@@ -145,7 +146,7 @@ pub(crate) struct LogChunk {
     /// The maximum `time_ms` of this and all earlier chunks, so it never decreases.
     #[prost(uint64, tag = "2")]
     pub latest_ms: u64,
-    /// The first position of its transaction; 0: it has none.
+    /// The first position of the transaction that the chunk belongs to; 0 if it belongs to none.
     #[prost(uint64, tag = "3")]
     pub transaction: u64,
     /// A bit for each message that compaction has deleted.
@@ -207,7 +208,7 @@ pub(crate) struct Appender {
     pub transaction: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// The time of its expiry timer.
+    /// When the producer's expiry timer fires.
     #[prost(uint64, tag = "8")]
     pub due_ms: u64,
     /// The bytes that this row adds to its namespace's `appender_bytes`; 0 before version 7.

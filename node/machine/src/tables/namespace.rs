@@ -30,7 +30,7 @@ pub(crate) struct Namespace {
     /// means 1.
     #[prost(uint64, tag = "8")]
     pub floor_position: u64,
-    /// The same for tokens.
+    /// The first lease token of a new queue whose name has no tombstone.
     #[prost(uint64, tag = "9")]
     pub floor_token: u64,
     /// Subscriptions of its queues.
@@ -51,7 +51,7 @@ pub(crate) struct Namespace {
     /// The highest next position of any deleted queue.
     #[prost(uint64, tag = "15")]
     pub top_position: u64,
-    /// The same for tokens.
+    /// The highest next lease token of any deleted queue.
     #[prost(uint64, tag = "16")]
     pub top_token: u64,
     /// Exchanges that are not built in.
@@ -168,7 +168,7 @@ pub(crate) struct Ends {
     /// Queues begin at this position or above; 0 means 1.
     #[prost(uint64, tag = "1")]
     pub position: u64,
-    /// The same for tokens.
+    /// Lease tokens begin at this value or above.
     #[prost(uint64, tag = "2")]
     pub token: u64,
     /// The version of the last KV write.

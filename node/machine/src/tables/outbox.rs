@@ -18,14 +18,14 @@ pub(crate) struct Outbox {
     /// Why the last attempt failed; unspecified if only the work budget ran out.
     #[prost(enumeration = "Blocked", tag = "5")]
     pub blocked: i32,
-    /// When it was created, or a copy last left it.
+    /// When the outbox was created, or a copy last left it.
     #[prost(uint64, tag = "6")]
     pub since_ms: u64,
-    /// The time of its row in [`super::Table::Deadline`].
+    /// When the outbox's retry timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "7")]
     pub due_ms: u64,
-    /// The outbox's pending rows below this number have waited for an exchange, and so are never
-    /// dropped as unroutable.
+    /// Copies in pending rows below this number have already waited for a missing exchange or
+    /// route, and so are never dropped as unroutable.
     #[prost(uint64, tag = "8")]
     pub waited_below: u64,
 }

@@ -1,4 +1,5 @@
-//! Says to which namespace each row belongs, and so which rows go with it to another shard.
+//! Determines which namespace each row belongs to, and so which rows move with a namespace to
+//! another shard.
 
 use bytes::Bytes;
 
@@ -15,7 +16,8 @@ pub enum RowOwner {
     Shard,
     /// The namespace or partition with this id.
     Namespace(u32),
-    /// The row only awaits a sweep, and no longer names its namespace. It suits any shard.
+    /// The row is garbage that awaits a sweep, and its namespace is no longer known. It may go to
+    /// any shard.
     Any,
 }
 
@@ -73,7 +75,7 @@ fn of_timer(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
     }
 }
 
-/// The kinds are listed at [`Table::Garbage`].
+/// The owner of a row in [`Table::Garbage`], whose documentation lists the kinds of row.
 fn of_garbage(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
     match key.get(1) {
         _ if *key == *key::unmeasured_logs() => Ok(RowOwner::Any),

@@ -69,7 +69,7 @@ pub(crate) struct Tombstone {
     /// Above every token ever used under this name, in any subscription.
     #[prost(uint64, tag = "2")]
     pub next_token: u64,
-    /// The number of its row in [`super::Table::TombstoneOrder`].
+    /// The sequence number of this tombstone's row in [`super::Table::TombstoneOrder`].
     #[prost(uint64, tag = "3")]
     pub number: u64,
 }
@@ -147,10 +147,10 @@ pub(crate) struct Queue {
     /// The positions up to this one belong to deleted queues of the same name; 0: there are none.
     #[prost(uint64, tag = "16")]
     pub former_last: u64,
-    /// It has a row in [`super::Table::Options`].
+    /// Whether the queue has a row in [`super::Table::Options`].
     #[prost(bool, tag = "17")]
     pub has_options: bool,
-    /// Copies in its outboxes.
+    /// The number of copies pending in the queue's outboxes.
     #[prost(uint64, tag = "18")]
     pub pending: u64,
     /// The encoded size of the originals of the pending copies.
@@ -174,8 +174,8 @@ pub(crate) struct Queue {
     /// Size of its rows in [`super::Table::Status`].
     #[prost(uint64, tag = "25")]
     pub status_bytes: u64,
-    /// The headers that classify its waiting dead letters. While the queue has outboxes, headers
-    /// are only added to this list.
+    /// The header names by which the queue's waiting dead letters are sorted into separate
+    /// outboxes. While the queue has outboxes, names are only added to this list.
     #[prost(string, repeated, tag = "26")]
     pub class_headers: Vec<String>,
     /// The [`Sub::status_set`] of each subscription that keeps statuses.
@@ -379,7 +379,7 @@ pub(crate) struct Job {
     /// The queue's next position when the job was requested.
     #[prost(uint64, tag = "10")]
     pub end: u64,
-    /// The time of its row in [`super::Table::Deadline`].
+    /// When the job's timer in [`super::Table::Deadline`] fires.
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
     /// The hash of the parked key that the job has reached. Set once the job has finished the
@@ -405,8 +405,8 @@ pub(crate) struct Producer {
     pub ttl_ms: u64,
     #[prost(uint64, tag = "7")]
     pub used_at_ms: u64,
-    /// The time of its row in [`super::Table::Deadline`]. This may be before `used_at_ms + ttl_ms`,
-    /// since a publish does not reschedule the timer.
+    /// When the session's idle timer in [`super::Table::Deadline`] fires. This may be before
+    /// `used_at_ms + ttl_ms`, since a publish does not reschedule the timer.
     #[prost(uint64, tag = "8")]
     pub idle_check_ms: u64,
     /// The client that last opened the session. Only this client may resume it.
@@ -415,7 +415,7 @@ pub(crate) struct Producer {
     /// The producer has received the receipts of its transactions up to this number.
     #[prost(uint64, tag = "10")]
     pub transactions_acked: u64,
-    /// Some of its receipts may be in pages. Since version 3.
+    /// Whether some of the producer's transaction receipts may be stored in pages. Since version 3.
     #[prost(bool, tag = "11")]
     pub paged: bool,
 }

@@ -44,7 +44,7 @@ pub(crate) struct Sub {
     pub revision: u64,
     #[prost(bool, tag = "12")]
     pub paused: bool,
-    /// It has a row in [`super::Table::Filter`].
+    /// Whether the subscription has a row in [`super::Table::Filter`].
     #[prost(bool, tag = "13")]
     pub filtered: bool,
     /// The first position that the subscription has not scanned; 0 if it has scanned everything.
@@ -79,7 +79,7 @@ pub(crate) struct Sub {
     /// When the last consumer left, if none is attached.
     #[prost(uint64, tag = "23")]
     pub left_ms: u64,
-    /// It has a row in [`super::Table::Forward`].
+    /// Whether the subscription has a row in [`super::Table::Forward`].
     #[prost(bool, tag = "24")]
     pub forwards: bool,
     /// Whether the queue's dead-letter exchange applies to this subscription.
@@ -125,7 +125,7 @@ pub(crate) struct Sub {
     /// Whether its messages are workflow runs.
     #[prost(bool, tag = "37")]
     pub is_workflow: bool,
-    /// Its rows in [`super::Table::ReturnAddress`].
+    /// The number of the subscription's rows in [`super::Table::ReturnAddress`].
     #[prost(uint64, tag = "38")]
     pub return_addresses: u64,
 }

@@ -14,7 +14,8 @@ pub(crate) struct Options {
     /// Dead letters are published on behalf of this user.
     #[prost(message, optional, tag = "3")]
     pub owner: Option<Owner>,
-    /// The time of its row in [`super::Table::Deadline`]; 0: it has none.
+    /// When the queue's expiry timer in [`super::Table::Deadline`] fires; 0 if no expiry is
+    /// scheduled.
     #[prost(uint64, tag = "4")]
     pub expires_at_ms: u64,
 }

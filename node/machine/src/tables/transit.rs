@@ -25,7 +25,7 @@ pub(crate) struct Partitioning {
     /// See [`crate::command::Definition::origin`].
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The number of the last definition that this partition has.
+    /// The relay number of the queue's latest definition that this partition has applied.
     #[prost(uint64, tag = "7")]
     pub defined: u64,
     /// In partition 0: see [`crate::command::Definition::known`].
@@ -108,7 +108,8 @@ pub(crate) struct Relayed {
     /// that the source may send again.
     #[prost(message, optional, tag = "2")]
     pub onward: Option<Span>,
-    /// The parcels that the last overtaking relay has delivered. Since version 7.
+    /// The numbers of the parcels that the last overtaking relay delivered out of order. Since
+    /// version 7.
     #[prost(uint64, repeated, tag = "3")]
     pub overtaken: Vec<u64>,
     /// All parcels that have ever overtaken others are below this number. Since version 7.

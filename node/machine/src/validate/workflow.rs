@@ -12,7 +12,7 @@ use crate::limits::MESSAGE_ID_BYTES_MAX;
 use crate::names::Name;
 use crate::reply::Refusal;
 
-/// A step's name, with its occurrence and the prefix of an undo.
+/// Maximum length of a step's name, including its occurrence number and the prefix of an undo step.
 const OPERATION_BYTES_MAX: usize = STEP_NAME_BYTES_MAX + 32;
 
 pub(super) fn parts(command: &Transact) -> Result<(), Refusal> {

@@ -58,7 +58,8 @@ pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreE
     Ok(())
 }
 
-/// Returns the number at which to continue, if the budget did not suffice.
+/// Cleans up one journal. Returns the entry number at which to continue, if the work budget ran
+/// out.
 fn clean<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
@@ -110,7 +111,8 @@ fn clean<S: Store>(
     tx.rows.delete(&key::journal(id)).map(|()| None)
 }
 
-/// The queue for unread signals, and whether the owner of that rule still has the permission.
+/// The queue that gets a workflow's unread signals, and whether the owner of that forward rule
+/// still has permission.
 fn target<S: Store>(tx: &Tx<'_, S>, queue: QueueId) -> Result<Option<(String, bool)>, StoreError> {
     let rule: Forwarding = row::get(&tx.rows, &key::forward(sub_of(queue)))?.unwrap_or_default();
     let to = rule.rules.dropped;
@@ -141,7 +143,7 @@ fn forward<S: Store>(
         return Ok(false);
     };
     let workflow = state(tx, queue)?;
-    // A stray signal names its own run.
+    // A signal for an unknown run stores that run's id in `argument`.
     let run = match signal.argument.as_str() {
         "" => journal.header.id.as_str(),
         stray => stray,

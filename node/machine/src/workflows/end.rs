@@ -78,7 +78,7 @@ pub(crate) fn end<S: Store>(
     journal.save(tx)
 }
 
-/// Keeps a finished run for the whole time again, because of its unread signals.
+/// Restarts the retention period of a finished run, because it has unread signals.
 pub(crate) fn renew<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &mut OpenJournal,
@@ -91,7 +91,7 @@ pub(crate) fn renew<S: Store>(
     set_timer(tx, journal.id.queue)
 }
 
-/// A finished run's row in [`crate::tables::Table::FinishedRun`].
+/// The key of a finished run's row in [`crate::tables::Table::FinishedRun`].
 pub(crate) fn index_row(id: RunId, header: &Journal) -> Key {
     let section = header.finished().map_or(0, RunState::section);
     key::finished_run(id, section, !header.ended_ms)

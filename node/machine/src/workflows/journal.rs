@@ -24,13 +24,15 @@ use crate::tables::row::{self, Journal, SignalId, Workflow};
 use crate::tables::{Key, LaneId, QueueId, RunId, chunk, key};
 use crate::tx::Tx;
 
-/// What a header and its index rows count against the byte quota, besides the id and the key.
+/// The bytes that a header and its index rows count against the byte quota, besides the run's id
+/// and key.
 const HEADER_BYTES: u64 = 256;
-/// What a signal's id counts against the byte quota.
+/// The bytes that a signal's id counts against the byte quota.
 pub(crate) const SIGNAL_ID_BYTES: u64 = 48;
-/// How many old ids are checked for each new one.
+/// How many stored signal ids are checked for expiry whenever a new one is added.
 const IDS_CHECKED: usize = 4;
-/// No message has this position. Its journal keeps the relayed signals whose runs are unknown.
+/// The position of the placeholder journal that keeps relayed signals for unknown runs. No message
+/// has this position.
 pub(crate) const STRAY_POSITION: u64 = 0;
 
 impl Journal {
@@ -54,7 +56,7 @@ impl Journal {
         HEADER_BYTES + (self.id.len() + self.key.len()) as u64
     }
 
-    /// Refuses further entries if these many, of this size, have reached the limits.
+    /// Refuses further entries if `entries` or `bytes` has reached its limit.
     pub(crate) fn check_capacity(
         &self,
         entries: u64,
@@ -106,7 +108,8 @@ pub(crate) fn has_signal<S: Store>(
     Ok(header(&tx.rows, run)?.is_some_and(|it| !it.has_forgotten(&known, tx.now_ms)))
 }
 
-/// `cursor` is that of the workflow's subscription.
+/// Whether a run exists and has not finished. `cursor` is the cursor of the workflow's
+/// subscription.
 pub(crate) fn is_unfinished(rows: &impl Read, id: RunId, cursor: u64) -> Result<bool, StoreError> {
     Ok(match id.position >= cursor {
         true => chunk::at(rows, id.queue, id.position)?.is_some(),
@@ -114,7 +117,7 @@ pub(crate) fn is_unfinished(rows: &impl Read, id: RunId, cursor: u64) -> Result<
     })
 }
 
-/// Finds the latest run with an id. `cursor` is that of the workflow's subscription.
+/// Finds the latest run with an id. `cursor` is the cursor of the workflow's subscription.
 pub(crate) fn find(
     rows: &impl Read,
     queue: QueueId,
@@ -141,7 +144,8 @@ pub(crate) fn find(
     }
 }
 
-/// The header and first entry that a run's stored message stands for.
+/// Builds the journal header and first entry from the stored message of a run that has no journal
+/// yet.
 pub(crate) fn unopened(
     rows: &impl Read,
     id: RunId,
@@ -171,7 +175,7 @@ pub(crate) fn describe(
     };
     let started = Entry {
         time_ms: started_ms,
-        // A forwarded signal also names a run, which is not its parent.
+        // A forwarded signal also has a header that names a run, but that run is not a parent.
         name: match text(STEP_HEADER).is_empty() {
             true => String::new(),
             false => text(RUN_HEADER),
@@ -294,8 +298,8 @@ impl OpenJournal {
         tx.rows.insert(&place, known.encode_to_vec().into())
     }
 
-    /// Checks the ids from a new one on. Their keys are hashes, so this samples them evenly, and
-    /// keeps the forgotten ones to a fraction of all.
+    /// Deletes the expired ones among the few signal ids that sort from the key `from` on. The keys
+    /// are hashes, so this samples the ids evenly, and keeps the expired ones to a fraction of all.
     fn delete_forgotten_ids<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -329,7 +333,7 @@ impl OpenJournal {
         tx.put_message(&key::journal(self.id), &self.header)
     }
 
-    /// Appends an entry that does not come from the run's worker, and makes the run see it.
+    /// Appends an entry that does not come from the run's worker, and wakes the run to process it.
     pub(crate) fn deliver<S: Store>(
         mut self,
         tx: &mut Tx<'_, S>,
@@ -359,7 +363,7 @@ pub(crate) fn wake<S: Store>(
         return Ok(());
     };
     match run.state {
-        // Suspending resets the attempts.
+        // Suspending resets the attempt count, so attempt 1 means suspended rather than failed.
         State::Retrying { .. } if run.attempt == 1 || is_urgent => {
             let part = runs::take(tx, sub, &run, id.position, id.position + 1)?;
             let ready = Run {

@@ -27,7 +27,8 @@ pub(crate) fn state<'t, S: Store>(
     found.ok_or_else(|| StoreError(format!("{id:?} is not a workflow")))
 }
 
-/// A workflow's only subscription. It cannot be moved or replaced, so it keeps its first id.
+/// The id of a workflow's only subscription. That subscription cannot be moved or replaced, so it
+/// keeps its first id.
 pub(crate) fn sub_of(queue: QueueId) -> SubId {
     SubId { queue, sub: 1 }
 }

@@ -1,4 +1,4 @@
-//! Returns the outcomes of steps that queues serve.
+//! Reports the outcomes of workflow steps that queue consumers handle back to the calling runs.
 //!
 //! A step's message has a return address. When its subscription has finished with it, the outcome
 //! waits in a row until the end of the entry. It is then appended to the run's journal, or relayed
@@ -25,7 +25,8 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::work::{Kind, Step, number_of_key};
 
-/// The return address of a step in a partition, which the namespace with this id stores.
+/// Builds the return address of a step whose message is in the partition `source`. `namespace` is
+/// the id of the namespace that stores that partition.
 pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnAddress {
     ReturnAddress {
         caller: step.caller.clone().unwrap_or_default(),
@@ -50,7 +51,7 @@ fn step_of(address: &ReturnAddress) -> [&str; 3] {
     [namespace, workflow, &address.entry.id]
 }
 
-/// Never 0. No name contains the separator.
+/// Hashes a step's identity; never returns 0. No name contains the NUL separator.
 fn hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_of(address).join("\0")) as u64).max(1)
 }
@@ -91,10 +92,10 @@ pub(crate) fn expect<S: Store>(
     tx.put_message(&key::return_address(sub, position), &address)
 }
 
-/// Handles a step whose message has the id of the one at `position`. A step never takes over
-/// another's message or run, whose result it may have no permission to read.
+/// Handles a step whose message has the same id as the message at `position`. A step never adopts
+/// another step's message or run, since it may lack permission to read that result.
 ///
-/// Returns true if the step needs a new message all the same. That is so if the id only remains
+/// Returns true if the step still needs a new message. That is the case if the id is in use only
 /// because of another subscription or a seek.
 pub(crate) fn on_duplicate<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -158,8 +159,8 @@ fn with_report(mut address: ReturnAddress, report: Report) -> StepOutcome {
     address
 }
 
-/// Stores the report of a message that is about to be acknowledged. Returns false unless it is a
-/// step.
+/// Stores a worker's result or failure for a message that is about to be acknowledged. Returns
+/// false unless the message is a workflow step.
 pub(crate) fn report<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

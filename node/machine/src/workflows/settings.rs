@@ -1,5 +1,5 @@
-//! The settings that a workflow's queue needs. It refuses those that would lose a run, or let two
-//! runs of a key overlap.
+//! Validates the settings of a workflow's queue. Refuses those that could lose a run, or let two
+//! runs with the same key overlap.
 
 use quorate_terms::workflows::{
     ATTEMPTS_DEFAULT, JOURNAL_BYTES_DEFAULT, JOURNAL_ENTRIES_DEFAULT, KEEP_RUNS_MS_DEFAULT,
@@ -62,7 +62,7 @@ pub(crate) fn unsupported(field: &'static str, what: &str) -> Refusal {
     }
 }
 
-/// Refuses `what` on a workflow's queue.
+/// Refuses the unsupported feature `what` if the queue is a workflow.
 pub(crate) fn forbid(
     queue: &QueueSettings,
     field: &'static str,
@@ -74,7 +74,8 @@ pub(crate) fn forbid(
     }
 }
 
-/// Refuses to remove a run like a plain message, which would skip its undo and the audit log.
+/// Refuses to remove a workflow run like a plain message, which would skip its compensation and the
+/// audit log.
 pub(crate) fn forbid_removal<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<(), Stop> {
     Ok(forbid(
         &of(tx, id)?,
@@ -121,7 +122,8 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     first_unsupported([
         (queue.ttl_ms != 0, "ttl_ms", "a time to live"),
         (queue.priorities, "priorities", "priorities"),
-        // A start that waits in an outbox would hold up the signals and cancels that end runs.
+        // Refuse length limits: a start that waits in an outbox would hold up the signals and
+        // cancels that end runs.
         (queue.max_length != 0, "max_length", LIMIT),
         (queue.max_bytes != 0, "max_bytes", LIMIT),
         (

@@ -71,7 +71,8 @@ pub(crate) fn check_limit(all: &Namespaces) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Removes a name's tombstone, and returns the numbers at which the name resumes.
+/// Removes the tombstone of a namespace name, and returns where its positions, tokens and KV
+/// versions resume.
 pub(crate) fn take_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,
@@ -86,7 +87,8 @@ pub(crate) fn take_tombstone<S: Store>(
     Ok(former.or(all.floor).unwrap_or_default())
 }
 
-/// Leaves a tombstone, unless the common floor is high enough.
+/// Stores a tombstone for a deleted namespace, unless the floor shared by all names already covers
+/// its numbers.
 pub(crate) fn store_tombstone<S: Store>(
     tx: &mut Tx<'_, S>,
     all: &mut Namespaces,

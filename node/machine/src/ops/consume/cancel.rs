@@ -24,7 +24,7 @@ pub(crate) fn cancel<S: Store>(
     namespace: &str,
     command: &Cancel,
 ) -> Result<(), Stop> {
-    // Waiters are in partition 0.
+    // Event waiters are stored in partition 0.
     let is_waiter =
         tx.version >= JOINS && command.position == 0 && command.id.starts_with(EVENT_PREFIX);
     let first = (is_waiter && !namespace.contains('@')).then(|| bind(namespace, 0));
@@ -53,7 +53,7 @@ pub(crate) fn cancel<S: Store>(
     }
 }
 
-/// Cancels a message in any state. `name` is that of its queue.
+/// Cancels a message in any state. `name` is the name of its queue.
 pub(crate) fn cancel_unfinished<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

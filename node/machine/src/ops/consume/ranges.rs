@@ -26,7 +26,7 @@ pub(crate) struct Range {
     pub(crate) reason: u32,
 }
 
-/// A stretch of a leased run.
+/// A contiguous part of a leased run.
 pub(crate) struct Part {
     pub(crate) run: Run,
     pub(crate) from: u64,

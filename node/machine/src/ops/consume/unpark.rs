@@ -164,7 +164,8 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
         step_runs(tx, id, job, limit)?;
         begun = true;
     }
-    // A workflow's key is parked exactly while its run is, so the job must not handle keys.
+    // In a workflow, a key is parked exactly while its run is parked, so the job must not unpark
+    // keys separately.
     if tx.sub(id)?.is_workflow {
         return Ok(true);
     }
@@ -302,7 +303,7 @@ fn selects<S: Store>(
             .is_none_or(|filter| takes(filter, &message)))
 }
 
-/// The next parked key that the job concerns.
+/// The next parked key that matches the job's selector.
 fn next_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>, StoreError> {
     let Selector {
         from_position,

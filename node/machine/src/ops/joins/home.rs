@@ -58,7 +58,7 @@ impl Home {
         partitions::bind(&self.namespace, self.partition)
     }
 
-    /// The fields that all of this partition's outboxes share.
+    /// A template for this partition's outboxes, with the fields that they all share.
     pub(super) fn outbox(&self) -> Transit {
         Transit {
             namespace: self.namespace.clone(),
@@ -199,7 +199,7 @@ pub(super) fn in_transit() -> Vec<PositionRun> {
     }]
 }
 
-/// One message as a batch.
+/// A single message, encoded as a batch.
 pub(super) struct Encoded {
     lengths: [u32; 1],
     bytes: Bytes,

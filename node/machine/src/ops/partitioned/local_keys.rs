@@ -1,8 +1,9 @@
-//! Decides the partition count by which a namespace's local KV keys are placed. Only queues with
-//! that count may use the keys.
+//! Decides the number of partitions over which a namespace's local KV keys are spread. Only queues
+//! with that partition count may use the keys.
 //!
-//! Since version 7, a Kafka topic without native workers determines the count only until another
-//! queue is partitioned. Each function returns how many partitions need the queue's new definition.
+//! Since version 7, a Kafka topic without non-Kafka consumers determines the count only until
+//! another queue is partitioned. Each function returns how many partitions need the queue's new
+//! definition.
 
 use crate::command::PartitionQueue;
 use crate::store::{Read, Store, StoreError};
@@ -37,8 +38,8 @@ pub(crate) fn on_partition_count<S: Store>(
     };
     // Repeating the current count with `remaps_keys` lets a queue take over the local keys.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // The keys follow a topic's new count only if no other queue uses them, because a Kafka client
-    // cannot confirm that those queues lose access.
+    // The keys adopt a topic's new partition count only if no other queue uses them, because a
+    // Kafka client cannot confirm that those queues may lose access.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);

@@ -1,9 +1,11 @@
-//! Lets children, and signals and commands for unfinished runs, pass the parcels that a workflow
-//! refuses. A start that waits at the quota would otherwise hold up the very messages that end runs.
-//! The source offers only those that keep their order. Since version 7.
+//! Lets child runs, and signals, cancels and resumes for unfinished runs, overtake relayed parcels
+//! that a workflow refuses. Otherwise a new run that is blocked by the quota would hold up the
+//! messages that let existing runs finish and free space. The source partition offers only parcels
+//! for which overtaking breaks no ordering. Since version 7.
 //!
-//! The target remembers only the parcels of the last such relay. It refuses all others until the
-//! source shows that it has trimmed those, so a delayed relay cannot deliver them again.
+//! The target partition remembers only the parcels of the last overtaking relay. It refuses other
+//! relays until the source confirms that it has deleted those parcels, so a delayed relay cannot
+//! deliver them again.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -18,7 +20,8 @@ use crate::tables::{QueueId, key};
 use crate::transit;
 use crate::tx::Tx;
 
-/// The reply to a relay that may contain parcels which have already overtaken others.
+/// Returns the reply that rejects a relay, if the relay may repeat parcels that were already
+/// delivered out of order.
 pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply> {
     let is_outdated = marker.next < marker.overtaken_end
         && marker.overtaken.last() != Some(&command.overtaken)
@@ -29,7 +32,7 @@ pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply
     })
 }
 
-/// Delivers the parcels that can be delivered now.
+/// Delivers those parcels of an overtaking relay that the queue accepts now.
 pub(super) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -56,7 +59,8 @@ pub(super) fn take<S: Store>(
     Ok(Reply::Overtaken { next, numbers })
 }
 
-/// Returns false if the parcel must wait: its run may be one of the starts ahead of it.
+/// Tries to deliver one parcel out of order. Returns false if it must wait, for example because an
+/// earlier parcel may be the one that starts its run.
 fn deliver<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,

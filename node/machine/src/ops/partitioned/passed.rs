@@ -13,7 +13,8 @@ use crate::tx::Tx;
 /// their total small.
 const EXAMINED: usize = 4;
 
-/// The next number expected from the command's outbox. The partition has everything below it.
+/// The next relay number expected from the command's outbox. This partition has received all lower
+/// ones.
 pub(crate) fn next(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
     let marker = read_marker(
         rows,

@@ -91,8 +91,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // Do not make a definition wait for the answer that it caused: the answer leads to another
-    // definition, which would be stuck behind this relay.
+    // Do not make a relayed definition wait until the reply that it caused has arrived. That reply
+    // triggers another definition, which would be stuck behind this relay.
     let sent = tx
         .sent
         .span

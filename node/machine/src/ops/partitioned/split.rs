@@ -69,7 +69,8 @@ pub(crate) fn homes<S: Store>(
         each: Vec::with_capacity(messages.lengths.len()),
         rotated: None,
     };
-    // A run that is passed on can no longer be refused for another partition than its key's.
+    // A relayed workflow start can no longer be refused for naming the wrong partition, so its key
+    // decides the partition.
     let key_wins = tx.placing == Placing::Passing
         && messages
             .address

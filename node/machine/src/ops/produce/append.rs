@@ -384,7 +384,8 @@ fn columns(
     let hashed = settings.retain.latest_per_key;
     let mut attributes = messages.attributes | if hashed { KEYED } else { 0 };
     if settings.workflow() {
-        // Copies cannot be refused for these, and a run must neither overtake others nor expire.
+        // Ignore delays and TTLs, since a run must neither be reordered nor expire. Copied messages
+        // cannot be refused for having them.
         attributes &= !(DELAYED | EXPIRES);
     }
     if attributes & (KEYED | DELAYED | EXPIRES | PRIORITISED | IDENTIFIED) == 0 {

@@ -162,7 +162,8 @@ impl<'a> Messages<'a> {
         Ok(())
     }
 
-    /// Runs of a key would overlap if they were in different partitions.
+    /// Refuses a workflow run that is sent to a partition other than its key's. Runs with the same
+    /// key could otherwise execute concurrently.
     fn check_partitions(&self, count: u32, chosen: Option<u32>) -> Result<(), Refusal> {
         let is_misplaced = |message: Message| {
             let given = chosen.or(message.partition);

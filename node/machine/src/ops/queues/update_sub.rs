@@ -80,7 +80,7 @@ pub(crate) fn pause<S: Store>(tx: &mut Tx<'_, S>, command: &Pause) -> Done {
     Ok(Reply::Done)
 }
 
-/// A subscription by its names.
+/// Looks up a subscription by namespace, queue and subscription name.
 pub(crate) fn find<S: Store>(
     tx: &Tx<'_, S>,
     namespace: &str,

@@ -130,9 +130,9 @@ fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Ve
         .collect()
 }
 
-/// Whether dead letters of other classes might get through despite `why`. An exchange without
-/// bindings or an alternate blocks all classes, so the dead letters stay in one outbox and keep
-/// their order.
+/// Whether dead letters of other classes (other routing keys or headers) might be routable although
+/// this one is blocked for the reason `why`. An exchange without bindings or an alternate blocks
+/// all classes, so the dead letters stay in one outbox and keep their order.
 fn others_may_pass<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
@@ -148,7 +148,7 @@ fn others_may_pass<S: Store>(
         || tx.rows.first(&bindings, &bindings.end())?.is_some())
 }
 
-/// Gives the first queues their copies, and leaves the rest to later entries.
+/// Stores the copies for the first target queues, and leaves the rest to later entries.
 fn start_fan_out<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,

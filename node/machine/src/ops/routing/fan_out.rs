@@ -60,8 +60,8 @@ pub(crate) fn template_for(of: &Unsent, number: usize) -> Unsent {
     }
 }
 
-/// How many copies of a namespace's publishes wait for their first attempt, and the number of the
-/// oldest fan-out among them.
+/// Returns how many routed copies in a namespace wait for their first delivery attempt, and the id
+/// of the oldest unfinished fan-out.
 pub(crate) fn backlog(rows: &impl Read, namespace: u32) -> Result<Option<(u64, u64)>, StoreError> {
     let Some(outbox) = row::get::<Outbox>(rows, &key::outbox(&publish_template(namespace)))? else {
         return Ok(None);
@@ -94,7 +94,7 @@ pub(crate) fn defer<S: Store>(
     Ok(())
 }
 
-/// Tries one target of a pending row.
+/// Tries to store the copies for one target queue of a pending row.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -139,7 +139,7 @@ pub(crate) fn resume<S: Store>(
     })
 }
 
-/// Gives a queue its copies. Those that it cannot accept move to its own outbox.
+/// Stores a queue's copies. Those that the queue cannot accept move to an outbox for that queue.
 pub(crate) fn first_attempt<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,

@@ -171,7 +171,7 @@ fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
     Ok(())
 }
 
-/// Makes the copies of one entry.
+/// Publishes the forwarded copies and dead letters of one log entry.
 #[derive(Default)]
 pub(crate) struct Copier {
     /// Events of this entry that are not handled yet. A copy can cause more.

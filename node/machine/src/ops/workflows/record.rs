@@ -21,14 +21,15 @@ use crate::workflows::outcomes::{self, Report};
 use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, sub_of};
 
-/// Workers park a run at its journal's limit, but its open steps and its undo must still be
-/// recorded. Only this multiple of the limit stops a worker that does not. Only its own entries
-/// count, because outcomes and relayed signals cannot be refused.
+/// How many times its limit a journal may grow. Workers park a run at the limit, but must still
+/// record its unfinished steps and its compensation, so this hard limit only stops a misbehaving
+/// worker. Only entries written by workers count, because step outcomes and relayed signals cannot
+/// be refused.
 const OVERRUN_FACTOR: u64 = 4;
 const OVERRUN_ENTRIES: u64 = 1024;
 const OVERRUN_BYTES: u64 = 64 << 20;
 
-/// Returns the run, and where its entries went.
+/// Applies a worker's `Record`. Returns the run, and the number and time of the appended entries.
 pub(in crate::ops) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -89,7 +90,8 @@ struct Lease {
     token: u64,
 }
 
-/// Requires the run's lease. Progress resets the counts of failures and deaths.
+/// Checks that the record carries the run's current lease token. Unless the record reports a failed
+/// attempt, also resets the run's counts of failures and consumer deaths.
 fn hold<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Lease, Stop> {
     let sub = sub_of(id.queue);
     let position = id.position;
@@ -168,9 +170,11 @@ fn conclude<S: Store>(
             };
             Some((Outcome::Release, delay_ms))
         }
-        // A cancel or resume that the worker has not seen would have redriven the parked run.
+        // Do not park a run that has a cancel or resume which the worker has not seen: that command
+        // would have redriven it.
         Then::Park | Then::Retry if has_unseen_command => Some((Outcome::Release, 0)),
-        // A confirmed cancel wins, so the next worker undoes the steps.
+        // A cancel that was already confirmed wins over completion. Release the run, so that the
+        // next worker undoes its steps.
         Then::Complete | Then::Restart if has_unseen_command && journal.header.is_cancelled => {
             Some((Outcome::Release, 0))
         }

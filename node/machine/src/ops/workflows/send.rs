@@ -1,8 +1,8 @@
 //! Handles a message with an [`Address`]: a workflow's step, or a signal, cancel or resume for a
 //! run.
 //!
-//! Such a message takes the same way between partitions as any other for its queue. A signal
-//! therefore cannot overtake the start of its run.
+//! Such a message is relayed between partitions through the same outbox as other messages for its
+//! queue. A signal therefore cannot overtake the start of its run.
 
 use prost::Message as _;
 use quorate_terms::partitions::split as split_namespace;
@@ -28,8 +28,8 @@ use crate::workflows::settings::Limits;
 use crate::workflows::{cleanup, end, outcomes, state, sub_of};
 use crate::{lookup, quotas};
 
-/// By how much the steps of runs may exceed the byte quota. Journals do not count for them, because
-/// only finishing their runs lets them expire.
+/// The bytes by which workflow steps may exceed the byte quota. Journal bytes do not count against
+/// steps, because a journal expires only after its run has finished.
 pub(in crate::ops) fn allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -39,8 +39,8 @@ pub(in crate::ops) fn allowance<S: Store>(
     Ok(counts.quotas().bytes.saturating_add(beyond))
 }
 
-/// Checks the quota for messages that leave this partition. A small signal or a command may use
-/// part of the steps' reserve, because it may end a run.
+/// Checks the quota for messages that are relayed to another partition. A small signal, a cancel or
+/// a resume may use part of the reserve for workflow steps, because it may end a run.
 pub(in crate::ops) fn check_leaving<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -58,9 +58,9 @@ pub(in crate::ops) fn check_leaving<S: Store>(
     )?)
 }
 
-/// By how much a relayed message may exceed the byte quota. Journals shrink only after their runs
-/// have finished, and those may wait for its outbox. Starts and signals add to the journals, so
-/// their allowance is bounded.
+/// The bytes by which a relayed message may exceed the byte quota. Journals are freed only after
+/// their runs finish, and those runs may be waiting for messages in the same outbox. Starts and
+/// signals add to the journals, so their allowance is bounded.
 pub(in crate::ops) fn relayed_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -78,7 +78,7 @@ pub(in crate::ops) fn relayed_allowance<S: Store>(
     })
 }
 
-/// Publishes a batch of one message that has an address. `queue` has the name `name`.
+/// Publishes a single message that is linked to a workflow run. `name` is the name of `queue`.
 pub(in crate::ops) fn publish<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -144,7 +144,8 @@ pub(in crate::ops) fn publish<S: Store>(
     }])
 }
 
-/// Whether the address is that of a child of this workflow, or names one of its unfinished runs.
+/// Whether a relayed message may overtake earlier ones: it starts a child run in this workflow, or
+/// is for one of the workflow's unfinished runs.
 pub(in crate::ops) fn may_overtake<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -163,7 +164,8 @@ pub(in crate::ops) fn may_overtake<S: Store>(
     Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressee(tx, run, address)?)
 }
 
-/// A parent cancels only its own child, and not another run with that id.
+/// Whether the address applies to `run`. A parent cancels only its own child, and not another run
+/// with the same id.
 fn is_addressee<S: Store>(
     tx: &Tx<'_, S>,
     run: RunId,
@@ -195,7 +197,8 @@ fn publish_step<S: Store>(
         found => found?,
     };
     address.entry.is_of_run = tx.sub(sub)?.is_workflow;
-    // Children leave the queue only when they end, so their own steps need part of the reserve.
+    // A child run frees its space only when it ends, so hold back part of the reserve for the
+    // child's own steps.
     let withheld = if address.entry.is_of_run {
         tx.quota_allowance.min(STEPS_RESERVE_BYTES / 2)
     } else {
@@ -246,7 +249,7 @@ fn check_quota<S: Store>(
     )?)
 }
 
-/// Returns false if the run already has a signal with this id.
+/// Appends a signal to a run's journal. Returns false if the run already has a signal with this id.
 fn send_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     run: RunId,
@@ -281,7 +284,7 @@ fn send_signal<S: Store>(
     Ok(true)
 }
 
-/// Keeps a relayed signal that arrived after its run had ended, as an unread one.
+/// Stores a relayed signal that arrived after its run had ended, as an unread signal.
 fn keep_late<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
@@ -293,8 +296,9 @@ fn keep_late<S: Store>(
     journal.save(tx)
 }
 
-/// Keeps a relayed signal for an unknown run. Such signals share the journal of a run that fails at
-/// once, so that they are listed, forwarded and expired like other unread ones.
+/// Stores a relayed signal for an unknown run. Such signals share the journal of a placeholder run
+/// that has already failed, so that they are listed, forwarded and expired like other unread
+/// signals.
 fn keep_stray<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -311,7 +315,8 @@ fn keep_stray<S: Store>(
         position: STRAY_POSITION,
     };
     match OpenJournal::stored(&tx.rows, id)? {
-        // Its expired predecessor is deleted within a few ticks, and the relay is then retried.
+        // The expired placeholder journal is deleted within a few ticks, and the relay is then
+        // retried.
         Some(journal) if journal.header.is_expired => Err(Refusal::Postponed.into()),
         Some(mut journal) => {
             end::renew(tx, &mut journal)?;

@@ -46,7 +46,8 @@ pub(crate) fn finished_runs(queue: QueueId, section: u8) -> Key {
     Key::table(Table::FinishedRun).queue(queue).u8(section)
 }
 
-/// `order` is as in [`quorate_terms::workflows::Cursor`].
+/// The index key of a finished run. `order` is its sort key, as in
+/// [`quorate_terms::workflows::Cursor`].
 pub(crate) fn finished_run(id: RunId, section: u8, order: u64) -> Key {
     finished_runs(id.queue, section).u64(order).u64(id.position)
 }
@@ -74,7 +75,7 @@ pub(crate) fn garbage_journal(id: RunId) -> Key {
     all_garbage_journals().run(id)
 }
 
-/// The timer of a workflow's oldest finished run.
+/// The key of the timer that expires a workflow's oldest finished run.
 pub(crate) fn deadline_runs(time_ms: u64, id: QueueId) -> Key {
     Key::table(Table::Deadline)
         .u64(time_ms)

@@ -2,8 +2,8 @@
 
 use super::{Key, SubId, Table};
 
-/// The base of the priority byte for suspected poison messages. Other messages use 255, so the two
-/// groups sort in separate ranges.
+/// The base of the priority byte for suspected poison messages. The base for other messages is 255,
+/// so the two groups sort in separate ranges.
 const SUSPECTS: u8 = 127;
 
 pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {

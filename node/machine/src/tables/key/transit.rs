@@ -12,7 +12,7 @@ pub(crate) fn transits(namespace: u32) -> Key {
     Key::table(Table::Transit).u32(namespace)
 }
 
-/// Every [`transit`] of a namespace that has this cargo and no source queue.
+/// The prefix of a namespace's [`transit`] keys that have this kind of cargo and no source queue.
 pub(crate) fn unqueued_transits(namespace: u32, cargo: Cargo) -> Key {
     transits(namespace).u64(0).u8(cargo as u8)
 }
