@@ -8,7 +8,7 @@ fn main() {
     let given = std::env::var("QUORATE_COMMIT")
         .ok()
         .filter(|commit| !commit.is_empty());
-    let commit = given.or_else(head).unwrap_or_else(|| "unknown".into());
+    let commit = given.or_else(head_commit).unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=QUORATE_BUILD_COMMIT={commit:.9}");
     println!(
         "cargo::rustc-env=QUORATE_BUILD_OPT_LEVEL={}",
@@ -16,13 +16,13 @@ fn main() {
     );
 }
 
-fn head() -> Option<String> {
+fn head_commit() -> Option<String> {
     // An unpacked source archive may lie inside another project's repository.
     git(&["rev-parse", "--show-prefix"]).filter(|prefix| prefix == "node/cli/")?;
     let branch = git(&["symbolic-ref", "HEAD"]);
     for file in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         let path = git(&["rev-parse", "--git-path", file])?;
-        // A missing file would count as changed in every build.
+        // Cargo would treat a missing file as changed, and rerun this script in every build.
         if Path::new(&path).exists() {
             println!("cargo::rerun-if-changed={path}");
         }

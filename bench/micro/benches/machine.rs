@@ -8,7 +8,7 @@ use prost::Message as _;
 use quorate_bench_micro::{MESSAGES, ack, apply, entry, memory, publish};
 use quorate_machine::command::Batch;
 
-fn applying(c: &mut Criterion) {
+fn bench_apply(c: &mut Criterion) {
     let mut group = c.benchmark_group("apply");
     group.throughput(Throughput::Elements(u64::from(MESSAGES)));
     for body_bytes in [100, 1024] {
@@ -62,5 +62,5 @@ fn codec(c: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, applying, codec);
+criterion_group!(benches, bench_apply, codec);
 criterion_main!(benches);

@@ -35,18 +35,18 @@ impl Sample {
         let servers = self.servers - before.servers;
         let own = self.own - before.own;
         let others = self.machine - before.machine - servers - own;
-        let per_million = |used: f64| (messages > 0).then(|| round(used * 1e6 / messages as f64));
+        let per_million = |used: f64| (messages > 0).then(|| round_to_hundredths(used * 1e6 / messages as f64));
         json!({
-            "server_seconds": round(servers),
+            "server_seconds": round_to_hundredths(servers),
             "server_seconds_per_million": per_million(servers),
             "generator_seconds_per_million": per_million(own),
             // CPU used by other programs during the run, which shows how noisy the machine was.
-            "foreign_cores": round((others / seconds).max(0.0)),
+            "foreign_cores": round_to_hundredths((others / seconds).max(0.0)),
         })
     }
 }
 
-fn round(value: f64) -> f64 {
+fn round_to_hundredths(value: f64) -> f64 {
     (value * 100.0).round() / 100.0
 }
 

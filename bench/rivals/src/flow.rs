@@ -13,7 +13,7 @@ use crate::cost::Sample;
 /// How long to wait for a broker's message count to reach the number of confirmed publishes. Some
 /// brokers update the count late.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often to poll the count.
+/// How often to poll a broker's message count.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between building a backlog and draining it.
 const PAUSE: Duration = Duration::from_secs(1);

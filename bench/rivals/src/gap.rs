@@ -13,7 +13,7 @@ use crate::flow::{stored, verdict};
 
 /// How long the publisher runs before the kill.
 const BEFORE: Duration = Duration::from_secs(2);
-/// How long it continues after recovery, since some brokers stall twice.
+/// How long the publisher continues after recovery, since some brokers stall twice.
 const AFTER: Duration = Duration::from_secs(3);
 /// How long to wait for recovery.
 const RECOVERY_MAX: Duration = Duration::from_secs(60);

@@ -21,7 +21,7 @@ fn walk(above: &str, command: &Command, lines: &mut Vec<String>) {
         lines.extend(
             command
                 .get_arguments()
-                .flat_map(of_argument)
+                .flat_map(argument_lines)
                 .map(|line| format!("{path} {line}")),
         );
         command
@@ -37,7 +37,7 @@ fn id(arg: &Arg) -> String {
     )
 }
 
-fn of_argument(arg: &Arg) -> Vec<String> {
+fn argument_lines(arg: &Arg) -> Vec<String> {
     let value = if arg.get_action().takes_values() {
         " VALUE"
     } else {

@@ -271,7 +271,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     .optional_columns(&["STATE SIZE"]);
     for shard in &layout.shards {
         let moving = move_text(shard.from.as_deref(), shard.to.as_deref());
-        let state = match (state(shard), shard.lag_entries) {
+        let state = match (state_name(shard), shard.lag_entries) {
             ("moving", 0) => format!("moving: {moving}"),
             ("moving", lag) => format!("moving: {moving}, {lag} entries behind"),
             (state, _) => state.replace('_', " "),
@@ -357,7 +357,7 @@ fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     }
 }
 
-fn state(shard: &ShardInfo) -> &'static str {
+fn state_name(shard: &ShardInfo) -> &'static str {
     match shard {
         ShardInfo { active: false, .. } => "forming",
         ShardInfo { tolerance: ..0, .. } => "no_quorum",
@@ -394,7 +394,7 @@ fn to_json(shard: &ShardInfo, layout: &Layout) -> Value {
     let mut held = namespaces(shard, layout);
     let mut object = json!({
         "shard": shard.id,
-        "state": state(shard),
+        "state": state_name(shard),
         "leader": shard.leader,
         "nodes": shard.nodes,
         "tolerance": shard.tolerance,

@@ -10,8 +10,8 @@ use quorate_storage::{DataDir, Error, shard_dirs};
 
 use super::Failure;
 
-/// The system's components, except that corruption is an ordinary error: no guarantee depends on
-/// this process.
+/// The production components, except that corruption is an ordinary error instead of a fatal one:
+/// no guarantee depends on this process.
 pub(super) fn parts() -> Components {
     Components {
         on_fatal: Arc::new(|_| {}),

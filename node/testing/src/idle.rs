@@ -16,8 +16,8 @@ const IDLE: Duration = Duration::from_millis(100);
 const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
 
 impl Nodes {
-    /// When the next waiting run or retry is due, or a delayed message before it, unless a message
-    /// is leased or in transit.
+    /// When the next waiting run or retry is due, or an earlier delayed message. `None` while a
+    /// message is leased or in transit.
     fn idle_until_ms(&self) -> Option<u64> {
         let mut next_ms = None;
         let mut delayed_ms = u64::MAX;
@@ -40,8 +40,8 @@ impl Nodes {
         Some(next_ms?.min(delayed_ms))
     }
 
-    /// Waits until no worker has held a message for `idle`, while `may_skip` held. Returns the time
-    /// until the next waiting run or retry is then due.
+    /// Waits until no worker has held a message for `idle`, with `may_skip` true throughout.
+    /// Returns the time until the next waiting run or retry is then due.
     pub async fn await_idle(&self, idle: Duration, may_skip: impl Fn() -> bool) -> Duration {
         let mut seen = (None, Instant::now());
         loop {
@@ -59,7 +59,8 @@ impl Nodes {
         }
     }
 
-    /// Skips each wait while `work` runs. A skip that has begun is completed.
+    /// Advances the clock past each idle period while `work` runs. A skip that has begun is
+    /// completed.
     pub async fn skipping_time<T>(&self, work: impl Future<Output = T>) -> io::Result<T> {
         let mut work = std::pin::pin!(work);
         loop {

@@ -38,7 +38,7 @@ struct Inner {
     ports: BTreeMap<String, Port>,
     lines: Vec<Weak<Line>>,
     down: BTreeSet<usize>,
-    /// One side of the partition.
+    /// The nodes on one side of the network partition.
     isolated: BTreeSet<usize>,
 }
 
@@ -53,10 +53,10 @@ struct Port {
 struct Line {
     node: usize,
     service: Service,
-    /// The node that it connected to.
+    /// The node that this end connected to.
     peer: Option<usize>,
     state: Mutex<LineState>,
-    /// For reads and for writes.
+    /// The wakers of a pending read and of a pending write.
     wakers: [AtomicWaker; 2],
 }
 

@@ -45,8 +45,8 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// Starts them with these components, except for clock and transport, and waits for a leader.
-    /// Their data is in a new directory below `parent`.
+    /// Starts the nodes with these components, except for clock and transport, and waits for a
+    /// leader. Their data is in a new directory below `parent`.
     pub async fn start(count: usize, parts: Components, parent: PathBuf) -> io::Result<Self> {
         let data = tempfile::Builder::new()
             .prefix("quorate-test-")
@@ -315,10 +315,10 @@ impl Nodes {
     /// Ends all leases as if their time had run out. Moves the clock by the shortest possible
     /// lease.
     pub async fn expire_leases(&self) -> io::Result<()> {
-        self.on_each_shard(|shard| self.expire_in(shard)).await
+        self.on_each_shard(|shard| self.expire_leases_in_shard(shard)).await
     }
 
-    async fn expire_in(&self, shard: Shard) -> Option<()> {
+    async fn expire_leases_in_shard(&self, shard: Shard) -> Option<()> {
         let (mut left, _) = shard.read(|state| leases(state)).await.ok()?;
         // A worker can extend its lease again before the tick.
         while !left.is_empty() {
@@ -399,7 +399,7 @@ impl Nodes {
         drop(std::fs::remove_dir_all(self.data.path()));
     }
 
-    /// Stops the nodes. Dropping this deletes their data.
+    /// Stops the nodes. Dropping `Nodes` deletes their data.
     pub async fn stop(&self) {
         (0..self.configs.len()).for_each(|node| self.kill(node));
         let running: Vec<Node> = self
@@ -428,7 +428,7 @@ pub(crate) fn leases(state: &impl quorate_machine::store::Read) -> Vec<(u64, Lea
         .collect()
 }
 
-/// `None` if the outcome is unknown.
+/// Proposes a command. Returns `None` if the outcome is unknown.
 async fn propose(shard: &Shard, op: Op) -> Option<()> {
     shard.proposer.propose(op).await.ok().map(drop)
 }

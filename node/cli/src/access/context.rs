@@ -79,7 +79,7 @@ pub(crate) fn run(subcommand: Cmd) -> Result<(), Failure> {
     let (name, what, format) = match subcommand {
         Cmd::List(args) => return list(&all, args.options.output),
         Cmd::Add(Named { name, options }) => {
-            // Never from the current context: its token is for another cluster.
+            // Never inherit settings from the current context: its token is for another cluster.
             let base = match options.named_context() {
                 Some(base) => Context::find(Some(&base))?,
                 None => all.context.get(&name).cloned().unwrap_or_default(),
@@ -177,7 +177,7 @@ pub(crate) async fn login(args: Login) -> Result<(), Failure> {
                 .all(|other| other.token_file.as_ref() != Some(old))
         })
         .map(PathBuf::from);
-    // Only the previous login's file, and only if no other context uses it.
+    // Delete only the previous login's token file, and only if no other context uses it.
     if let Some(old) = old.filter(|old| old.parent() == Some(&dir)) {
         let _ = fs::remove_file(old); // the token expires anyway
     }

@@ -130,12 +130,12 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
 /// Creates a cluster's CA in `dir`.
 pub(crate) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(), Failure> {
     check_name(cluster)?;
-    fs::create_dir_all(dir).map_err(|e| unwritable(dir, &e))?;
+    fs::create_dir_all(dir).map_err(|e| write_failure(dir, &e))?;
     let key = KeyPair::generate().map_err(certificate_error)?;
     let certificate = authority_params(cluster, days)?
         .self_signed(&key)
         .map_err(certificate_error)?;
-    write(dir, CA, &key, &certificate.pem())
+    write_certificate_and_key(dir, CA, &key, &certificate.pem())
 }
 
 /// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if
@@ -150,13 +150,13 @@ pub(crate) fn sign(
     check_name(name)?;
     named.iter().try_for_each(|name| check_name(name))?;
     let ca = dir.join(CA).with_extension("crt");
-    let uris = names::in_file(&ca).map_err(|e| no_authority(&e.to_string()))?;
+    let uris = names::in_file(&ca).map_err(|e| missing_ca_failure(&e.to_string()))?;
     let cluster = uris.iter().find_map(|uri| names::cluster(uri));
     let cluster = cluster.ok_or_else(|| {
-        no_authority(&format!("{} does not contain a cluster name", ca.display()))
+        missing_ca_failure(&format!("{} does not contain a cluster name", ca.display()))
     })?;
     let pem = quorate_tls::text_file(&ca.with_extension("key"))
-        .map_err(|e| no_authority(&e.to_string()))?;
+        .map_err(|e| missing_ca_failure(&e.to_string()))?;
     let ca_key = KeyPair::from_pem(&pem).map_err(certificate_error)?;
     let issuer = Issuer::new(authority_params(cluster, 1)?, ca_key);
 
@@ -175,12 +175,12 @@ pub(crate) fn sign(
         names::of_user
     };
     for name in named {
-        params.subject_alt_names.push(uri(&of(cluster, name))?);
+        params.subject_alt_names.push(uri_san(&of(cluster, name))?);
     }
     set_validity(&mut params, days)?;
     let key = KeyPair::generate().map_err(certificate_error)?;
     let certificate = params.signed_by(&key, &issuer).map_err(certificate_error)?;
-    write(dir, name, &key, &certificate.pem())?;
+    write_certificate_and_key(dir, name, &key, &certificate.pem())?;
     Ok(cluster.to_owned())
 }
 
@@ -189,7 +189,7 @@ pub(crate) fn sign(
 fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));
-    params.subject_alt_names = vec![uri(&names::of_cluster(cluster))?];
+    params.subject_alt_names = vec![uri_san(&names::of_cluster(cluster))?];
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     set_validity(&mut params, days)?;
@@ -202,7 +202,7 @@ fn common_name(name: &str) -> DistinguishedName {
     names
 }
 
-fn uri(name: &str) -> Result<SanType, Failure> {
+fn uri_san(name: &str) -> Result<SanType, Failure> {
     Ok(SanType::URI(name.try_into().map_err(certificate_error)?))
 }
 
@@ -233,7 +233,7 @@ fn set_validity(params: &mut CertificateParams, days: u32) -> Result<(), Failure
 }
 
 /// Writes a certificate, and a key that only its owner can read. Never overwrites a file.
-fn write(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(), Failure> {
+fn write_certificate_and_key(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(), Failure> {
     let new = |extension: &str, mode: u32, text: &str| {
         let path = dir.join(format!("{name}.{extension}"));
         let file = fs::OpenOptions::new()
@@ -242,7 +242,7 @@ fn write(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(),
             .mode(mode)
             .open(&path);
         file.and_then(|mut file| file.write_all(text.as_bytes()))
-            .map_err(|e| unwritable(&path, &e))
+            .map_err(|e| write_failure(&path, &e))
     };
     new("key", 0o600, &key.serialize_pem())?;
     new("crt", 0o644, certificate)
@@ -259,14 +259,14 @@ fn check_name(name: &str) -> Result<(), Failure> {
     ))
 }
 
-fn no_authority(why: &str) -> Failure {
+fn missing_ca_failure(why: &str) -> Failure {
     Failure::new(
         format!("failed to load the certificate authority: {why}"),
         "create one with `quorate tls init`, or specify its directory with --dir",
     )
 }
 
-fn unwritable(path: &Path, e: &io::Error) -> Failure {
+fn write_failure(path: &Path, e: &io::Error) -> Failure {
     let action = match e.kind() {
         io::ErrorKind::AlreadyExists => {
             "existing files are not overwritten: remove the file first, or choose another --dir"

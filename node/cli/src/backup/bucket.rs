@@ -32,10 +32,10 @@ pub(super) struct Object {
 
 impl Object {
     pub(super) fn at(bucket: &str, key: &str) -> io::Result<Self> {
-        Self::with(AmazonS3Builder::from_env(), bucket, key)
+        Self::from_builder(AmazonS3Builder::from_env(), bucket, key)
     }
 
-    fn with(builder: AmazonS3Builder, bucket: &str, key: &str) -> io::Result<Self> {
+    fn from_builder(builder: AmazonS3Builder, bucket: &str, key: &str) -> io::Result<Self> {
         super::install_crypto();
         check_settings(bucket).map_err(io::Error::other)?;
         // Some stores lack the bulk delete request.
@@ -60,8 +60,8 @@ impl Object {
         ))
     }
 
-    /// Downloads an object in one request, because some stores mishandle `Range`. Only resuming a
-    /// broken download needs it.
+    /// Downloads an object in one request, because some stores mishandle `Range`. That header is
+    /// used only to resume a broken download.
     pub(super) async fn read(
         bucket: &str,
         key: &str,
@@ -79,7 +79,7 @@ impl Object {
                 retry_timeout: DOWNLOAD_TIMEOUT,
                 ..RetryConfig::default()
             });
-        let Self { store, path } = Self::with(builder, bucket, key)?;
+        let Self { store, path } = Self::from_builder(builder, bucket, key)?;
         Ok(store
             .get(&path)
             .await?
@@ -105,7 +105,7 @@ impl Object {
     }
 }
 
-/// Credentials from a metadata or token service, checked like those in variables.
+/// Validates credentials from a metadata or token service like those in environment variables.
 #[derive(Debug)]
 struct Checked(AwsCredentialProvider);
 
@@ -142,7 +142,7 @@ pub(super) fn check_settings(bucket: &str) -> Result<(), String> {
     std::env::vars_os().try_for_each(|(name, value)| check_variable(&text(name), &text(value)))
 }
 
-/// The error does not quote the value, which may be a secret.
+/// Validates an `AWS_…` variable. The error does not quote the value, which may be a secret.
 fn check_variable(name: &str, value: &str) -> Result<(), String> {
     let is_name = |value: &str| {
         value

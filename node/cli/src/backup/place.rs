@@ -93,7 +93,7 @@ impl Place {
         &self,
         mut backup: BoxStream<'_, Result<Bytes, Failure>>,
     ) -> Result<Summary, Failure> {
-        let unwritable = |e| self.failed("write", &e);
+        let unwritable = |e| self.io_failure("write", &e);
         let bad = |e: quorate_storage::Error| {
             Failure::new(
                 e.to_string(),
@@ -134,13 +134,13 @@ impl Place {
     }
 
     /// Lists the names in this folder.
-    async fn names(&self) -> Result<Vec<String>, Failure> {
+    async fn list_names(&self) -> Result<Vec<String>, Failure> {
         let listed = match self {
             Self::Pipe => Ok(Vec::new()),
             Self::File(dir) => file::names(dir).await,
             Self::S3 { bucket, key } => async { Object::at(bucket, key)?.names().await }.await,
         };
-        listed.map_err(|e| self.failed("list", &e))
+        listed.map_err(|e| self.io_failure("list", &e))
     }
 
     async fn delete(&self) -> Result<(), Failure> {
@@ -149,7 +149,7 @@ impl Place {
             Self::File(path) => tokio::fs::remove_file(path).await,
             Self::S3 { bucket, key } => async { Object::at(bucket, key)?.delete().await }.await,
         };
-        deleted.map_err(|e| self.failed("delete", &e))
+        deleted.map_err(|e| self.io_failure("delete", &e))
     }
 
     /// The hint to show if this location is inaccessible.
@@ -163,14 +163,14 @@ impl Place {
         }
     }
 
-    fn failed(&self, what: &str, error: &io::Error) -> Failure {
+    fn io_failure(&self, what: &str, error: &io::Error) -> Failure {
         Failure::new(format!("failed to {what} {self}: {error}"), self.advice())
     }
 }
 
 impl BackupStore for Place {
     fn list(&self) -> BoxFuture<'_, Result<Vec<String>, String>> {
-        Box::pin(async { self.names().await.map_err(|failure| failure.what) })
+        Box::pin(async { self.list_names().await.map_err(|failure| failure.what) })
     }
 
     fn store(&self, name: &str, backup: BackupBytes) -> BoxFuture<'_, Result<Summary, String>> {

@@ -180,7 +180,8 @@ impl Consumer for Subscriber {
         delivery.partition().unwrap_or(0)
     }
 
-    /// Without partitions, the positions already show the order of every key.
+    /// The key to verify order by. `None` without partitions, where positions already show the
+    /// order.
     fn key(delivery: &Delivery<Bytes>) -> Option<u64> {
         delivery
             .partition()

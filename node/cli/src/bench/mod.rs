@@ -145,7 +145,7 @@ enum Body {
 }
 
 impl Args {
-    /// 0 for queues without partitions.
+    /// The number of partitions per queue; 0 for unpartitioned queues.
     fn partitions(&self) -> u32 {
         self.partitions.filter(|count| *count > 1).unwrap_or(0)
     }
@@ -302,7 +302,8 @@ async fn run_transactions(
         next,
         from,
     );
-    // Producers are faster than transactions: without a bound, messages would mostly wait.
+    // Producers are faster than transactions: without a backlog limit, messages would spend most of
+    // their time waiting.
     let load = Load {
         waiting: Some((2 * shape.depth * args.consumers).max(WAITING_MIN)),
         ..args.load()

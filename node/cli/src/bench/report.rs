@@ -76,7 +76,7 @@ impl Report {
         Ok(())
     }
 
-    fn work(&self) -> &'static str {
+    fn workload_name(&self) -> &'static str {
         match self.work {
             Work::Publish => "publish",
             Work::Receive(_) => "receive",
@@ -93,7 +93,7 @@ impl Report {
     fn to_json(&self) -> Value {
         let (messages, megabytes) = self.rates();
         let mut object = json!({
-            "work": self.work(),
+            "work": self.workload_name(),
             "messages": self.messages,
             "seconds": (self.seconds * 1000.0).round() / 1000.0,
             "msgs_per_second": messages.round(),
@@ -103,13 +103,13 @@ impl Report {
         });
         // The backlog is published before the measurement, so its latencies are meaningless.
         if !matches!(self.work, Work::Receive(_)) {
-            object["confirm_us"] = percentiles(self.confirm);
+            object["confirm_us"] = percentiles_json(self.confirm);
         }
         if matches!(self.work, Work::Pipeline | Work::Transact(_)) {
-            object["end_to_end_us"] = percentiles(self.end_to_end);
+            object["end_to_end_us"] = percentiles_json(self.end_to_end);
         }
         if matches!(self.work, Work::Transact(_)) {
-            object["commit_us"] = percentiles(self.commit);
+            object["commit_us"] = percentiles_json(self.commit);
         }
         object
     }
@@ -118,7 +118,7 @@ impl Report {
         let (messages, megabytes) = self.rates();
         let mut out = table(&["WORK", "MESSAGES", "MSGS/S", "MB/S", "ERRORS", "VERIFIED"]);
         let cells = [
-            self.work().to_owned(),
+            self.workload_name().to_owned(),
             self.messages.to_string(),
             format!("{messages:.0}"),
             format!("{megabytes:.1}"),
@@ -154,6 +154,6 @@ impl Report {
     }
 }
 
-fn percentiles(of: Percentiles) -> Value {
+fn percentiles_json(of: Percentiles) -> Value {
     json!({ "p50": of.p50, "p99": of.p99, "p999": of.p999, "max": of.max })
 }

@@ -1,5 +1,5 @@
-//! Injects a plan's faults, one at a time. The leader's interceptor starts each at the command that
-//! it is aimed at, and [`Faults::finish`] ends it.
+//! Injects a plan's faults, one at a time. The leader's interceptor starts each fault when it sees
+//! the triggering command, and [`Faults::finish`] ends the fault.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,12 +25,12 @@ use super::plan::{Fault, Kind, Plan};
 use super::stage::{POLL, Sessions, Stage};
 use super::timeline::{Kind as Event, Place, Timeline};
 
-/// How long a pause waits for the replacements' first acknowledgement, and how long they work after
-/// it.
+/// While workers are paused, the longest wait for their replacements' first acknowledgement.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
+/// The longest that the replacements then work before the paused workers resume.
 const HEAD_START_MAX: Duration = Duration::from_secs(2);
-/// Replacements without an acknowledgement for this long have finished. Resumed workers get as
-/// long.
+/// Replacement workers count as finished after this long without an acknowledgement. Resumed
+/// workers get the same time.
 const IDLE: Duration = Duration::from_millis(400);
 /// Maximum number of writes remembered to distinguish retries from first attempts.
 const WRITES_MAX: usize = 1_000_000;
@@ -62,9 +62,9 @@ struct Progress {
 struct Active {
     fault: Fault,
     since: Instant,
-    /// The queue that is full.
+    /// The queue that the fault reports as full.
     queue: String,
-    /// The next acknowledgement pauses the check.
+    /// Whether the next acknowledgement pauses the user's check command.
     holds_check: bool,
 }
 
@@ -139,8 +139,8 @@ impl Faults {
         self.timeline.lock().add(Event::Note, text, Vec::new());
     }
 
-    /// Counts the messages that can trigger each kind. Starts a fault that is due, unless one is
-    /// active.
+    /// Counts the messages that can trigger each kind of fault. Starts a fault that is due, unless
+    /// one is active.
     fn trigger(
         &self,
         occurred: &[(Kind, usize)],
@@ -181,7 +181,7 @@ impl Faults {
         Some(fault.kind)
     }
 
-    fn before(&self, state: &State, write: &Write) -> Option<Answer> {
+    fn before_write(&self, state: &State, write: &Write) -> Option<Answer> {
         let acknowledged = write.acknowledged();
         let is_ack = !acknowledged.is_empty();
         if let Some(mismatch) = &write.mismatch {
@@ -246,7 +246,7 @@ impl Faults {
         None
     }
 
-    fn after(&self, write: &Write, mut answer: Answer) -> Answer {
+    fn after_write(&self, write: &Write, mut answer: Answer) -> Answer {
         self.force_replay(&mut answer);
         let Ok(Ok(reply)) = &answer else {
             return answer;
@@ -277,7 +277,7 @@ impl Faults {
         }
     }
 
-    /// Ends each fault that begins. Returns only if the stage cannot be restored.
+    /// Ends each fault that begins. Returns only if recovering from a fault fails.
     pub(super) async fn finish(&self, stage: &Stage) -> io::Error {
         loop {
             self.begun.notified().await;
@@ -327,7 +327,7 @@ impl Faults {
             }
             Kind::PauseWorker => {
                 sleep(fault.duration).await;
-                self.pause(stage).await?;
+                self.pause_workers(stage).await?;
             }
             Kind::KillLeader => {
                 sleep(fault.duration).await;
@@ -349,7 +349,7 @@ impl Faults {
         stage.nodes.await_leader().await.map(drop)
     }
 
-    async fn pause(&self, stage: &Stage) -> io::Result<()> {
+    async fn pause_workers(&self, stage: &Stage) -> io::Result<()> {
         stage.signal_workers(Signal::STOP);
         let held = stage
             .nodes
@@ -444,9 +444,9 @@ impl Interceptor for Hook {
             return Intercepted::Pass;
         };
         let faults = Arc::clone(&self.0);
-        match faults.before(state, &write) {
+        match faults.before_write(state, &write) {
             Some(answer) => Intercepted::Answer(answer),
-            None => Intercepted::Watch(Box::new(move |answer| faults.after(&write, answer))),
+            None => Intercepted::Watch(Box::new(move |answer| faults.after_write(&write, answer))),
         }
     }
 

@@ -81,7 +81,7 @@ pub(crate) struct Args {
     #[arg(long)]
     no_reduce: bool,
     /// Time limit of the check in each run. Faults begin only in its first half
-    #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = time_limit)]
+    #[arg(long, value_name = "DURATION", default_value = TIMEOUT, value_parser = parse_time_limit)]
     timeout: Duration,
     /// Whenever no worker has held a message for this long, move the cluster's clock to the end of
     /// the next sleep, timeout or backoff. The check must send its signals sooner [default if
@@ -102,7 +102,7 @@ pub(crate) struct Args {
     check: Vec<OsString>,
 }
 
-fn time_limit(text: &str) -> Result<Duration, String> {
+fn parse_time_limit(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         limit if (1..=24 * 3600).contains(&limit.as_secs()) => Ok(limit),
         _ => Err("the time limit must be from 1s to 24h".into()),
@@ -185,7 +185,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let given = search.args.faults.clone();
     for seed in (first..=u64::MAX).take(seeds as usize) {
         let mut plan = given.clone().unwrap_or_else(|| Plan::draw(seed, &kinds));
-        // Every other seed also replays workflows. Without one, that does nothing.
+        // Every other seed also replays workflows. That has no effect if the test has no workflow.
         if given.is_none() && search.args.only.is_empty() && seed % 2 == 1 {
             plan.0.push(Fault::replay());
         }

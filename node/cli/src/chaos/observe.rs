@@ -29,9 +29,10 @@ pub(super) struct Write {
     /// Identifies the write across retries: whether it is a transaction, its producer and its
     /// sequence number.
     pub identity: Option<(bool, u64, u64)>,
-    /// The workflow run that it records for, with a description of each entry and of the run's end.
+    /// The workflow run whose journal this write extends, with a description of each entry and of
+    /// the run's end.
     pub run: Option<(Place, Vec<String>)>,
-    /// The workflow steps whose results it records or acknowledges.
+    /// The workflow steps whose results this write records or acknowledges.
     pub steps: Vec<String>,
     /// The error of a run that does not match its journal.
     pub mismatch: Option<String>,
@@ -61,7 +62,7 @@ impl Write {
                 settle
                     .ranges
                     .iter()
-                    .for_each(|range| write.settle(&queue, range));
+                    .for_each(|range| write.add_settles(&queue, range));
                 let mut reasons = settle.reasons.iter().map(|reason| failure::split(reason).0);
                 write.mismatch = reasons
                     .find(|reason| reason.contains(MISMATCH))
@@ -73,7 +74,7 @@ impl Write {
                 write.identity = (all.producer != 0).then_some((true, all.producer, all.seq));
                 all.settle
                     .iter()
-                    .for_each(|lease| write.settle(&lease.queue, &lease.range));
+                    .for_each(|lease| write.add_settles(&lease.queue, &lease.range));
                 all.record
                     .iter()
                     .for_each(|record| write.add_record(record));
@@ -135,7 +136,7 @@ impl Write {
         self.run = Some((place, texts.collect()));
     }
 
-    /// Adds the steps whose messages it acknowledges.
+    /// Adds the workflow steps whose messages this write acknowledges.
     fn add_queue_steps(&mut self, state: &State) {
         let state = state.read();
         for (_, place) in self
@@ -161,7 +162,7 @@ impl Write {
         }
     }
 
-    fn settle(&mut self, queue: &str, range: &SettleRange) {
+    fn add_settles(&mut self, queue: &str, range: &SettleRange) {
         let positions = (range.first_position..u64::MAX).take(range.count.min(1024) as usize);
         let each = positions.map(|position| {
             (
@@ -173,7 +174,8 @@ impl Write {
             .extend(each.filter(|(outcome, _)| *outcome != Outcome::Extend));
     }
 
-    /// The result of a local step counts as an acknowledgement of its run.
+    /// The messages that this write acknowledges. Recording a local step's result counts as
+    /// acknowledging the run's message.
     pub(super) fn acknowledged(&self) -> Vec<Place> {
         let run = self
             .run
@@ -188,7 +190,7 @@ impl Write {
             .collect()
     }
 
-    /// The number of messages that it publishes.
+    /// The number of messages that this write publishes.
     pub(super) fn published(&self) -> usize {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
@@ -288,7 +290,7 @@ impl Write {
             let place = Place::new(&self.namespace, queue, position);
             encoded
                 .and_then(|it| Message::decode(it).ok())
-                .inspect(|message| timeline.describe(&place, message));
+                .inspect(|message| timeline.record_content(&place, message));
             let text = if is_duplicate {
                 "published again, and deduplicated"
             } else {
@@ -325,7 +327,7 @@ pub(super) fn record_deliveries(
     let mut timeline = timeline.lock();
     let is_any = !delivered.is_empty();
     for ((place, consumer), (is_again, encoded)) in delivered {
-        timeline.describe(&place, &Message::decode(encoded).unwrap_or_default());
+        timeline.record_content(&place, &Message::decode(encoded).unwrap_or_default());
         let (kind, again) = if is_again {
             (Kind::Redelivered, " again")
         } else {

@@ -81,11 +81,11 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub kind: Kind,
-    /// It starts with this occurrence of its trigger, or a later one if another fault is under way.
+    /// The fault starts at this occurrence of its trigger, or a later one if another is under way.
     pub at: u64,
-    /// Only steps with this name trigger it, such as `reserve` or `reserve#2`.
+    /// Only workflow steps with this name trigger the fault, such as `reserve` or `reserve#2`.
     pub step: Option<String>,
-    /// Its meaning depends on the kind: see docs/chaos.md.
+    /// The meaning of the duration depends on the kind of fault: see docs/chaos.md.
     pub duration: Duration,
 }
 
@@ -93,7 +93,8 @@ pub(super) struct Fault {
 pub(super) struct Plan(pub Vec<Fault>);
 
 impl Plan {
-    /// Three or four faults. Most come early, so that short tests meet them too.
+    /// Draws three or four faults from a seed. Most trigger early, so that short tests hit them
+    /// too.
     pub(super) fn draw(seed: u64, kinds: &[Kind]) -> Self {
         let mut state = seed;
         // SplitMix64. A library's generator may change, and with it the plan of every seed.
@@ -139,7 +140,7 @@ impl Fault {
         }
     }
 
-    /// Whether a step with this name and occurrence triggers it.
+    /// Whether a workflow step with this name and occurrence triggers the fault.
     pub(super) fn is_aimed_at(&self, step: &str) -> bool {
         let base = step.rsplit_once('#').map_or(step, |(base, _)| base);
         self.step

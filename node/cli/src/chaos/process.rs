@@ -14,9 +14,10 @@ use rustix::process::{
 };
 use tempfile::TempDir;
 
-/// Starts a watchdog in the group, and then becomes the command, with the random mark `$1` in its
-/// environment. When our end of its pipe closes, even because we were killed, the watchdog kills
-/// the marked processes and the group. While it lives, the group's id cannot go to another process.
+/// A shell script that starts a watchdog in the process group, then execs the command with the
+/// random marker `$1` in its environment. When our end of its pipe closes, even because we were
+/// killed, the watchdog kills the marked processes and the group. While it lives, the group's id
+/// cannot go to another process.
 const WRAPPER: &str = r#"exec 3<&0 </dev/null
 ( (trap '' HUP INT TERM; read -r _ <&3
    kill -s KILL $(grep -lsF "$1" /proc/[0-9]*/environ | cut -d/ -f3) 0) >/dev/null 2>&1 & )
@@ -42,12 +43,13 @@ pub(super) type Environment = Vec<(&'static str, OsString)>;
 pub(super) struct Group {
     leader: Child,
     mark: String,
-    /// Whether the leader has been reaped, after which another process may reuse its id.
+    /// Whether the process group leader has been reaped, after which another process may reuse its
+    /// id.
     has_ended: bool,
 }
 
 impl Group {
-    /// Without a log, the output goes to our standard error.
+    /// Starts a command. Without a log file, its output goes to our standard error.
     pub(super) fn start(
         command: &[OsString],
         env: &Environment,
@@ -83,7 +85,8 @@ impl Group {
         })
     }
 
-    /// A signal fails only if its process has ended.
+    /// Signals the command and its descendants. Errors are ignored: they occur only if a process
+    /// has ended.
     pub(super) fn signal(&self, signal: Signal) {
         let group = Pid::from_child(&self.leader);
         // Signal the group first, because finding escaped descendants takes time. Stop it rather
@@ -96,14 +99,15 @@ impl Group {
                 signal
             },
         );
-        for other in self.escaped() {
+        for other in self.escaped_descendants() {
             let _ = kill_process(other, signal);
         }
         let _ = kill_process_group(group, signal);
     }
 
-    /// Its descendants in other process groups, such as those of `timeout` or of a daemon.
-    fn escaped(&self) -> Vec<Pid> {
+    /// The command's descendants in other process groups, such as those of `timeout` or of a
+    /// daemon.
+    fn escaped_descendants(&self) -> Vec<Pid> {
         let all = processes();
         let group = Pid::from_child(&self.leader).as_raw_pid();
         let is_marked = |pid| {
@@ -231,7 +235,7 @@ struct Process {
     group: i32,
 }
 
-/// Empty on systems without `/proc`.
+/// All processes by id; empty on systems without `/proc`.
 fn processes() -> BTreeMap<i32, Process> {
     let read = |entry: io::Result<fs::DirEntry>| {
         let entry = entry.ok()?;

@@ -102,7 +102,7 @@ impl<'a> Report<'a> {
         )
     }
 
-    fn content(&self, place: &Place) -> String {
+    fn content_text(&self, place: &Place) -> String {
         let Some(Content { id, key, body, .. }) = self.trial.timeline.contents.get(place) else {
             return String::new();
         };
@@ -134,7 +134,7 @@ impl<'a> Report<'a> {
             text.push_str("\nAffected messages:\n");
         }
         for place in &self.followed {
-            let _ = writeln!(text, "  {place}  {}", self.content(place));
+            let _ = writeln!(text, "  {place}  {}", self.content_text(place));
         }
         if self.affected.len() > self.followed.len() {
             let _ = writeln!(
@@ -144,7 +144,7 @@ impl<'a> Report<'a> {
             );
         }
         let (events, omitted) = self.short_timeline();
-        let rows = Vec::from_iter(events.into_iter().map(|event| cells(event, &self.followed)));
+        let rows = Vec::from_iter(events.into_iter().map(|event| event_cells(event, &self.followed)));
         let width = rows
             .iter()
             .map(|[_, messages, _]| messages.chars().count())
@@ -196,8 +196,8 @@ impl<'a> Report<'a> {
     }
 
     fn html(&self) -> String {
-        let headline = escape(&self.headline());
-        let command = escape(&self.command);
+        let headline = escape_html(&self.headline());
+        let command = escape_html(&self.command);
         let mut html = format!(
             "<!doctype html>\n<html lang=en><meta charset=utf-8><meta name=viewport content='width=device-width'>\
              <title>quorate chaos: {headline}</title><style>{STYLE}</style>\n<h1>quorate chaos: {headline}</h1>\n\
@@ -222,7 +222,7 @@ impl<'a> Report<'a> {
             let _ = writeln!(
                 html,
                 "<h2>Output of {name}</h2><pre>{}</pre>",
-                escape(output)
+                escape_html(output)
             );
         }
         html + "</html>\n"
@@ -236,12 +236,12 @@ impl<'a> Report<'a> {
             } else {
                 ""
             };
-            let [time, messages, what] = cells(event, &self.followed).map(|cell| escape(&cell));
-            let content = escape(
+            let [time, messages, what] = event_cells(event, &self.followed).map(|cell| escape_html(&cell));
+            let content = escape_html(
                 &event
                     .messages
                     .first()
-                    .map(|place| self.content(place))
+                    .map(|place| self.content_text(place))
                     .unwrap_or_default(),
             );
             let _ = writeln!(
@@ -265,7 +265,7 @@ impl<'a> Report<'a> {
 }
 
 /// The time, the messages and the text of an event.
-fn cells(event: &Event, followed: &[&Place]) -> [String; 3] {
+fn event_cells(event: &Event, followed: &[&Place]) -> [String; 3] {
     let messages = match &event.messages[..] {
         [] => String::new(),
         [only] => only.to_string(),
@@ -290,7 +290,7 @@ fn cells(event: &Event, followed: &[&Place]) -> [String; 3] {
     ]
 }
 
-fn escape(text: &str) -> String {
+fn escape_html(text: &str) -> String {
     masked(text)
         .replace('&', "&amp;")
         .replace('<', "&lt;")
@@ -310,7 +310,7 @@ mod tests {
         let place = |position| Place::new("", "orders", position);
         for n in 1..=200 {
             let body = format!(r#"{{"order":"o-{n}"}}"#).into();
-            timeline.describe(
+            timeline.record_content(
                 &place(n),
                 &Message {
                     body,

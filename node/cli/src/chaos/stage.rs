@@ -36,10 +36,10 @@ pub(super) struct Stage {
 }
 
 pub(super) struct Worker {
-    /// Which `--worker` it runs.
+    /// Index of the `--worker` command that this process runs.
     pub index: usize,
     pub group: Group,
-    /// It took over from a paused worker, and is not restarted.
+    /// Whether this worker took over from a paused one. Replacements are not restarted.
     pub is_replacement: bool,
 }
 

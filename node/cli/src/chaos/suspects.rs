@@ -8,7 +8,8 @@ const REPEATED_MAX: usize = 4;
 /// How many messages to add that a fault targeted but did not repeat.
 const OTHERS_MAX: usize = 2;
 
-/// The repeated messages come first, and among them those that the check's `output` singles out.
+/// Chooses the messages to follow. Repeated messages come first, and among them those that the
+/// check's `output` singles out.
 pub(super) fn choose<'a>(
     timeline: &Timeline,
     affected: &BTreeMap<&'a Place, Reason>,

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::units::ms;
 
-/// Later events are counted but not kept, unless they are faults.
+/// Maximum number of events kept. Later ones are only counted, unless they are faults.
 const EVENTS_MAX: usize = 200_000;
 const CONTENT_BYTES_MAX: usize = 256;
 
@@ -92,12 +92,12 @@ pub(super) struct Content {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Reason {
-    /// A fault was aimed at it.
+    /// A fault targeted the message.
     Hit,
-    /// Its queue got the same body again after a fault.
+    /// The message's queue got the same body again after a fault.
     Duplicate,
-    /// It was redelivered after a later message with its key had been settled, or it is that later
-    /// one.
+    /// The message was redelivered after a later one with the same key had been settled. Both
+    /// messages get this reason.
     Reordered,
     Redelivered,
 }
@@ -156,7 +156,7 @@ impl Timeline {
         );
     }
 
-    pub(super) fn describe(&mut self, place: &Place, message: &Message) {
+    pub(super) fn record_content(&mut self, place: &Place, message: &Message) {
         if self.contents.len() < EVENTS_MAX && !self.contents.contains_key(place) {
             let mut hasher = DefaultHasher::new();
             (&place.namespace, &place.queue, &message.key, &message.body).hash(&mut hasher);

@@ -115,7 +115,8 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
 }
 
 impl Run<'_> {
-    /// Skips the waits of an idle cluster, if that is wanted. Returns only if it cannot.
+    /// With `--skip-time`, advances the clock whenever the cluster is idle. Returns only on an
+    /// error.
     async fn skip_time(&self) -> io::Error {
         let Some(idle) = self.args.skip_time else {
             return std::future::pending().await;
@@ -149,11 +150,11 @@ impl Run<'_> {
             match ended.await {
                 Ok(0) => {}
                 Ok(status) => {
-                    return Err(self.unusable("setup", &format!("exited with status {status}")));
+                    return Err(self.command_failure("setup", &format!("exited with status {status}")));
                 }
                 Err(_) => {
                     return Err(
-                        self.unusable("setup", &format!("ran for over {}", age(self.args.timeout)))
+                        self.command_failure("setup", &format!("ran for over {}", age(self.args.timeout)))
                     );
                 }
             }
@@ -193,7 +194,7 @@ impl Run<'_> {
                 Some(status) if NOT_EXECUTED.contains(&status) => {
                     let mut failure = Failure {
                         code: status,
-                        ..self.unusable("check", NOT_FOUND)
+                        ..self.command_failure("check", NOT_FOUND)
                     };
                     if self.args.check[0].as_encoded_bytes().contains(&b' ') {
                         failure.action =
@@ -222,7 +223,7 @@ impl Run<'_> {
             let name = format!("worker-{}", worker.index + 1);
             let status = worker.group.status().unwrap_or(0);
             if NOT_EXECUTED.contains(&status) {
-                return Err(self.unusable(&name, NOT_FOUND));
+                return Err(self.command_failure(&name, NOT_FOUND));
             }
             self.faults
                 .note(format!("{name} exited with status {status}"));
@@ -238,7 +239,7 @@ impl Run<'_> {
                 && exited.iter().filter(|it| **it == name).count() >= FAILED_STARTS_MAX
                 && !is_delivered()
             {
-                return Err(self.unusable(&name, &format!("keeps exiting with status {status}")));
+                return Err(self.command_failure(&name, &format!("keeps exiting with status {status}")));
             }
             exited.push(name);
             is_any = true;
@@ -246,7 +247,7 @@ impl Run<'_> {
         Ok(is_any)
     }
 
-    fn unusable(&self, name: &str, problem: &str) -> Failure {
+    fn command_failure(&self, name: &str, problem: &str) -> Failure {
         let what = format!("the {name} command {problem}\n{}", self.output(name));
         Failure::usage(
             what.trim_end(),

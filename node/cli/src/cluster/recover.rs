@@ -106,7 +106,8 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
         })
 }
 
-/// Tries twice, because a node restarts when it is recovered for shard 0.
+/// Connects to a shard's replicas. Tries twice, because a node restarts when it is recovered for
+/// shard 0.
 async fn connect_to_shard(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     if id != 0 {
         if let Ok(found) = find_replicas(id, options).await {

@@ -69,7 +69,7 @@ async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
 pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
     let members = cluster.members().await?.members;
-    let surplus = surplus(members.into_iter().map(|member| member.name).collect(), to)?;
+    let surplus = members_to_remove(members.into_iter().map(|member| member.name).collect(), to)?;
     vacate(&cluster, &surplus).await?;
     for name in &surplus {
         match cluster.remove(name).await {
@@ -90,7 +90,7 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
 
 /// The names whose ordinal is `to` or higher, highest first. Takes a set because a member that is
 /// being replaced is listed twice.
-fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
+fn members_to_remove(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
     let numbered = names.iter().filter_map(|name| {
         let (set, number) = name.rsplit_once('-')?;
         Some((set, number.parse::<u64>().ok()?, name))
@@ -119,12 +119,12 @@ fn surplus(names: BTreeSet<String>, to: u64) -> Result<Vec<String>, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use super::surplus;
+    use super::members_to_remove;
 
     #[test]
     fn highest_numbered_members_are_removed_first() {
         let of =
-            |names: &[&str], to| surplus(names.iter().map(|name| (*name).to_owned()).collect(), to);
+            |names: &[&str], to| members_to_remove(names.iter().map(|name| (*name).to_owned()).collect(), to);
         let names = ["q-0", "q-1", "q-2", "q-10", "q-9", "q-9", "n1", "q-x"];
         assert_eq!(of(&names, 3).expect("one set"), ["q-10", "q-9"]);
         assert_eq!(of(&["n1", "n2"], 1).expect("no set"), Vec::<String>::new());

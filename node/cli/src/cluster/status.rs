@@ -193,7 +193,7 @@ fn digest_verdict(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
     }
 }
 
-fn digest(replica: &ReplicaStatus) -> String {
+fn digest_text(replica: &ReplicaStatus) -> String {
     format!("{}:{}", replica.digest_index, replica.digest)
 }
 
@@ -230,7 +230,7 @@ pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
         "committed": if_known(replica.committed.into()),
         "applied": if_known(replica.applied.into()),
         "flushed": if_known(replica.flushed.into()),
-        "digest": if_known(digest(replica).into()),
+        "digest": if_known(digest_text(replica).into()),
         "client_addr": replica.client_addr,
         "disk_free": if_known(replica.disk_free_bytes.into()),
         "room": if_known(replica.room_bytes.into()),

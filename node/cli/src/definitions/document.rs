@@ -134,7 +134,8 @@ fn if_exists<T>(result: Result<T, Error>) -> Result<Option<T>, Error> {
 }
 
 impl Namespace {
-    /// Omits the queues that live only as long as an AMQP connection, and the bindings to them.
+    /// Fetches the namespace's definitions. Omits the queues that live only as long as an AMQP
+    /// connection, and the bindings to them.
     async fn fetch(&mut self, client: &Client) -> Result<(), Failure> {
         let topology = client.topology();
         for QueueDetails {

@@ -75,14 +75,14 @@ pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, 
     }
     let mut plan = Plan::default();
     for (name, namespace) in &wanted.namespaces {
-        plan.namespace(name, existing.namespaces.get(name), namespace)?;
+        plan.plan_namespace(name, existing.namespaces.get(name), namespace)?;
     }
     for (name, user) in &wanted.users {
-        plan.user(name, existing.users.get(name), user);
+        plan.plan_user(name, existing.users.get(name), user);
     }
     plan.0
         .iter()
-        .try_for_each(|step| check_targets(step, existing, wanted))?;
+        .try_for_each(|step| check_forward_targets(step, existing, wanted))?;
     plan.0.sort_by_key(|step| match step.action {
         Action::CreateNamespace(..)
         | Action::UpdateNamespace(_)
@@ -101,7 +101,7 @@ pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, 
 }
 
 /// Fails before any change if a forward rule names a queue that will not exist.
-fn check_targets(step: &Step, existing: &Document, wanted: &Document) -> Result<(), Failure> {
+fn check_forward_targets(step: &Step, existing: &Document, wanted: &Document) -> Result<(), Failure> {
     let (Action::CreateSubscription(new) | Action::UpdateSubscription(new)) = &step.action else {
         return Ok(());
     };
@@ -142,7 +142,7 @@ fn check_range(field: &str, value: Option<u32>, limit: u32) -> Result<(), Failur
     ))
 }
 
-fn check_spread(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
+fn check_namespace_partitions(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     check_range("shards", wanted.shards, SHARDS_MAX)?;
     let is_in_shard_0 = |of: &Namespace| of.partitions.is_none() || of.starts_in_shard_0;
@@ -156,7 +156,7 @@ fn check_spread(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), 
 
 /// Rejects a change of the partition count. Remapping keys needs a drained queue and the user's
 /// explicit consent.
-fn check_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
+fn check_partition_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     match (
         existing.map(|existing| existing.partitions.unwrap_or(1)),
@@ -209,7 +209,7 @@ impl Plan {
         });
     }
 
-    fn namespace(
+    fn plan_namespace(
         &mut self,
         name: &str,
         existing: Option<&Namespace>,
@@ -220,7 +220,7 @@ impl Plan {
             .unwrap_or_default();
         let new = wanted.quotas.as_ref().unwrap_or(&old);
         check_namespace(name)?;
-        check_spread(existing, wanted)
+        check_namespace_partitions(existing, wanted)
             .map_err(|failure| failure.about(&format!("namespace {name}")))?;
         let action = |quotas| match existing {
             Some(_) => Action::UpdateNamespace(quotas),
@@ -236,16 +236,16 @@ impl Plan {
             ..new.clone()
         };
         if existing.is_none() || old != between {
-            self.add(&[name], action(new.clone().into()), changes(&old, &between));
+            self.add(&[name], action(new.clone().into()), diff_lines(&old, &between));
         }
         if keys(&old) != keys(new) {
             self.add(
                 &[name],
                 Action::SetKeyQuotas(new.keys, new.idempotency_keys),
-                changes(&between, new),
+                diff_lines(&between, new),
             );
         }
-        // The number is a minimum, because creating a queue adds partitions too.
+        // The file's partition count is a minimum, because creating a queue adds partitions too.
         let has = existing
             .and_then(|existing| existing.partitions)
             .unwrap_or(1);
@@ -263,14 +263,14 @@ impl Plan {
         }
         for (queue, wanted) in &wanted.queues {
             let existing = existing.and_then(|existing| existing.queues.get(queue));
-            let planned = self.queue([name, queue], existing, wanted, shards);
+            let planned = self.plan_queue([name, queue], existing, wanted, shards);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
         }
-        self.topology(name, &existing.cloned().unwrap_or_default(), wanted)
+        self.plan_topology(name, &existing.cloned().unwrap_or_default(), wanted)
     }
 
     /// Plans exchanges, bindings and policies. Those missing from the file are kept.
-    fn topology(
+    fn plan_topology(
         &mut self,
         space: &str,
         existing: &Namespace,
@@ -287,7 +287,7 @@ impl Plan {
                 None => self.add(
                     &[space, name],
                     Action::CreateExchange(exchange),
-                    changes(&Default::default(), &new),
+                    diff_lines(&Default::default(), &new),
                 ),
                 Some(old) if fixed(old) != fixed(&new) => {
                     let what = "only the alternate and the labels of an exchange can be changed";
@@ -299,7 +299,7 @@ impl Plan {
                 Some(old) if *old != new => self.add(
                     &[space, name],
                     Action::UpdateExchange(exchange),
-                    changes(old, &new),
+                    diff_lines(old, &new),
                 ),
                 Some(_) => {}
             }
@@ -314,7 +314,7 @@ impl Plan {
             self.add(
                 &[space, &new.source],
                 Action::Bind(new.clone().into()),
-                changes(&Default::default(), new),
+                diff_lines(&Default::default(), new),
             );
         }
         Policies::checked(&wanted.policies).map_err(|why| Failure::usage(why, "correct it"))?;
@@ -335,7 +335,7 @@ impl Plan {
     }
 
     /// Plans a queue's options. They are unchanged if the file has no `options`.
-    fn options(
+    fn plan_options(
         &mut self,
         path: [&str; 2],
         existing: &Queue,
@@ -353,19 +353,19 @@ impl Plan {
             ));
         }
         if old != new {
-            self.add(&path, Action::ReplaceOptions(options), changes(&old, &new));
+            self.add(&path, Action::ReplaceOptions(options), diff_lines(&old, &new));
         }
         Ok(())
     }
 
-    fn queue(
+    fn plan_queue(
         &mut self,
         path: [&str; 2],
         existing: Option<&Queue>,
         wanted: &Queue,
         shards: u32,
     ) -> Result<(), Failure> {
-        check_count(existing, wanted)?;
+        check_partition_count(existing, wanted)?;
         wanted.check_kind(existing)?;
         if existing.map_or(wanted.partitions, |existing| existing.partitions) > Some(1) {
             wanted.check_partitioned()?;
@@ -377,13 +377,13 @@ impl Plan {
             new.retain = Queue::of(existing.settings())?.retain;
         }
         let subscriptions = if let Some(existing) = existing {
-            self.options(path, existing, wanted)?;
+            self.plan_options(path, existing, wanted)?;
             let old = Queue::of(existing.settings())?;
             if old != new {
                 self.add(
                     &path,
                     Action::UpdateQueue(Box::new(new.settings())),
-                    changes(&old, &new),
+                    diff_lines(&old, &new),
                 );
             }
             existing.subscriptions.clone()
@@ -411,15 +411,15 @@ impl Plan {
                 .filter(|_| partitions.is_none())
                 .unwrap_or_default();
             let changes = [
-                changes(
+                diff_lines(
                     &Queue::default(),
                     &Queue {
                         partitions,
                         ..new.clone()
                     },
                 ),
-                changes(&Options::default(), &options),
-                changes(&Subscription::default(), &first),
+                diff_lines(&Options::default(), &options),
+                diff_lines(&Subscription::default(), &first),
             ];
             let queue = new.settings().default_subscription(default_subscription);
             if let Some(partitions) = partitions {
@@ -427,7 +427,7 @@ impl Plan {
                     queue.partitions(partitions).shards(shards),
                 ));
                 self.add(&path, create, changes.concat());
-                self.options(path, &Queue::default(), wanted)?;
+                self.plan_options(path, &Queue::default(), wanted)?;
             } else {
                 self.add(
                     &path,
@@ -444,7 +444,7 @@ impl Plan {
             } else {
                 wanted
             };
-            self.subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
+            self.plan_subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
             // As early as possible: the queue may be at its limit of subscriptions.
             if std::mem::take(&mut has_spare) {
                 self.add(
@@ -457,7 +457,7 @@ impl Plan {
         Ok(())
     }
 
-    fn subscription(
+    fn plan_subscription(
         &mut self,
         path: [&str; 3],
         existing: Option<&Subscription>,
@@ -479,7 +479,7 @@ impl Plan {
             None => self.add(
                 &path,
                 Action::CreateSubscription(new.settings()?),
-                changes(&Subscription::default(), &new),
+                diff_lines(&Subscription::default(), &new),
             ),
             Some(old) if (old.order, old.per_key_inflight) != (new.order, new.per_key_inflight) => {
                 let what = format!(
@@ -494,7 +494,7 @@ impl Plan {
             Some(old) if *old != new => self.add(
                 &path,
                 Action::UpdateSubscription(new.settings()?),
-                changes(old, &new),
+                diff_lines(old, &new),
             ),
             Some(_) => {}
         }
@@ -502,13 +502,13 @@ impl Plan {
             self.add(
                 &path,
                 Action::SetLimits(limits.1.options()),
-                changes(&limits.0, &limits.1),
+                diff_lines(&limits.0, &limits.1),
             );
         }
         Ok(())
     }
 
-    fn user(&mut self, name: &str, existing: Option<&User>, wanted: &User) {
+    fn plan_user(&mut self, name: &str, existing: Option<&User>, wanted: &User) {
         if existing.is_none() {
             self.add(&[name], Action::CreateUser, Vec::new());
         }
@@ -532,7 +532,7 @@ impl Plan {
 }
 
 /// The settings that differ, as the lines of a diff.
-fn changes<T: Serialize>(old: &T, new: &T) -> Vec<String> {
+fn diff_lines<T: Serialize>(old: &T, new: &T) -> Vec<String> {
     let [old, new] = [old, new].map(|one| serde_json::json!(one));
     let names: BTreeSet<&String> = [&old, &new]
         .into_iter()

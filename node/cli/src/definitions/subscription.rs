@@ -91,7 +91,7 @@ section! {
 }
 
 impl Subscription {
-    /// With the defaults of a workflow, so that it equals what the cluster reports.
+    /// A copy with a workflow's defaults filled in, so that it equals what the cluster reports.
     pub(super) fn of_workflow(&self) -> Self {
         let mut own = self.clone();
         if own.order == DeliveryOrder::default() {
@@ -108,7 +108,7 @@ impl Subscription {
 
     /// Omits default values, so that equivalent settings compare equal.
     pub(super) fn of(settings: SubscriptionSettings) -> Result<Self, Failure> {
-        fn unless<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {
+        fn omit_default<T: PartialEq>(value: Option<T>, default: Option<T>) -> Option<T> {
             if value == default { None } else { value }
         }
         let default = with_defaults(SubscriptionSettings::default());
@@ -121,14 +121,14 @@ impl Subscription {
         } = settings.forward;
         Ok(Self {
             order: settings.order.try_into()?,
-            lease: unless(settings.lease, default.lease).map(Span),
-            backoff: unless(settings.backoff, default.backoff)
+            lease: omit_default(settings.lease, default.lease).map(Span),
+            backoff: omit_default(settings.backoff, default.backoff)
                 .map(|(first, last)| (Span(first), Span(last))),
-            jitter: unless(settings.jitter_percent, default.jitter_percent),
+            jitter: omit_default(settings.jitter_percent, default.jitter_percent),
             max_attempts: settings.max_attempts.unwrap_or(0),
             on_exhausted: settings.on_exhausted.unwrap_or_default().try_into()?,
-            max_deaths: unless(settings.max_deaths, default.max_deaths),
-            per_key_inflight: unless(settings.per_key_inflight, default.per_key_inflight),
+            max_deaths: omit_default(settings.max_deaths, default.max_deaths),
+            per_key_inflight: omit_default(settings.per_key_inflight, default.per_key_inflight),
             auto_ack: settings.auto_ack,
             max_lag: settings.max_lag.unwrap_or(0),
             on_lag: settings.on_lag.unwrap_or_default().try_into()?,

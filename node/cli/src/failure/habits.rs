@@ -90,7 +90,7 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
     let ContextValue::String(word) = error.get(context)? else {
         return None;
     };
-    // The parser's own error would print it.
+    // The word may contain a secret, which clap's own error would print.
     if ["://", "password=", "whsec_"]
         .iter()
         .any(|mark| word.contains(mark))
@@ -100,7 +100,7 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
             "give it as the value of its option, such as --endpoint, --postgres or --to, in quotes",
         ));
     }
-    if let Some(option) = misplaced(word, error) {
+    if let Some(option) = misplaced_option(word, error) {
         let action = format!("put it after the subcommand, as in `quorate queue list {option} …`");
         return Some(Failure::usage(
             format!("`{option}` comes before the subcommand"),
@@ -122,7 +122,7 @@ pub(crate) fn explain(error: &clap::Error) -> Option<Failure> {
 
 /// The option, if it is a connection or output option and was given to a command that needs a
 /// subcommand.
-fn misplaced<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
+fn misplaced_option<'a>(word: &'a str, error: &clap::Error) -> Option<&'a str> {
     let options = <Options as clap::Args>::augment_args(clap::Command::new("options"));
     let is_it = |arg: &clap::Arg| {
         arg.get_long()

@@ -15,7 +15,8 @@ use crate::partition::list_text;
 /// The timeout of each request once a majority is known to be unreachable. It still allows for an
 /// election.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Long enough for the answering node to time out on unreachable peers first.
+/// Timeout for fetching the cluster layout. Long enough for the answering node to time out on
+/// unreachable peers first.
 pub(crate) const LAYOUT_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(3);
 /// An error describes at most this many shards.
@@ -98,7 +99,7 @@ pub(crate) fn partition_failure(client: &Client) -> Option<Failure> {
         .shards
         .iter()
         .find(|it| it.id == id && it.tolerance < 0)?;
-    Some(unavailable(shard, layout, &name))
+    Some(unavailable_failure(shard, layout, &name))
 }
 
 /// A failure that names a shard known to be down, for commands that need all shards.
@@ -109,11 +110,11 @@ pub(crate) fn any_shard_failure(client: &Client) -> Option<Failure> {
         .shards
         .iter()
         .find(|it| it.active && it.tolerance < 0)?;
-    Some(unavailable(shard, layout, &client.namespace()))
+    Some(unavailable_failure(shard, layout, &client.namespace()))
 }
 
-fn unavailable(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
-    let failure = Failure::new(describe(shard, layout, namespace), advice(shard, layout));
+fn unavailable_failure(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
+    let failure = Failure::new(describe_outage(shard, layout, namespace), outage_hint(shard, layout));
     Failure {
         code: 4,
         retry: true,
@@ -134,8 +135,8 @@ pub(crate) fn warn_if_down(client: &Client) {
     for shard in down.take(NAMED_MAX) {
         warn(&format!(
             "{}; {}",
-            describe(shard, layout, &name),
-            advice(shard, layout)
+            describe_outage(shard, layout, &name),
+            outage_hint(shard, layout)
         ));
     }
 }
@@ -186,9 +187,9 @@ pub(crate) async fn explain_failure(mut failure: Failure, options: &Options) -> 
     }
     let facts: Vec<String> = blamed
         .iter()
-        .map(|shard| describe(shard, &layout, &namespace))
+        .map(|shard| describe_outage(shard, &layout, &namespace))
         .collect();
-    let remedy = advice(blamed[0], &layout);
+    let remedy = outage_hint(blamed[0], &layout);
     failure.what = format!("{}: {}", facts.join("; "), failure.what);
     failure.action = match failure.retry {
         true => remedy,
@@ -218,7 +219,7 @@ pub(crate) fn unreachable<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a 
         .collect()
 }
 
-fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
+fn describe_outage(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
     let name = split(namespace).0;
     let holds = match &held_partitions(shard, namespace)[..] {
         [] => String::new(),
@@ -237,7 +238,7 @@ fn describe(shard: &ShardInfo, layout: &Layout, namespace: &str) -> String {
     format!("shard {}{holds} has no {lacks}{away}", shard.id)
 }
 
-fn advice(shard: &ShardInfo, layout: &Layout) -> String {
+fn outage_hint(shard: &ShardInfo, layout: &Layout) -> String {
     let id = shard.id;
     match &unreachable(shard, layout)[..] {
         names if names.is_empty() || shard.tolerance >= 0 => {

@@ -57,7 +57,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
             Failure::usage(what, "`quorate help` lists the subcommands")
         })?;
     }
-    let page = page(of)
+    let page = render_page(of)
         .map_err(|error| Failure::new(format!("failed to render the man page: {error}"), ""))?;
     print_bytes_line(page.trim_ascii_end())
 }
@@ -66,7 +66,7 @@ pub(crate) fn run(args: &Args) -> Result<(), Failure> {
 fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
     std::fs::write(
         dir.join(Man::new(command.clone()).get_filename()),
-        page(command)?,
+        render_page(command)?,
     )?;
     command
         .get_subcommands()
@@ -75,7 +75,7 @@ fn write_all(command: &Command, dir: &Path) -> io::Result<usize> {
         })
 }
 
-fn page(command: &Command) -> io::Result<Vec<u8>> {
+fn render_page(command: &Command) -> io::Result<Vec<u8>> {
     let man = Man::new(command.clone()).manual("Quorate");
     let mut page = Vec::new();
     man.render_title(&mut page)?;
@@ -90,14 +90,14 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
         .get_after_help()
         .map(ToString::to_string)
         .unwrap_or_default();
-    page.extend_from_slice(examples(&after).as_bytes());
+    page.extend_from_slice(examples_to_roff(&after).as_bytes());
     man.render_version_section(&mut page)?;
     Ok(page)
 }
 
 /// Converts a help text's examples to roff: descriptions as paragraphs, commands verbatim. Text
 /// after an empty line becomes the notes section.
-fn examples(after_help: &str) -> String {
+fn examples_to_roff(after_help: &str) -> String {
     let (examples, rest) = after_help.split_once("\n\n").unwrap_or((after_help, ""));
     let mut text = ".SH EXAMPLES\n".to_owned();
     let mut typed = false;
@@ -114,8 +114,8 @@ fn examples(after_help: &str) -> String {
         };
         typed = command.is_some();
         let _ = match command {
-            Some(command) => writeln!(text, "{}", escaped(command)),
-            None => writeln!(text, ".PP\n{}", escaped(line.trim_start())),
+            Some(command) => writeln!(text, "{}", escape_roff(command)),
+            None => writeln!(text, ".PP\n{}", escape_roff(line.trim_start())),
         };
     }
     if typed {
@@ -125,12 +125,12 @@ fn examples(after_help: &str) -> String {
         text.push_str(".SH NOTES\n");
     }
     rest.lines()
-        .for_each(|line| text.push_str(&format!(".PP\n{}\n", escaped(line))));
+        .for_each(|line| text.push_str(&format!(".PP\n{}\n", escape_roff(line))));
     text
 }
 
 /// Escapes a line so that roff prints it literally.
-fn escaped(line: &str) -> String {
+fn escape_roff(line: &str) -> String {
     format!(
         "\\&{}",
         line.replace('\\', "\\e")
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn example_commands_are_escaped_for_roff() {
-        let text = examples(
+        let text = examples_to_roff(
             "Examples:\n  A queue:\n    quorate publish q 'a' \\\n      --key .k\n\nNote.\n",
         );
         let expected = ".SH EXAMPLES\n.PP\n\\&A queue:\n.RS 4\n.nf\n\\&quorate publish q \\(aqa\\(aq \\e\n\\&  \\-\\-key .k\n\

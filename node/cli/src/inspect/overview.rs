@@ -98,7 +98,7 @@ pub(super) fn print(node: &Stopped, output: Format) -> Result<(), Failure> {
 fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError> {
     let mut found = Vec::new();
     for namespace in namespaces(rows)? {
-        for queue in names(
+        for queue in collect_names(
             |after| read::queues(rows, &namespace, after, 0),
             |one| one.name,
         )? {
@@ -115,11 +115,11 @@ fn subscriptions(rows: &impl Read) -> Result<Vec<([String; 3], Stat)>, ReadError
 
 /// The internal namespace names, which include the partition number except for partition 0.
 pub(super) fn namespaces(rows: &impl Read) -> Result<Vec<String>, ReadError> {
-    names(|after| read::namespaces(rows, after, 0), |one| one.name)
+    collect_names(|after| read::namespaces(rows, after, 0), |one| one.name)
 }
 
 /// Collects the names from all pages of a list.
-fn names<T>(
+fn collect_names<T>(
     page: impl Fn(&str) -> Result<(Vec<T>, bool), ReadError>,
     name: fn(T) -> String,
 ) -> Result<Vec<String>, ReadError> {

@@ -18,7 +18,7 @@ pub(super) fn outboxes(rows: &impl Read) -> Result<Vec<Outbound>, ReadError> {
     Ok(all)
 }
 
-/// Prints everything of a namespace, or only the messages for one queue.
+/// Prints everything in transit for a namespace, or only the messages for one queue.
 pub(super) fn print(rows: &impl Read, namespace: &str, queue: Option<&str>) -> Result<(), Failure> {
     let is_wanted = |outbox: &Outbound| {
         outbox.namespace == namespace && queue.is_none_or(|name| name == outbox.queue)
@@ -43,7 +43,7 @@ fn print_outbox(rows: &impl Read, outbox: &Outbound) -> Result<(), Failure> {
         next = last.number + 1;
         for mut parcel in parcels {
             for length in parcel.lengths {
-                let mut object = describe(outbox, parcel.messages.split_to(length as usize))?;
+                let mut object = parcel_json(outbox, parcel.messages.split_to(length as usize))?;
                 if let Some(address) = &parcel.address {
                     object.insert(
                         "for_workflow".into(),
@@ -60,7 +60,7 @@ fn print_outbox(rows: &impl Read, outbox: &Outbound) -> Result<(), Failure> {
     }
 }
 
-fn describe(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, Failure> {
+fn parcel_json(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, Failure> {
     let mut object = Map::new();
     object.insert("from_partition".into(), outbox.source.into());
     if outbox.cargo == Cargo::Outcomes {
@@ -89,7 +89,7 @@ fn describe(outbox: &Outbound, encoded: Bytes) -> Result<Map<String, Value>, Fai
         (outbox.queue.clone(), encoded)
     };
     object.insert("queue".into(), queue.into());
-    // It gets its position and time on arrival.
+    // A relayed message gets its position and time only on arrival.
     let mut fields = contents::fields(0, 0, message)?;
     fields.retain(|name, _| name != "position" && name != "published_at");
     object.extend(fields);

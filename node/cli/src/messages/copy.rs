@@ -110,7 +110,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let ended = match copying.run_until(stop.requested()).await {
         Ok(true) => Ok(()),
         Ok(false) => Err(Failure::new("interrupted", "")),
-        Err(error) => Err(failure(error)),
+        Err(error) => Err(copy_failure(error)),
     };
     let mut gaps = copying.missed().iter().filter_map(|gap| excerpt.clip(gap));
     if let [only] = &parts[..] {
@@ -150,7 +150,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     })
 }
 
-fn failure(error: Error) -> Failure {
+fn copy_failure(error: Error) -> Failure {
     match error.reason() {
         Some(Reason::PreconditionFailed) => Failure {
             action: "wait for it to finish".into(),

@@ -139,7 +139,7 @@ pub(crate) struct Which {
     /// Only messages that match key=K, subject=PATTERN, header.NAME=VALUE, position=P or
     /// position=P..Q. If repeated, all conditions must match; key, subject and position may each be
     /// given once.
-    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = condition)]
+    #[arg(long = "where", value_name = "FIELD=VALUE", value_parser = parse_condition)]
     conditions: Vec<Condition>,
 }
 
@@ -151,7 +151,7 @@ enum Condition {
     Positions(u64, u64),
 }
 
-fn condition(text: &str) -> Result<Condition, String> {
+fn parse_condition(text: &str) -> Result<Condition, String> {
     let bad = || {
         format!(
             "{text:?} is not one of key=K, subject=PATTERN, header.NAME=VALUE, position=P, position=P..Q"
@@ -178,7 +178,7 @@ fn condition(text: &str) -> Result<Condition, String> {
 impl Which {
     /// The partitions to search. Positions are per partition, so a position condition requires
     /// `--partition`.
-    async fn parts(
+    async fn partitions_to_search(
         &self,
         part: OfQueue,
         client: &Client,
@@ -240,7 +240,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let selector = args.which.selector()?;
             let client = args.watch.connect(&args.options).await?;
             let render = async |frame: &mut Frame| {
-                let parts = args.which.parts(args.part, &client, &args.queue).await?;
+                let parts = args.which.partitions_to_search(args.part, &client, &args.queue).await?;
                 peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
             };
             args.watch.show(&args.options, render).await
@@ -272,7 +272,7 @@ async fn move_messages(args: Move) -> Result<(), Failure> {
             action,
         ));
     }
-    let parts = args.which.parts(args.part, &client, &args.queue).await?;
+    let parts = args.which.partitions_to_search(args.part, &client, &args.queue).await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, true).await?;
         return print_dry_run("moved", found, args.options.output);
@@ -332,7 +332,7 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let past = if redrive { "redriven" } else { "discarded" };
     let parts = args
         .which
-        .parts(args.part, &args.options.connect().await?, &args.queue)
+        .partitions_to_search(args.part, &args.options.connect().await?, &args.queue)
         .await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, false).await?;
@@ -399,9 +399,9 @@ mod tests {
     #[test]
     fn conflicting_filter_conditions_are_rejected() {
         let of = |texts: [&str; 2]| Which {
-            conditions: texts.map(|text| condition(text).unwrap()).into(),
+            conditions: texts.map(|text| parse_condition(text).unwrap()).into(),
         };
-        assert!(condition("subject=").is_err());
+        assert!(parse_condition("subject=").is_err());
         for texts in [
             ["key=a", "key=b"],
             ["subject=a", "subject=>"],
@@ -420,15 +420,15 @@ mod tests {
 
     #[test]
     fn parses_filter_conditions() {
-        assert_eq!(condition("key=a=b"), Ok(Condition::Key("a=b".into())));
-        assert_eq!(condition("position=7"), Ok(Condition::Positions(7, 7)));
-        assert_eq!(condition("position=7..9"), Ok(Condition::Positions(7, 9)));
+        assert_eq!(parse_condition("key=a=b"), Ok(Condition::Key("a=b".into())));
+        assert_eq!(parse_condition("position=7"), Ok(Condition::Positions(7, 7)));
+        assert_eq!(parse_condition("position=7..9"), Ok(Condition::Positions(7, 9)));
         assert_eq!(
-            condition("header.tenant=x"),
+            parse_condition("header.tenant=x"),
             Ok(Condition::Header("tenant".into(), "x".into()))
         );
         for bad in ["key", "position=0", "position=a", "header.=x", "body=x", ""] {
-            assert!(condition(bad).is_err(), "{bad}");
+            assert!(parse_condition(bad).is_err(), "{bad}");
         }
     }
 }

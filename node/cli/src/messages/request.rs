@@ -54,7 +54,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                  {0} --reply` sends replies",
                 crate::output::terminal::quoted(&args.queue)
             ),
-            // Looking for an outage would go beyond the deadline.
+            // Skip the check for unavailable shards, which would run past the deadline.
             has_waited: false,
             ..error.into()
         },

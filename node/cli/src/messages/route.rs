@@ -64,7 +64,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             duplicate,
         } in receipts
         {
-            // It entered at partition 0, and has a position only if it stayed there.
+            // The message entered at partition 0, and has a position only if it stayed there.
             let partition = if position == 0 {
                 of_message(&key, &id, partitions)
             } else {

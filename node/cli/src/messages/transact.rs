@@ -34,33 +34,33 @@ pub(crate) struct Args {
     #[arg(long, value_name = "LEASE")]
     ack: Vec<Lease>,
     /// Cancel a delayed message that is not due yet: QUEUE=ID.
-    #[arg(long, value_name = "QUEUE=ID", value_parser = pair::<String>)]
+    #[arg(long, value_name = "QUEUE=ID", value_parser = parse_pair::<String>)]
     cancel: Vec<(String, String)>,
     /// Remove a parked message from its subscription, unblocking the messages behind it:
     /// QUEUE[/SUBSCRIPTION]=POSITION.
-    #[arg(long, value_name = "QUEUE=POSITION", value_parser = pair::<u64>)]
+    #[arg(long, value_name = "QUEUE=POSITION", value_parser = parse_pair::<u64>)]
     take_parked: Vec<(String, u64)>,
     /// Publish a message: QUEUE=BODY.
-    #[arg(long, value_name = "QUEUE=BODY", value_parser = pair::<String>)]
+    #[arg(long, value_name = "QUEUE=BODY", value_parser = parse_pair::<String>)]
     publish: Vec<(String, String)>,
     /// Delay delivery of the published messages by this long [default: no delay].
     #[arg(long, value_name = "DURATION", value_parser = duration, requires = "publish")]
     delay: Option<Duration>,
     /// Write a key: KEY=VALUE.
-    #[arg(long, value_name = "KEY=VALUE", value_parser = pair::<String>)]
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_pair::<String>)]
     put: Vec<(String, String)>,
     /// Delete a key.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
     /// Commit only if the key has this version; 0: only if it does not exist.
-    #[arg(long, value_name = "KEY=VERSION", value_parser = pair::<u64>)]
+    #[arg(long, value_name = "KEY=VERSION", value_parser = parse_pair::<u64>)]
     require_version: Vec<(String, u64)>,
     /// Commit only if the last message published to the queue has this position; 0: only if none
     /// was ever published.
-    #[arg(long, value_name = "QUEUE=POSITION", value_parser = pair::<u64>)]
+    #[arg(long, value_name = "QUEUE=POSITION", value_parser = parse_pair::<u64>)]
     require_tail: Vec<(String, u64)>,
     /// Commit only if the subscription has fewer messages than this: QUEUE[/SUBSCRIPTION]=LENGTH.
-    #[arg(long, value_name = "QUEUE=LENGTH", value_parser = pair::<u64>)]
+    #[arg(long, value_name = "QUEUE=LENGTH", value_parser = parse_pair::<u64>)]
     require_below: Vec<(String, u64)>,
     /// Run in this partition, which leases, positions, requirements and keys refer to. Published
     /// messages stay there too, if their queue has it [default: 0, without access to a partitioned
@@ -115,7 +115,7 @@ fn queue_and_subscription(text: &str) -> (String, String) {
 }
 
 /// Parses `NAME=VALUE`.
-fn pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
+fn parse_pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
     let split = text
         .split_once('=')
         .ok_or_else(|| format!("{text:?} has no =; expected NAME=VALUE"))?;
@@ -264,7 +264,7 @@ mod tests {
         for wrong in ["orders:7", "orders", "orders:x:1", "7:12"] {
             assert!(wrong.parse::<Lease>().is_err(), "{wrong}");
         }
-        assert_eq!(pair::<String>("k=a=b"), Ok(("k".into(), "a=b".into())));
-        assert!(pair::<u64>("k=x").is_err() && pair::<u64>("k").is_err());
+        assert_eq!(parse_pair::<String>("k=a=b"), Ok(("k".into(), "a=b".into())));
+        assert!(parse_pair::<u64>("k=x").is_err() && parse_pair::<u64>("k").is_err());
     }
 }

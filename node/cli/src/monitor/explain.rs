@@ -183,7 +183,7 @@ fn obstacle_text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &
     }
 }
 
-/// Describes a message or key that blocks later messages. Passes any other obstacle on.
+/// Describes a message or key that blocks later messages. Delegates any other obstacle.
 fn ordering_text(obstacle: &Obstacle, queue: &str, of_sub: &str) -> String {
     let of_key = |key: &[u8]| match key {
         [] => String::new(),

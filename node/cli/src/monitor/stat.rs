@@ -72,7 +72,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
 pub(crate) struct Figures {
     parts: Vec<Part>,
     stats: Vec<StatDetails>,
-    /// Partitions are left out, so there is no total.
+    /// Whether some partitions are left out, in which case there is no total.
     pub(crate) is_partial: bool,
 }
 

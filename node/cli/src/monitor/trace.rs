@@ -93,7 +93,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let token = or_none(one.token);
         let at = rfc3339(one.time_ms);
         let reason = if one.event.contains("forward") {
-            plain_forward(&one.reason)
+            reword_forward_failure(&one.reason)
         } else {
             one.reason
         };
@@ -112,7 +112,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Rewords the stored reason of a failed forward for the table. JSON output keeps the stored text.
-fn plain_forward(reason: &str) -> String {
+fn reword_forward_failure(reason: &str) -> String {
     reason
         .replace(
             "it has no room",

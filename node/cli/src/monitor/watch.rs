@@ -34,13 +34,13 @@ pub(crate) struct Watch {
         value_name = "INTERVAL",
         num_args = 0..=1,
         default_missing_value = "1s",
-        value_parser = interval,
+        value_parser = parse_interval,
         help_heading = "Connection and output"
     )]
     watch: Option<Duration>,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = duration(text)
         .map_err(|problem| format!("{problem} (put names before --watch, or write --watch=1s)"))?;
     if (Duration::from_millis(100)..=Duration::from_secs(3600)).contains(&interval) {
@@ -198,7 +198,7 @@ impl Screen {
             }
         }
         if self.redraws {
-            text = as_redraw(&text, rows(), self.frames == 0);
+            text = as_redraw(&text, terminal_rows(), self.frames == 0);
         } else if self.format == Format::Table {
             text.push(b'\n');
         }
@@ -244,7 +244,7 @@ fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
     out
 }
 
-fn rows() -> usize {
+fn terminal_rows() -> usize {
     match rustix::termios::tcgetwinsize(std::io::stdout()) {
         Ok(size) if size.ws_row > 0 => size.ws_row.into(),
         _ => ROWS,
@@ -273,10 +273,10 @@ mod tests {
 
     #[test]
     fn watch_interval_is_range_checked() {
-        assert_eq!(interval("500ms"), Ok(Duration::from_millis(500)));
-        assert_eq!(interval("1h"), Ok(Duration::from_secs(3600)));
+        assert_eq!(parse_interval("500ms"), Ok(Duration::from_millis(500)));
+        assert_eq!(parse_interval("1h"), Ok(Duration::from_secs(3600)));
         for bad in ["99ms", "0", "61m", "orders"] {
-            assert!(interval(bad).is_err(), "{bad}");
+            assert!(parse_interval(bad).is_err(), "{bad}");
         }
     }
 

@@ -9,7 +9,7 @@ pub(crate) fn coloured() -> bool {
     std::io::stdout().is_terminal() && !is_plain()
 }
 
-/// The same for standard error.
+/// Whether standard error may use colours.
 pub(crate) fn errors_are_coloured() -> bool {
     std::io::stderr().is_terminal() && !is_plain()
 }

@@ -225,7 +225,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         }
         return frame.json(&extras.add_to(object));
     }
-    summary(&queue, missing.is_empty(), frame)?;
+    print_summary(&queue, missing.is_empty(), frame)?;
     let defaults = flags::further_settings(&quorate_client::QueueSpec::new());
     for (name, value) in flags::further_settings(&spec) {
         if value != defaults[&name] {
@@ -246,7 +246,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
     extras.print(frame)
 }
 
-fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<(), Failure> {
+fn print_summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<(), Failure> {
     let stat = queue.stat.unwrap_or_default();
     let known = |figure: String| if is_complete { figure } else { "?".into() };
     let settings = queue.default_subscription.clone().unwrap_or_default();
@@ -283,7 +283,7 @@ fn summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Result<()
 impl Destroy {
     /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not
     /// asked.
-    async fn confirmed(&self, action: &str) -> Result<Client, Failure> {
+    async fn connect_after_confirmation(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.connect().await?;
         let mut pending = match check::warnings(&client, &self.name).await {
             Err(error) if error.reason() == Some(&quorate_client::Reason::UnknownQueue) => {
@@ -352,7 +352,7 @@ impl Destroy {
 }
 
 async fn purge(args: Destroy) -> Result<(), Failure> {
-    args.confirmed("purge")
+    args.connect_after_confirmation("purge")
         .await?
         .queues()
         .purge(&args.name)
@@ -364,7 +364,7 @@ async fn purge(args: Destroy) -> Result<(), Failure> {
 }
 
 async fn delete(args: Destroy) -> Result<(), Failure> {
-    let queues = args.confirmed("delete").await?.queues();
+    let queues = args.connect_after_confirmation("delete").await?.queues();
     let sources = queues
         .check(&args.name)
         .await

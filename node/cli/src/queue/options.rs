@@ -118,7 +118,8 @@ impl OptionFlags {
 pub(super) struct Extras(QueueOptions, Vec<Binding>, serde_json::Map<String, Value>);
 
 impl Extras {
-    /// Fetches them, or returns empty values if the server does not support them.
+    /// Fetches a queue's options, bindings and limits, or returns empty values if the server does
+    /// not support them.
     pub(super) async fn of(client: &Client, name: &str) -> Self {
         let topology = client.topology();
         let found = tokio::try_join!(topology.queue(name), topology.bindings_to(name));

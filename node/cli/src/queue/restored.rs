@@ -61,12 +61,12 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
 /// Warns about queues that have more partitions according to another shard than according to
 /// partition 0. `only` limits the check to one queue.
 pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
-    for (what, action) in forgotten(client, only).await {
+    for (what, action) in partition_count_warnings(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));
     }
 }
 
-async fn forgotten(client: &Client, only: Option<&str>) -> Vec<(String, String)> {
+async fn partition_count_warnings(client: &Client, only: Option<&str>) -> Vec<(String, String)> {
     let lookup = async {
         let shards = client
             .namespaces()
@@ -154,7 +154,7 @@ pub(crate) async fn explain_failure(
                 repair_hint(queue, Some(count)),
             )
         }
-        Err(_) => forgotten(client, Some(queue)).await.pop()?,
+        Err(_) => partition_count_warnings(client, Some(queue)).await.pop()?,
     };
     Some(Failure {
         what,

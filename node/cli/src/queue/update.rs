@@ -51,7 +51,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
-    let remaps = remaps(&client, &args).await?;
+    let remaps = raises_partition_count(&client, &args).await?;
     args.settings.apply(&client, &args.name).await?;
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
@@ -77,7 +77,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 /// Whether the number of partitions rises. Refuses what is not allowed before anything is changed.
-async fn remaps(client: &Client, args: &Args) -> Result<bool, Failure> {
+async fn raises_partition_count(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else {
         return Ok(false);
     };

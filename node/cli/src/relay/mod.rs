@@ -78,7 +78,8 @@ fn log_to_stderr(format: Format) {
     }
 }
 
-/// The error does not quote the name, which may be the secret itself.
+/// Fails if a secrets file is missing. The error does not quote the name, which may be the secret
+/// itself.
 fn require_file(file: &Path) -> Result<(), Error> {
     let missing = "a file with secrets does not exist; give its path, not the secret itself";
     file.exists()

@@ -13,8 +13,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::settings::{Settings, number};
 
-/// The only host that the gateway's clients reach. It forwards to the leader with the node's own
-/// TLS.
+/// Placeholder host name for this node, the only one that the gateway's clients connect to. The
+/// node forwards to the leader with its own TLS settings.
 const HOST: &str = "this-node.invalid";
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 /// How long a stopping node waits for AMQP connections to close.

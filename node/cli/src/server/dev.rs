@@ -192,13 +192,13 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     };
     let (dir, _ephemeral) = data_dir(&args, &parts);
     let is_new = !dir.join("n1").exists();
-    let ports = ports(&args, &mut parts).await?;
+    let ports = choose_ports(&args, &mut parts).await?;
     let mut configs = configs(&args, &ports, &dir);
     configs
         .iter_mut()
         .for_each(|config| fit_descriptors(config, args.nodes.into()));
     add_gateways(&args, &mut configs);
-    let secured = args.secure.then(|| secure(&dir, &parts)).transpose()?;
+    let secured = args.secure.then(|| prepare_tls_and_token(&dir, &parts)).transpose()?;
     for config in &mut configs {
         secured
             .as_ref()
@@ -215,7 +215,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let nodes = tokio::select! {
         biased;
         () = stop.requested() => return Ok(()),
-        nodes = starting => nodes.map_err(|e| dev_not_started(&e))?,
+        nodes = starting => nodes.map_err(|e| dev_start_failure(&e))?,
     };
     let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
     let kafka = Vec::from_iter(
@@ -329,7 +329,7 @@ fn add_gateways(args: &Args, configs: &mut [Config]) {
     }
 }
 
-fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
+fn prepare_tls_and_token(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
     let [first, second] = [parts.random.id(), parts.random.id()];
     std::fs::create_dir_all(dir).map_err(|e| {
         Failure::new(
@@ -344,7 +344,7 @@ fn secure(dir: &Path, parts: &Components) -> Result<Secured, Failure> {
 }
 
 /// Returns three ports per node: counted from `--port-base`, or free ones if that is 0.
-async fn ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure> {
+async fn choose_ports(args: &Args, parts: &mut Components) -> Result<Vec<u16>, Failure> {
     if args.port_base != 0 {
         let of_node = |node| {
             let first = args.port_base + PORTS_PER_NODE * node;
@@ -374,7 +374,7 @@ fn invalid_log_levels(e: Invalid) -> Failure {
 
 /// Like the start failure of `serve`, but the hints refer to ports, because `dev` takes no
 /// addresses.
-fn dev_not_started(e: &StartError) -> Failure {
+fn dev_start_failure(e: &StartError) -> Failure {
     match e {
         StartError::Listen { addr, source, .. }
             if source.kind() == std::io::ErrorKind::AddrNotAvailable =>

@@ -46,7 +46,7 @@ impl Settings {
 }
 
 impl Fallback {
-    fn of(&self, addr: &str) -> Option<String> {
+    fn fallback_address(&self, addr: &str) -> Option<String> {
         let (host, port) =
             split_addr(addr).filter(|_| addr.parse::<std::net::SocketAddr>().is_err())?;
         Some(format!(
@@ -58,7 +58,7 @@ impl Fallback {
 
 impl Transport for Fallback {
     fn connect(&self, addr: String) -> BoxFuture<'static, io::Result<BoxedIo>> {
-        let fallback = self.of(&addr);
+        let fallback = self.fallback_address(&addr);
         let mut own = self.inner.connect(addr);
         let Some(fallback) = fallback else { return own };
         let inner = self.inner.clone();

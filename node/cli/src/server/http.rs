@@ -7,7 +7,8 @@ use quorate_node::http;
 
 use super::settings::{Settings, millis};
 
-/// Receipts are kept twice as long, and a producer session lasts at most 30 days.
+/// Valid range of the idempotency window. Receipts are kept for twice the window, and a producer
+/// session lasts at most 30 days.
 const WINDOW_MS: std::ops::RangeInclusive<u64> = 1000..=14 * 24 * 3_600_000;
 
 impl Settings {
@@ -21,8 +22,8 @@ impl Settings {
         }
         Ok(http::Settings {
             is_enabled: !self.is_on("no-http-api")?,
-            hosts: self.list("http-hosts", "a host name without a port", is_host)?,
-            cors_origins: self.list(
+            hosts: self.parse_list("http-hosts", "a host name without a port", is_host)?,
+            cors_origins: self.parse_list(
                 "http-cors-origins",
                 "an origin such as https://app.example.com",
                 is_origin,
@@ -31,7 +32,7 @@ impl Settings {
         })
     }
 
-    fn list(
+    fn parse_list(
         &self,
         key: &'static str,
         what: &str,

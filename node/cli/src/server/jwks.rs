@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
 use reqwest::header::ACCEPT;
 
-/// Kubernetes serves only the first type, and most others the second.
+/// Accepted media types. Kubernetes serves only the first type, and most others the second.
 const TYPES: &str = "application/jwk-set+json, application/json";
 const BYTES_MAX: usize = 1 << 20;
 
@@ -13,7 +13,7 @@ pub(super) fn fetch(url: &str) -> BoxFuture<'static, Result<Bytes, String>> {
     Box::pin(async move {
         get(&url)
             .await
-            .map_err(describe)?
+            .map_err(describe_error)?
             .ok_or_else(|| "the response exceeds 1 MiB".into())
     })
 }
@@ -38,7 +38,7 @@ async fn get(url: &str) -> reqwest::Result<Option<Bytes>> {
 }
 
 /// Formats an error with its causes, but without the URL, which may contain a password.
-fn describe(error: reqwest::Error) -> String {
+fn describe_error(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |error| {
         error.source()

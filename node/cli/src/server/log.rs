@@ -12,7 +12,7 @@ use super::recent::Lines;
 /// These libraries' messages below `error` help only their own developers. h2 warns about
 /// individual frames, so any client could flood the log.
 const LIBRARIES: &str = "openraft=error,h2=error";
-/// Targets that released settings may name, and where that code is now.
+/// Log targets from earlier releases that settings may still name, each with its current path.
 const MOVED_MODULES: [(&str, &str); 5] = [
     ("quorate_node::service", "quorate_service"),
     ("quorate_node::cluster", "quorate_service::cluster"),

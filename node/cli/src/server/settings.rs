@@ -181,7 +181,7 @@ impl Settings {
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
         config.advertise_peer_addr = text("advertise-peer-addr").map(str::to_owned);
-        config.bootstrap = bootstrap(text("bootstrap").unwrap_or_default())?;
+        config.bootstrap = parse_bootstrap_members(text("bootstrap").unwrap_or_default())?;
         let join = text("join").unwrap_or_default().split(',').map(str::trim);
         config.join = join
             .filter(|addr| !addr.is_empty())
@@ -193,13 +193,13 @@ impl Settings {
             .map(str::to_owned);
         config.insecure = self.is_on("insecure")?;
         config.tls = self.tls()?;
-        config.first_token = self.first_token()?;
+        config.first_token = self.first_token_hash()?;
         config.jwt = self.jwt()?;
         if let Some(value) = text("log-bytes-max") {
-            config.raft.log_bytes_max = size("log-bytes-max", value)?;
+            config.raft.log_bytes_max = parse_size("log-bytes-max", value)?;
         }
         if let Some(value) = text("map-bytes-max") {
-            config.map_bytes_max = size("map-bytes-max", value)?;
+            config.map_bytes_max = parse_size("map-bytes-max", value)?;
         }
         if let Some(value) = text("client-connections-max") {
             config.client_connections_max = number("client-connections-max", value)?;
@@ -214,7 +214,7 @@ impl Settings {
             config.metrics_subscriptions_max = number("metrics-subscriptions-max", value)?;
         }
         if let Some(value) = text("disk-reserve") {
-            config.disk_reserve_bytes = size("disk-reserve", value)?;
+            config.disk_reserve_bytes = parse_size("disk-reserve", value)?;
         }
         if let Some(value) = text("heartbeat") {
             config.raft.heartbeat_ms = millis("heartbeat", value)?;
@@ -226,8 +226,8 @@ impl Settings {
         if let Some(value) = text("log-stall-after") {
             config.raft.log_stall_after = Duration::from_millis(millis("log-stall-after", value)?);
         }
-        config.raft.snapshot_bytes_per_second = size("snapshot-rate", self.text("snapshot-rate"))?;
-        config.compact_above_bytes = size("compact-above", self.text("compact-above"))?;
+        config.raft.snapshot_bytes_per_second = parse_size("snapshot-rate", self.text("snapshot-rate"))?;
+        config.compact_above_bytes = parse_size("compact-above", self.text("compact-above"))?;
         config.sharding = self.sharding()?;
         config.check()?;
         Ok(config)
@@ -271,7 +271,7 @@ impl Settings {
 
     /// The hash of the token that creates the first user. A missing file is assumed to have been
     /// used already, and yields a hash that no token matches.
-    fn first_token(&self) -> Result<Option<[u8; 32]>, Invalid> {
+    fn first_token_hash(&self) -> Result<Option<[u8; 32]>, Invalid> {
         let key = "first-token-file";
         let Some((path, _)) = self.0.get(key) else {
             return Ok(None);
@@ -478,7 +478,7 @@ fn is_duration(key: &str) -> bool {
 }
 
 /// Parses a member list such as `n1=host:7401,n2=host:7401`.
-fn bootstrap(list: &str) -> Result<Vec<(String, String)>, Invalid> {
+fn parse_bootstrap_members(list: &str) -> Result<Vec<(String, String)>, Invalid> {
     let members = list
         .split(',')
         .map(str::trim)
@@ -493,7 +493,7 @@ fn bootstrap(list: &str) -> Result<Vec<(String, String)>, Invalid> {
     members.map(pair).collect()
 }
 
-fn size(key: &'static str, text: &str) -> Result<u64, Invalid> {
+fn parse_size(key: &'static str, text: &str) -> Result<u64, Invalid> {
     crate::units::size(text).map_err(|problem| Invalid { key, problem })
 }
 

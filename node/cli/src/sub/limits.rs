@@ -53,13 +53,13 @@ impl LimitFlags {
 
     /// Validates the limits, so that a subscription is not created without them.
     pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
-        let valid = self.changed(SubscriptionOptions::default()).validate(order);
+        let valid = self.with_overrides(SubscriptionOptions::default()).validate(order);
         valid.map_err(|error| {
             Failure::usage(error.to_string().replace('_', "-"), "correct the options")
         })
     }
 
-    /// Whether they limit deliveries across all consumers.
+    /// Whether these options limit deliveries across all consumers.
     pub(crate) fn limit_deliveries(&self) -> bool {
         self.rate.is_some_and(|(rate, _)| rate > 0)
             || self.max_concurrency.is_some_and(|limit| limit > 0)
@@ -76,7 +76,7 @@ impl LimitFlags {
         ))
     }
 
-    fn changed(&self, mut options: SubscriptionOptions) -> SubscriptionOptions {
+    fn with_overrides(&self, mut options: SubscriptionOptions) -> SubscriptionOptions {
         if let Some((rate, period)) = self.rate {
             options = options.rate(rate, period).burst(0);
         }
@@ -102,7 +102,7 @@ impl LimitFlags {
         }
         let subs = client.subscriptions(queue);
         let before = subs.options().await?.remove(name).unwrap_or_default();
-        let set = subs.set_options(name, &self.changed(before.clone())).await;
+        let set = subs.set_options(name, &self.with_overrides(before.clone())).await;
         set.map_err(|error| {
             Failure::from(error).about(&format!("the limits of {queue}/{name} were not set"))
         })?;

@@ -47,14 +47,14 @@ pub(crate) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.watch.connect(&args.options).await?;
     let render = async |frame: &mut Frame| match (&args.name, args.state) {
-        (Some(name), _) => runs(&client, std::slice::from_ref(name), &args, frame).await,
-        (None, Some(_)) => runs(&client, &names(&client).await?, &args, frame).await,
-        (None, None) => workflows(&client, frame).await,
+        (Some(name), _) => print_runs(&client, std::slice::from_ref(name), &args, frame).await,
+        (None, Some(_)) => print_runs(&client, &workflow_names(&client).await?, &args, frame).await,
+        (None, None) => print_workflows(&client, frame).await,
     };
     args.watch.show(&args.options, render).await
 }
 
-async fn names(client: &Client) -> Result<Vec<String>, Failure> {
+async fn workflow_names(client: &Client) -> Result<Vec<String>, Failure> {
     let queues = client.queues().list_details().await?.into_iter();
     Ok(queues
         .filter(|it| it.spec.workflow == Some(true))
@@ -62,7 +62,7 @@ async fn names(client: &Client) -> Result<Vec<String>, Failure> {
         .collect())
 }
 
-async fn page(
+async fn fetch_page(
     workflow: &Untyped,
     state: Option<RunState>,
     after: &str,
@@ -78,7 +78,7 @@ async fn page(
     Ok(page)
 }
 
-async fn workflows(client: &Client, frame: &mut Frame) -> Result<(), Failure> {
+async fn print_workflows(client: &Client, frame: &mut Frame) -> Result<(), Failure> {
     let mut out = table(&[
         "WORKFLOW",
         "QUEUED",
@@ -89,9 +89,9 @@ async fn workflows(client: &Client, frame: &mut Frame) -> Result<(), Failure> {
         "CANCELLED",
         "COMPLETED",
     ]);
-    for name in names(client).await? {
+    for name in workflow_names(client).await? {
         let workflow: Untyped = client.workflow_ref(&name);
-        let counts = page(&workflow, Some(RunState::Cancelled), "", 1)
+        let counts = fetch_page(&workflow, Some(RunState::Cancelled), "", 1)
             .await?
             .counts;
         if frame.format == Format::Json {
@@ -115,7 +115,7 @@ async fn workflows(client: &Client, frame: &mut Frame) -> Result<(), Failure> {
     }
 }
 
-async fn runs(
+async fn print_runs(
     client: &Client,
     names: &[String],
     args: &Args,
@@ -128,7 +128,7 @@ async fn runs(
         let mut left = args.count;
         let mut after = Some(String::new());
         while let Some(cursor) = after.as_ref().filter(|_| left > 0) {
-            let page = page(
+            let page = fetch_page(
                 &workflow,
                 args.state,
                 cursor,

@@ -204,7 +204,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-fn value(given: &str) -> Result<Box<RawValue>, Failure> {
+fn read_json_argument(given: &str) -> Result<Box<RawValue>, Failure> {
     let invalid = |problem: String| {
         Failure::usage(
             format!("the value is {problem}"),
@@ -240,7 +240,8 @@ fn report(
     }
 }
 
-/// A mistyped name creates a workflow, whose runs would wait without a sign.
+/// Warns if the workflow has no worker. A mistyped name creates a workflow whose runs would wait
+/// silently.
 async fn warn_without_worker(workflow: &Untyped, run: RunId) {
     if let Ok(found) = workflow.wait(run, Duration::ZERO).await
         && found.workers == 0
@@ -251,7 +252,7 @@ async fn warn_without_worker(workflow: &Untyped, run: RunId) {
 }
 
 async fn start(args: Start) -> Result<(), Failure> {
-    let mut message = Message::new(value(&args.body)?)
+    let mut message = Message::new(read_json_argument(&args.body)?)
         .id(args.id.unwrap_or_default())
         .key(args.key.unwrap_or_default());
     for (name, value) in args.header {
@@ -275,7 +276,7 @@ async fn start(args: Start) -> Result<(), Failure> {
 }
 
 async fn signal(args: SendSignal) -> Result<(), Failure> {
-    let value = value(&args.body)?;
+    let value = read_json_argument(&args.body)?;
     let named = &args.named;
     let event = Signal::from(&*args.event).id(args.signal_id.unwrap_or_default());
     let is_new = named

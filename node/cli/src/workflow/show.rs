@@ -78,7 +78,7 @@ async fn obstacles(client: &Client, found: &RunDetails) -> Vec<String> {
     all
 }
 
-/// `None` also if the caller may not look at the step's queue.
+/// What blocks a step, if anything. Also `None` if the caller may not look at the step's queue.
 async fn obstacle_of(client: &Client, call: &TimelineEntry) -> Option<String> {
     let step = call.name.as_ref()?;
     let queue = call.queue.as_ref()?;

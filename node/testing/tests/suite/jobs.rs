@@ -146,7 +146,7 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
 
 /// Handles one message, which meets `conflicts` different conflicts. Returns its last token and
 /// attempt.
-async fn with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u32) -> (u64, u32) {
+async fn handle_with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u32) -> (u64, u32) {
     let (sender, mut jobs) = mpsc::channel(1);
     let runs = AtomicU32::new(0);
     let _worker = worker.start(move |job: Job<u32>| {
@@ -176,7 +176,7 @@ async fn each_rerun_takes_a_token_of_the_workers_rate_limit() {
     let (_cluster, client) = start(0).await;
     let began = Instant::now();
     assert_eq!(
-        with_conflicts(&client, client.queue("q").worker().rate_limit(1), 2).await,
+        handle_with_conflicts(&client, client.queue("q").worker().rate_limit(1), 2).await,
         (1, 1)
     );
     // A lower bound, which a slow machine cannot break.
@@ -192,7 +192,7 @@ async fn each_rerun_is_a_new_lease_if_the_subscription_has_a_rate() {
     let (_cluster, client) = start(0).await;
     limit_rate(&client).await;
     assert_eq!(
-        with_conflicts(&client, client.queue("q").worker(), 3).await,
+        handle_with_conflicts(&client, client.queue("q").worker(), 3).await,
         (4, 1)
     );
 }

@@ -10,7 +10,7 @@ use quorate_testing::TestCluster;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// Waits until the schedule's next run is later than `time`, and returns the schedule.
-async fn past(client: &Client, name: &str, time: SystemTime) -> Schedule {
+async fn await_next_run_after(client: &Client, name: &str, time: SystemTime) -> Schedule {
     for _ in 0..100 {
         let all = client.schedules().list().await.unwrap();
         let found = all
@@ -68,8 +68,8 @@ async fn nightly_schedule_fires_daily_also_when_the_clock_advances_by_days() {
                 DAY
             })
             .await;
-        let now = past(&client, "all", next).await;
-        past(&client, "fresh", next).await;
+        let now = await_next_run_after(&client, "all", next).await;
+        await_next_run_after(&client, "fresh", next).await;
         assert_eq!(now.last, Some(next));
         next = now.next.unwrap();
         assert_eq!(published(&client, "all").await, u64::from(nights));
@@ -104,7 +104,7 @@ async fn schedule_that_could_not_publish_catches_up_once_unless_it_skips_missed_
             .create(name, QueueSettings::default())
             .await
             .unwrap();
-        past(&client, name, cluster.now()).await;
+        await_next_run_after(&client, name, cluster.now()).await;
         assert_eq!(published(&client, name).await, runs);
     }
 }
@@ -126,7 +126,7 @@ async fn scheduled_message_is_published_once_its_queue_exists() {
         .create("later", QueueSettings::default())
         .await
         .unwrap();
-    past(&client, "early", SystemTime::now() + DAY).await;
+    await_next_run_after(&client, "early", SystemTime::now() + DAY).await;
     assert_eq!(published(&client, "later").await, 1);
 }
 
@@ -153,7 +153,7 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
         cluster
             .advance(next.duration_since(cluster.now()).unwrap() + DAY)
             .await;
-        past(&client, "report", next).await;
+        await_next_run_after(&client, "report", next).await;
         client.cluster().transfer_leader(None).await.unwrap();
         assert_eq!(published(&client, "q").await, years);
     }
@@ -168,6 +168,6 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
         .await
         .unwrap();
     cluster.advance(366 * DAY).await;
-    past(&client, "witness", other.next.unwrap()).await;
+    await_next_run_after(&client, "witness", other.next.unwrap()).await;
     assert_eq!(published(&client, "q").await, 3);
 }

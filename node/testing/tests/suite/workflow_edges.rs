@@ -199,8 +199,8 @@ async fn parallel_branches_of_a_new_run_take_the_new_side_of_a_patch() -> Result
     Ok(())
 }
 
-/// The name says what depends on `version`.
-fn changing(client: &Client, name: &'static str, version: u32) -> Workflow<(), ()> {
+/// A workflow whose code differs by `version`. `name` selects what differs.
+fn versioned_workflow(client: &Client, name: &'static str, version: u32) -> Workflow<(), ()> {
     let child = client.workflow_ref::<(), ()>("child");
     client.workflow(name, move |run: Run, (): ()| async move {
         match name {
@@ -254,10 +254,10 @@ async fn a_change_that_would_mix_up_results_or_undos_is_a_mismatch() -> Result<(
         ("plain", 0),
         ("keys", 0),
     ] {
-        suspend(&changing(&client, name, 0)).await?;
-        assert_eq!(changing(&client, name, 0).check().await?, [], "{name}");
+        suspend(&versioned_workflow(&client, name, 0)).await?;
+        assert_eq!(versioned_workflow(&client, name, 0).check().await?, [], "{name}");
         assert_eq!(
-            changing(&client, name, 1).check().await?.len(),
+            versioned_workflow(&client, name, 1).check().await?.len(),
             mismatches,
             "{name}"
         );

@@ -78,7 +78,7 @@ async fn a_parent_undoes_a_child_whose_last_step_outlasts_the_cancel() -> Result
 }
 
 /// Without the fix, the workflow has a bug after its first step.
-fn buggy(client: &Client, calls: &Calls, is_fixed: bool) -> Workflow<(), u32> {
+fn buggy_workflow(client: &Client, calls: &Calls, is_fixed: bool) -> Workflow<(), u32> {
     let calls = calls.clone();
     let refunds = client.queue::<u32>("refunds");
     client.workflow("w", move |run: Run, (): ()| async move {
@@ -100,7 +100,7 @@ async fn a_run_that_is_cancelled_for_a_bug_is_only_undone_by_the_fixed_code() ->
         let client = cluster.client();
         create(&client, "refunds").await?;
         let calls = Calls::default();
-        let old = buggy(&client, &calls, false);
+        let old = buggy_workflow(&client, &calls, false);
         let worker = old.worker().start();
         old.start(Message::new(()).id("a")).await?;
         while old.show("a").await?.run.error.is_none() {
@@ -111,7 +111,7 @@ async fn a_run_that_is_cancelled_for_a_bug_is_only_undone_by_the_fixed_code() ->
         if has_begun_to_undo {
             suspend(&old).await?;
         }
-        let new = buggy(&client, &calls, true);
+        let new = buggy_workflow(&client, &calls, true);
         let refunds = client.queue::<u32>("refunds").worker();
         let _workers = (new.worker().start(), refunds.start(async |_: Job<u32>| {}));
         assert_eq!(
@@ -145,7 +145,7 @@ async fn an_undo_on_a_queue_keeps_its_id_when_it_is_resumed() -> Result<(), Erro
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     create(&client, "refunds").await?;
-    let workflow = buggy(&client, &Calls::default(), false);
+    let workflow = buggy_workflow(&client, &Calls::default(), false);
     let _worker = workflow.worker().start();
     workflow.start(Message::new(()).id("a")).await?;
     assert_eq!(

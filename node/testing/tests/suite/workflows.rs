@@ -129,7 +129,7 @@ async fn a_cancelled_run_repeats_an_interrupted_step_and_undoes_it() -> Result<(
     Ok(())
 }
 
-fn version(client: &Client, checks_fraud: fn(&Run) -> bool) -> Workflow<(), ()> {
+fn checkout_workflow(client: &Client, checks_fraud: fn(&Run) -> bool) -> Workflow<(), ()> {
     client.workflow("checkout", move |run: Run, (): ()| async move {
         if checks_fraud(&run) {
             run.step("fraud", same, 1).await?;
@@ -143,9 +143,9 @@ fn version(client: &Client, checks_fraud: fn(&Run) -> bool) -> Workflow<(), ()> 
 async fn changed_code_parks_a_run_until_it_is_patched() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
-    let old = version(&client, |_| false);
-    let broken = version(&client, |_| true);
-    let patched = version(&client, |run| run.patched("fraud"));
+    let old = checkout_workflow(&client, |_| false);
+    let broken = checkout_workflow(&client, |_| true);
+    let patched = checkout_workflow(&client, |run| run.patched("fraud"));
     old.create(&parks_at_once()).await?;
     let worker = old.worker().start();
     let run = old.start(()).await?.run;

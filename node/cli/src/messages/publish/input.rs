@@ -30,7 +30,7 @@ pub(crate) enum Form {
 /// One message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub(crate) number: u64,
     pub(crate) body: Bytes,
 }
@@ -125,7 +125,7 @@ impl Input {
             let whole = self.form == Form::Whole;
             if chunk.is_empty() {
                 let last = !self.partial.is_empty() || (whole && self.lines == 0);
-                return Ok(last.then(|| self.line()));
+                return Ok(last.then(|| self.take_line()));
             }
             let end = if whole {
                 None
@@ -154,12 +154,12 @@ impl Input {
             self.partial.extend_from_slice(&chunk[..taken]);
             self.reader.consume(taken);
             if end.is_some() {
-                return Ok(Some(self.line()));
+                return Ok(Some(self.take_line()));
             }
         }
     }
 
-    fn line(&mut self) -> Line {
+    fn take_line(&mut self) -> Line {
         self.lines += 1;
         Line {
             number: self.lines,

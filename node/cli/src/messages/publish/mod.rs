@@ -116,8 +116,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // Stopping at a refusal sends everything through one partition, which hides the positions in
-    // the others, so a single message does without it.
+    // `end_with_refusal` sends everything through one partition, which hides the positions in the
+    // others, so it is off for a single message.
     let producer = queue
         .producer()
         .window(args.window)
@@ -125,7 +125,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         .open()
         .await?;
     let started = Instant::now();
-    let bar = progress_bar(!is_one);
+    let bar = new_progress_bar(!is_one);
     let mut run = Run {
         args: &args,
         pending: VecDeque::new(),
@@ -316,7 +316,7 @@ fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, 
     }
 }
 
-fn progress_bar(lines: bool) -> ProgressBar {
+fn new_progress_bar(lines: bool) -> ProgressBar {
     // A progress bar redraws constantly, which is noise in a log or a screen reader.
     if !lines || is_plain() {
         return ProgressBar::hidden();

@@ -60,7 +60,8 @@ impl Report {
         };
     }
 
-    /// A single message without a key may have moved away from a full partition.
+    /// Records the partition that stored a single message. Without a key, the message may have been
+    /// redirected from a full partition.
     pub(super) fn stored_in(&mut self, partition: Option<u32>) {
         if let (Target::Partition(_), Some(number)) =
             (self.target, partition.filter(|_| self.whole))
@@ -107,7 +108,7 @@ impl Report {
             // A single message needs no line numbers.
             return self.failed.map_or(ended, |(_, error)| Err(error.into()));
         }
-        let progress = self.progress();
+        let progress = self.progress_text();
         match (self.failed, ended) {
             (None, Ok(())) => Ok(()),
             (None, Err(failure)) => Err(Failure {
@@ -160,7 +161,7 @@ impl Report {
         }
     }
 
-    fn progress(&self) -> String {
+    fn progress_text(&self) -> String {
         if self.published == 0 && self.unknown_from.is_none() {
             return "nothing was stored".into();
         }

@@ -7,7 +7,7 @@ use quorate_client::{Job, Start};
 use super::*;
 
 /// The partition and position of each stored number.
-async fn stored(client: &Client) -> BTreeMap<u32, (u32, u64)> {
+async fn stored_positions(client: &Client) -> BTreeMap<u32, (u32, u64)> {
     let mut all = BTreeMap::new();
     let mut reader = client.queues().read("q", Start::Earliest, 0, false);
     while let Some(message) = reader.next().await {
@@ -44,7 +44,7 @@ async fn running_producer_follows_a_raise_with_true_receipts_and_keeps_each_key_
         .await;
         send_round().await;
         producer.close().await.unwrap();
-        let stored = stored(&client).await;
+        let stored = stored_positions(&client).await;
         let last_round = sent.len() as u32 - 20;
         for (n, mut pending) in (0..).zip(sent) {
             let receipt = (&mut pending).await.unwrap();

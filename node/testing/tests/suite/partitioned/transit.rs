@@ -8,7 +8,7 @@ use super::*;
 const STEPS: u32 = 60;
 
 /// `q` has numbered messages in partition 0, and partition 1 of `next` is full.
-async fn blocked() -> (TestCluster, Client) {
+async fn start_with_full_target() -> (TestCluster, Client) {
     let (cluster, client) = start(2).await;
     create_with_full_partition(&client, "next", 1).await;
     publish(
@@ -19,7 +19,7 @@ async fn blocked() -> (TestCluster, Client) {
     (cluster, client.with_timeout(2 * TEST_TIMEOUT))
 }
 
-fn onward(n: u32) -> Message<u32> {
+fn follow_up_message(n: u32) -> Message<u32> {
     Message::new(n).key(key_in(1, 2))
 }
 
@@ -63,10 +63,10 @@ async fn assert_arrive_in_order(client: &Client) {
 
 #[tokio::test]
 async fn step_in_transit_frees_its_handler_and_keeps_its_order() {
-    let (_cluster, client) = blocked().await;
+    let (_cluster, client) = start_with_full_target().await;
     let target = client.queue::<u32>("next");
     let step =
-        |job: Job<u32>| std::future::ready(job.transaction().publish(&target, onward(job.value)));
+        |job: Job<u32>| std::future::ready(job.transaction().publish(&target, follow_up_message(job.value)));
     let is_done = until(async || length(&client, "q").await == 0);
     Box::pin(
         client
@@ -82,7 +82,7 @@ async fn step_in_transit_frees_its_handler_and_keeps_its_order() {
 
 #[tokio::test]
 async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
-    let (_cluster, client) = blocked().await;
+    let (_cluster, client) = start_with_full_target().await;
     let mut consumer = attach(&client, 8).await;
     within_timeout(async {
         for _ in 0..STEPS {
@@ -93,7 +93,7 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
                 .ack(&delivery)
                 .put("done", "1");
             let done = step
-                .publish(&client.queue::<u32>("next"), onward(delivery.value))
+                .publish(&client.queue::<u32>("next"), follow_up_message(delivery.value))
                 .commit()
                 .await
                 .unwrap();
@@ -106,11 +106,11 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
 
 #[tokio::test]
 async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed() {
-    let (_cluster, client) = blocked().await;
+    let (_cluster, client) = start_with_full_target().await;
     let hasty = client.with_timeout(Duration::from_secs(3));
     let plain = hasty
         .transaction()
-        .publish(&client.queue::<u32>("next"), onward(0));
+        .publish(&client.queue::<u32>("next"), follow_up_message(0));
     let error = plain.commit().await.unwrap_err();
     assert!(error.is_committed() && !error.retryable(), "{error:?}");
     assert!(
@@ -144,10 +144,10 @@ async fn transaction_without_a_lease_waits_and_then_reports_that_it_is_committed
 
 #[tokio::test]
 async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
-    let (_cluster, client) = blocked().await;
+    let (_cluster, client) = start_with_full_target().await;
     let waiting = client
         .transaction()
-        .publish(&client.queue::<u32>("next"), onward(0))
+        .publish(&client.queue::<u32>("next"), follow_up_message(0))
         .commit();
     // More transactions than a session allows between its oldest open one and its newest.
     let later = async {
