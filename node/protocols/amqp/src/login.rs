@@ -50,7 +50,7 @@ impl Credentials {
     }
 }
 
-pub(crate) fn refused() -> Exception {
+pub(crate) fn login_refused() -> Exception {
     ACCESS_REFUSED.with("Login was refused: wrong user name, password or token")
 }
 
@@ -74,10 +74,10 @@ impl Logins {
         &self,
         credentials: &Credentials,
     ) -> Result<(Client, Option<String>)> {
-        let client = self.builder(credentials).build().map_err(|_| refused())?;
+        let client = self.builder(credentials).build().map_err(|_| login_refused())?;
         match client.users().who_am_i().await {
             Ok(me) => Ok((client, me.map(|(user, _)| user.name))),
-            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(refused()),
+            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(login_refused()),
             Err(error) => Err(Exception::of(&error, "")),
         }
     }
@@ -106,7 +106,7 @@ impl Logins {
                 .builder(credentials)
                 .namespace(namespace)
                 .build()
-                .map_err(|_| refused())?,
+                .map_err(|_| login_refused())?,
         };
         all.push_front((credentials.clone(), client.clone()));
         all.truncate(PUBLISHERS_MAX);

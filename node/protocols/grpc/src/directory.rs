@@ -27,7 +27,7 @@ pub fn server(service: Service) -> DirectoryServer<Api> {
 }
 
 impl Api {
-    fn directory(&self, cluster_id: &[u8]) -> Result<&Directory, Status> {
+    fn checked_directory(&self, cluster_id: &[u8]) -> Result<&Directory, Status> {
         match self.0.is_member() && self.0.directory().is_cluster(cluster_id) {
             true => Ok(self.0.directory()),
             false => Err(Status::failed_precondition(
@@ -48,7 +48,7 @@ impl Rpc for Api {
         let report = request.into_inner();
         let stopping = self.0.until_stopping();
         let answer = stopping
-            .run_until_cancelled(self.directory(&report.cluster_id)?.hear(report))
+            .run_until_cancelled(self.checked_directory(&report.cluster_id)?.hear(report))
             .await;
         Ok(Response::new(answer.unwrap_or_default()))
     }
@@ -58,7 +58,7 @@ impl Rpc for Api {
         request: Request<wire::FetchRequest>,
     ) -> Result<Response<wire::FetchResponse>, Status> {
         let wire::FetchRequest { cluster_id, offset } = request.into_inner();
-        let (revision, all) = self.directory(&cluster_id)?.encoded();
+        let (revision, all) = self.checked_directory(&cluster_id)?.encoded();
         let from = all.len().min(usize::try_from(offset).unwrap_or(usize::MAX));
         let data = all.slice(from..all.len().min(from + PART_BYTES));
         Ok(Response::new(wire::FetchResponse {
@@ -76,7 +76,7 @@ impl Rpc for Api {
             cluster_id, shard, ..
         } = request.into_inner();
         let replica = self
-            .directory(&cluster_id)?
+            .checked_directory(&cluster_id)?
             .replica(shard)
             .filter(|_| !self.0.is_stopping());
         let replica =
@@ -97,7 +97,7 @@ impl Rpc for Api {
             shard,
             names,
         } = request.into_inner();
-        self.directory(&cluster_id)?
+        self.checked_directory(&cluster_id)?
             .hand_over(shard, names.first().map_or("", String::as_str))
             .await;
         Ok(Response::new(wire::HandOverResponse {}))
@@ -113,7 +113,7 @@ impl Rpc for Api {
             names,
         } = request.into_inner();
         let namespaces = self
-            .directory(&cluster_id)?
+            .checked_directory(&cluster_id)?
             .local_usage(shard, &names)
             .await;
         let namespaces =
@@ -132,7 +132,7 @@ impl Rpc for Api {
             taken,
             is_detour,
         } = request.into_inner();
-        self.directory(&cluster_id)?;
+        self.checked_directory(&cluster_id)?;
         let command =
             Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
@@ -156,7 +156,7 @@ impl Rpc for Api {
         request: Request<wire::GatewayCall>,
     ) -> Result<Response<wire::GatewayCall>, Status> {
         let wire::GatewayCall { cluster_id, data } = request.into_inner();
-        self.directory(&cluster_id)?;
+        self.checked_directory(&cluster_id)?;
         let data = self.0.answer_gateway(data).await;
         let data =
             data.ok_or_else(|| Status::unavailable("this node does not serve Kafka clients"))?;
@@ -177,7 +177,7 @@ impl Rpc for Api {
         let wire::ShardRequest {
             cluster_id, shard, ..
         } = first?.unwrap_or_default();
-        self.directory(&cluster_id)?;
+        self.checked_directory(&cluster_id)?;
         let steps =
             tokio_stream::StreamExt::map_while(requests, |next| Some(next.ok()?.names.is_empty()));
         let failed =

@@ -71,7 +71,7 @@ where
             .map_or(FIRST, |value| shard_in(value.as_bytes()));
         let path = request.uri().path();
         let needs_replica = is_one_of(&REPLICA_METHODS, path);
-        // Health checks and reflection are local, too.
+        // Health checks and reflection are also served locally.
         if !self.forwarder.is_needed(shard)
             || !path.starts_with("/quorate.v1.")
             || is_one_of(&NODE_METHODS, path)

@@ -21,7 +21,7 @@ const FRAME_TARGET_BYTES: usize = 32 * 1024;
 /// The size of a gRPC message's prefix: its compression flag and length.
 const PREFIX_BYTES: usize = 5;
 
-/// Carries the real body past tonic, among the response's extensions.
+/// Holds the real body in the response's extensions, to bypass tonic's encoder.
 #[derive(Clone)]
 struct Replacement(Arc<Mutex<Option<Body>>>);
 

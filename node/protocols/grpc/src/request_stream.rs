@@ -29,7 +29,7 @@ const PREFIX_BYTES: usize = 5;
 /// A request stream, which ends after its first error.
 pub(super) type Requests<T> = BoxStream<'static, Result<T, Status>>;
 
-/// Carries the real body past tonic, among the request's extensions.
+/// Holds the real body in the request's extensions, to bypass tonic's decoder.
 #[derive(Clone)]
 struct Diverted(Arc<Mutex<Body>>);
 
@@ -56,7 +56,7 @@ where
 
 fn decode<T: Message + Parts + Default + 'static>(body: Body) -> Requests<T> {
     let next = |mut reader: Reader| async move {
-        match reader.message().await {
+        match reader.next_message().await {
             Ok(Some(message)) => Ok(Some((codec::decode(message)?, reader))),
             Err(status) if status.code() != Code::Cancelled => Err(status),
             Ok(None) | Err(_) => Ok(None),
@@ -79,7 +79,7 @@ struct Reader {
 }
 
 impl Reader {
-    async fn message(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
         if !self.has_more().await? {
             return Ok(None);
         }

@@ -49,7 +49,7 @@ impl Topology for Api {
             options: options_in(options.unwrap_or_default()),
             replace,
         };
-        changed(self.0.declare_queue(&context, command).await)
+        changed_response(self.0.declare_queue(&context, command).await)
     }
 
     async fn get_queue(
@@ -81,7 +81,7 @@ impl Topology for Api {
         let caller = credentials(&request);
         let v1::RenewQueueRequest { namespace, name } = request.into_inner();
         let context = self.admit(&caller, namespace).await?;
-        changed(self.0.renew_queue(&context, name).await)
+        changed_response(self.0.renew_queue(&context, name).await)
     }
 
     async fn remove_queue(
@@ -102,7 +102,7 @@ impl Topology for Api {
             if_empty,
             ..RemoveQueue::default()
         };
-        changed(self.0.remove_queue(&context, command).await)
+        changed_response(self.0.remove_queue(&context, command).await)
     }
 
     async fn declare_exchange(
@@ -133,7 +133,7 @@ impl Topology for Api {
             labels: labels_in(labels),
             delays,
         };
-        changed(
+        changed_response(
             self.0
                 .declare_exchange(&context, name, exchange, replace)
                 .await,
@@ -180,7 +180,7 @@ impl Topology for Api {
             if_unused,
         } = request.into_inner();
         let context = self.admit(&caller, namespace).await?;
-        changed(self.0.remove_exchange(&context, name, if_unused).await)
+        changed_response(self.0.remove_exchange(&context, name, if_unused).await)
     }
 
     async fn bind(&self, request: Request<v1::BindRequest>) -> Answer<v1::TopologyChanged> {
@@ -191,7 +191,7 @@ impl Topology for Api {
             remove,
         } = request.into_inner();
         let context = self.admit(&caller, namespace).await?;
-        changed(
+        changed_response(
             self.0
                 .bind(&context, binding_in(binding.unwrap_or_default()), remove)
                 .await,
@@ -233,7 +233,7 @@ impl Topology for Api {
     }
 }
 
-fn changed(result: Result<(), CommandError>) -> Answer<v1::TopologyChanged> {
+fn changed_response(result: Result<(), CommandError>) -> Answer<v1::TopologyChanged> {
     result.map_err(Failure::from)?;
     Ok(Response::new(v1::TopologyChanged {}))
 }

@@ -224,7 +224,8 @@ mod tests {
 
     use super::*;
 
-    /// The names of an enum's numbers from 1 on. Their 0 has another name in protobuf.
+    /// The names of an enum's variants, from number 1 on. Variant 0 has a different name in
+    /// protobuf.
     fn names<E: TryFrom<i32> + Debug>() -> Vec<Option<String>> {
         let name = |number| E::try_from(number).ok().map(|it| format!("{it:?}"));
         (1..64).map(name).collect()

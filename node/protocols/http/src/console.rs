@@ -14,7 +14,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::route::Node;
 
-/// No inline code, no other origin, and no frame around the page.
+/// The Content Security Policy: it forbids inline code, other origins and embedding in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
                       connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 

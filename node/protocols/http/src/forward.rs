@@ -1,5 +1,5 @@
-//! Sends a question to another node as an HTTP request with the caller's credentials. That node
-//! authenticates and authorizes it like any other request.
+//! Sends a `Question` (a request for one partition's leader) to another node as an HTTP request
+//! with the caller's credentials. That node authenticates and authorizes it like any other request.
 
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
@@ -44,8 +44,9 @@ impl OriginalRequest {
                 credentials.append(&name, value.clone());
             }
         }
-        // The request may already have been forwarded once. Its questions may be forwarded again.
-        // That cannot loop, because each names its partition and so never fans out.
+        // The request may already have been forwarded once. The per-partition requests derived from
+        // it may be forwarded again. That cannot loop, because each names its partition and so
+        // never fans out.
         let connection = parts.extensions.get().cloned().map(|it| Connection {
             is_forwarded: false,
             ..it
@@ -138,7 +139,7 @@ impl LeaderRequest {
 
     /// Sends the request, and reads the response.
     pub async fn bytes(self) -> Answer<Bytes> {
-        Ok(read(self.send().await?).await?)
+        Ok(read_body(self.send().await?).await?)
     }
 
     /// Sends the request. The response body may still be streaming.
@@ -153,7 +154,7 @@ impl LeaderRequest {
         let status = response.status();
         let kind = response.headers().get(CONTENT_TYPE);
         if kind.is_some_and(|kind| kind == MEDIA_TYPE) {
-            return Err(Problem::relayed(status, parse(&read(response).await?)?).into());
+            return Err(Problem::relayed(status, parse(&read_body(response).await?)?).into());
         }
         if !status.is_success() {
             return Err(Problem::internal(format!("its leader answered {status}")).into());
@@ -200,7 +201,7 @@ pub async fn buffer_if_short(response: Response) -> Result<Response> {
     Ok(Response::from_parts(head, body.into()))
 }
 
-async fn read(response: Response) -> Result<Bytes> {
+async fn read_body(response: Response) -> Result<Bytes> {
     let cut = "the answer of a partition's leader was cut short";
     let bytes = to_bytes(response.into_body(), ANSWER_BYTES_MAX).await;
     bytes.map_err(|_| Problem::new(Reason::Unknown, cut))

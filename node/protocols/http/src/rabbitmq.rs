@@ -41,7 +41,8 @@ pub fn routes() -> Router<Node> {
         .route("/api/queues/{vhost}/{name}", get(show_queue))
 }
 
-/// Other parameters, such as `columns`, are ignored. They only make RabbitMQ's responses smaller.
+/// The query parameters of a queue listing. Others, such as `columns`, are ignored. They only make
+/// RabbitMQ's responses smaller.
 #[derive(Deserialize)]
 struct Listing {
     page: Option<usize>,
@@ -52,7 +53,7 @@ struct Listing {
     use_regex: bool,
 }
 
-fn parameter<'a>(path: &'a RawPathParams, name: &str) -> Option<&'a str> {
+fn path_parameter<'a>(path: &'a RawPathParams, name: &str) -> Option<&'a str> {
     path.iter()
         .find(|(key, _)| *key == name)
         .map(|(_, value)| value)
@@ -67,7 +68,7 @@ async fn vhost_context(caller: &Caller, vhost: &str) -> Result<Context> {
 
 /// Calls `each` for the visible queues of one virtual host, or of all. Returns false without
 /// calling it if the virtual hosts span several shards.
-async fn walk(
+async fn walk_vhosts(
     caller: &Caller,
     vhost: Option<&str>,
     mut each: impl FnMut(&Context, &str, &Sub) + Send,
@@ -123,7 +124,7 @@ fn ready_count(stats: &Stats) -> u64 {
     stats.ready + stats.retrying + stats.unseen
 }
 
-fn totals(ready: u64, unacknowledged: u64) -> Value {
+fn totals_json(ready: u64, unacknowledged: u64) -> Value {
     json!({ "messages": ready + unacknowledged, "messages_ready": ready, "messages_unacknowledged": unacknowledged })
 }
 
@@ -136,7 +137,7 @@ fn message_stats(stats: &Stats) -> Value {
 }
 
 fn queue_json(context: &Context, name: &str, stat: &Stats) -> Value {
-    let mut queue = totals(ready_count(stat), stat.leased);
+    let mut queue = totals_json(ready_count(stat), stat.leased);
     queue["name"] = name.into();
     queue["vhost"] = if context.namespace() == "default" {
         "/"
@@ -158,7 +159,7 @@ async fn overview(caller: Caller) -> Result<Response> {
         queues += 1;
         sum = sum.plus(sub.stats);
     };
-    let has_totals = walk(&caller, None, add).await?;
+    let has_totals = walk_vhosts(&caller, None, add).await?;
     let mut shown = json!({
         "product_name": "Quorate",
         "product_version": env!("CARGO_PKG_VERSION"),
@@ -168,7 +169,7 @@ async fn overview(caller: Caller) -> Result<Response> {
     });
     if has_totals {
         shown["object_totals"] = json!({ "queues": queues, "consumers": sum.consumers });
-        shown["queue_totals"] = totals(ready_count(&sum), sum.leased);
+        shown["queue_totals"] = totals_json(ready_count(&sum), sum.leased);
         shown["message_stats"] = message_stats(&sum);
     }
     caller.json_response(&shown)
@@ -211,7 +212,7 @@ async fn list_queues(
             matching += 1;
         }
     };
-    if !walk(&caller, parameter(&path, "vhost"), add).await? {
+    if !walk_vhosts(&caller, path_parameter(&path, "vhost"), add).await? {
         return Err(Problem::field(
             "vhost",
             "is required, because the virtual hosts are in several shards",
@@ -236,7 +237,7 @@ async fn list_queues(
 }
 
 async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
-    let [vhost, name] = ["vhost", "name"].map(|key| parameter(&path, key).unwrap_or_default());
+    let [vhost, name] = ["vhost", "name"].map(|key| path_parameter(&path, key).unwrap_or_default());
     let context = vhost_context(&caller, vhost).await?;
     let service = caller.service();
     let declared = declared(&caller, &context, name).await?;

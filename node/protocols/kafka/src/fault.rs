@@ -93,7 +93,7 @@ impl Fault {
             Reason::Unknown | Reason::InTransit | Reason::ShardsLagging | Reason::Internal => {
                 Code::RequestTimedOut
             }
-            // These are retried too, so a full queue pushes back.
+            // Clients retry these too, so a full queue applies backpressure.
             Reason::Overloaded | Reason::MemberUnfit => Code::NotEnoughReplicas,
             Reason::NoSpace | Reason::QueueFull | Reason::QuotaReached | Reason::LimitReached => {
                 Code::KafkaStorageError

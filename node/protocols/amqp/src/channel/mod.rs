@@ -107,11 +107,13 @@ impl Channel {
                     self.consumers.tick()?;
                     tick.set(tokio::time::sleep(self.consumers.tick_interval()));
                 }
-                stored = self.publisher.progress() => stored?,
+                stored = self.publisher.complete_batch() => stored?,
                 Some(method) = OptionFuture::from(self.next.as_mut()) => {
                     self.next = None;
                     let cause = method_ids(&method);
-                    let answer = Box::pin(self.call(method)).await.map_err(|why| why.caused_by(cause))?;
+                    let answer = Box::pin(self.handle_method(method))
+                        .await
+                        .map_err(|why| why.caused_by(cause))?;
                     answer.inspect(|answer| shared.outbox.send(self.id, answer));
                     let soonest = tick.deadline().min(tokio::time::Instant::now() + self.consumers.tick_interval());
                     tick.as_mut().reset(soonest);
@@ -124,7 +126,7 @@ impl Channel {
                         let Some(command) = self.next.is_none().then(|| inbox.try_recv().ok()).flatten() else { break };
                         self.handle_command(command)?;
                     }
-                    self.consumers.reap(false);
+                    self.consumers.end_finished_sessions(false);
                 }
                 _ = progress.changed(), if awaits_writer => {}
                 () = shared.closing.cancelled(), if is_full => {}
@@ -171,8 +173,8 @@ impl Channel {
         Ok(())
     }
 
-    async fn call(&mut self, method: AMQPClass) -> Answer {
-        self.consumers.settled().await;
+    async fn handle_method(&mut self, method: AMQPClass) -> Answer {
+        self.consumers.await_settles().await;
         match method {
             AMQPClass::Exchange(method) => self.topology.handle_exchange(method).await,
             AMQPClass::Queue(method) => self.topology.handle_queue(method).await,
@@ -195,7 +197,7 @@ impl Channel {
             AMQPClass::Access(access::AMQPMethod::Request(_)) => {
                 Ok(Some(method!(Access, access::RequestOk {})))
             }
-            _ => Err(unexpected()),
+            _ => Err(unexpected_method()),
         }
     }
 
@@ -215,7 +217,7 @@ impl Channel {
                         return Err(PRECONDITION_FAILED.with("reply consumer already set"));
                     }
                     REPLY_TO => self.topology.declare_replies().await?,
-                    name => self.topology.name(name)?.into(),
+                    name => self.topology.resolve_queue_name(name)?.into(),
                 };
                 let consumer_tag = self
                     .consumers
@@ -234,7 +236,7 @@ impl Channel {
             Get(get) => {
                 let is_sent = self
                     .consumers
-                    .get(self.topology.name(get.queue.as_str())?, get.no_ack)
+                    .get(self.topology.resolve_queue_name(get.queue.as_str())?, get.no_ack)
                     .await?;
                 Ok((!is_sent).then_some(method!(Basic, basic::GetEmpty {})))
             }
@@ -242,11 +244,11 @@ impl Channel {
             | RecoverAsync(basic::RecoverAsync { requeue: true }) => {
                 self.consumers
                     .settle(0, true, request::Settlement::Requeue, false)?;
-                self.consumers.settled().await;
+                self.consumers.await_settles().await;
                 Ok(matches!(method, Recover(_)).then_some(method!(Basic, basic::RecoverOk {})))
             }
             Recover(_) | RecoverAsync(_) => Err(NOT_IMPLEMENTED.with("requeue=false")),
-            _ => Err(unexpected()),
+            _ => Err(unexpected_method()),
         }
     }
 
@@ -274,11 +276,11 @@ impl Channel {
             (Commit(_) | Rollback(_), None) => {
                 Err(PRECONDITION_FAILED.with("channel is not transactional"))
             }
-            _ => Err(unexpected()),
+            _ => Err(unexpected_method()),
         }
     }
 }
 
-fn unexpected() -> Exception {
+fn unexpected_method() -> Exception {
     COMMAND_INVALID.with("a client cannot send this method on a channel")
 }

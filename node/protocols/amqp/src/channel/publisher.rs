@@ -72,7 +72,7 @@ impl Publisher {
     }
 
     /// Completes one batch, or waits forever if there is none. Cancel safe.
-    pub(super) async fn progress(&mut self) -> Result {
+    pub(super) async fn complete_batch(&mut self) -> Result {
         if self.in_flight.is_none() && !self.waiting.is_empty() {
             let batch = self.next_batch();
             let shared = Arc::clone(&self.shared);
@@ -109,7 +109,7 @@ impl Publisher {
 
     pub(super) async fn flush(&mut self) -> Result {
         while self.in_flight.is_some() || !self.waiting.is_empty() {
-            self.progress().await?;
+            self.complete_batch().await?;
         }
         Ok(())
     }
@@ -172,7 +172,8 @@ impl Publisher {
     }
 }
 
-/// Commits the messages and what `more` adds. Waits while the cluster has no disk space.
+/// Commits the messages and any further operations that `more` adds to the transaction. Waits while
+/// the cluster has no disk space.
 pub(super) async fn commit(
     shared: &ConnectionState,
     batch: &[Outgoing],
@@ -205,7 +206,7 @@ pub(super) async fn commit(
             Err(Error::Refused(refusal))
                 if refusal.reason == Reason::NoSpace && !shared.closing.is_cancelled() =>
             {
-                blocked.get_or_insert_with(|| shared.block());
+                blocked.get_or_insert_with(|| shared.enter_blocked());
                 tokio::time::sleep(BLOCKED_RETRY).await;
             }
             Err(error @ Error::Refused(_)) => {

@@ -6,7 +6,7 @@ use amq_protocol::protocol::{exchange, queue};
 use amq_protocol::types::{FieldTable, ShortString};
 use quorate_client::{Binding, DeclaredQueue, Error, NewQueue, QueueOptions, Reason};
 
-use super::{Answer, unexpected};
+use super::{Answer, unexpected_method};
 use crate::declare::{ExchangeSpec, QueueSpec, Vhost, binding};
 use crate::exception::{ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED, RESOURCE_LOCKED, Result};
 use crate::limits::EXCLUSIVE_EXPIRY;
@@ -16,11 +16,11 @@ use crate::shared::ConnectionState;
 
 pub(super) struct Topology {
     shared: Arc<ConnectionState>,
-    /// An empty name means the queue that the channel declared last.
+    /// The queue that the channel declared last, which an empty queue name refers to.
     last_queue: String,
 }
 
-fn to_exchange(
+fn exchange_binding(
     vhost: &Vhost,
     source: &ShortString,
     target: &ShortString,
@@ -56,7 +56,7 @@ impl Topology {
         }
     }
 
-    pub(super) fn name<'a>(&'a self, given: &'a str) -> Result<&'a str> {
+    pub(super) fn resolve_queue_name<'a>(&'a self, given: &'a str) -> Result<&'a str> {
         let name = [given, &self.last_queue]
             .into_iter()
             .find(|name| !name.is_empty());
@@ -127,7 +127,8 @@ impl Topology {
                 nowait,
                 arguments,
             }) => {
-                let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
+                let binding =
+                    exchange_binding(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.bind(binding).await)?;
                 (nowait, method!(Exchange, exchange::BindOk {}))
             }
@@ -138,11 +139,12 @@ impl Topology {
                 nowait,
                 arguments,
             }) => {
-                let binding = to_exchange(vhost, &source, &destination, &routing_key, &arguments)?;
+                let binding =
+                    exchange_binding(vhost, &source, &destination, &routing_key, &arguments)?;
                 vhost.check(topology.unbind(binding).await)?;
                 (nowait, method!(Exchange, exchange::UnbindOk {}))
             }
-            _ => return Err(unexpected()),
+            _ => return Err(unexpected_method()),
         };
         Ok((!nowait).then_some(answer))
     }
@@ -178,7 +180,7 @@ impl Topology {
                 vhost.check(
                     topology
                         .bind(
-                            self.binding([&exchange, &queue, &routing_key], &arguments)
+                            self.queue_binding([&exchange, &queue, &routing_key], &arguments)
                                 .await?,
                         )
                         .await,
@@ -194,7 +196,7 @@ impl Topology {
                 vhost.check(
                     topology
                         .unbind(
-                            self.binding([&exchange, &queue, &routing_key], &arguments)
+                            self.queue_binding([&exchange, &queue, &routing_key], &arguments)
                                 .await?,
                         )
                         .await,
@@ -202,7 +204,7 @@ impl Topology {
                 (false, method!(Queue, queue::UnbindOk {}))
             }
             Purge(purge) => {
-                let name = self.name(purge.queue.as_str())?;
+                let name = self.resolve_queue_name(purge.queue.as_str())?;
                 let message_count = message_count_of(&self.shared.queue(name).await?);
                 vhost.check(vhost.client.queues().purge(name).await)?;
                 (
@@ -211,8 +213,8 @@ impl Topology {
                 )
             }
             Delete(delete) => {
-                let name = self.name(delete.queue.as_str())?;
-                let message_count = self.find(name).await?.as_ref().map(message_count_of);
+                let name = self.resolve_queue_name(delete.queue.as_str())?;
+                let message_count = self.find_queue(name).await?.as_ref().map(message_count_of);
                 if message_count.is_some() {
                     self.check_deleted(
                         &vhost.describe("queue", name),
@@ -232,7 +234,7 @@ impl Topology {
                     ),
                 )
             }
-            _ => return Err(unexpected()),
+            _ => return Err(unexpected_method()),
         };
         Ok((!nowait).then_some(answer))
     }
@@ -245,7 +247,7 @@ impl Topology {
             REPLY_TO => return Ok((REPLY_TO.into(), (0, 1))),
             // An RPC server declares the reply queue to check whether its client is still waiting.
             name if declare.passive || name.starts_with(REPLY_TO) => {
-                let name = self.name(name)?;
+                let name = self.resolve_queue_name(name)?;
                 return Ok((name.into(), counts(shared.use_queue(name).await?)));
             }
             "" => shared.unique_name("amq.gen-"),
@@ -306,7 +308,7 @@ impl Topology {
         Ok(name)
     }
 
-    async fn find(&self, name: &str) -> Result<Option<DeclaredQueue>> {
+    async fn find_queue(&self, name: &str) -> Result<Option<DeclaredQueue>> {
         self.shared.queue(name).await.map(Some).or_else(|why| {
             if why.code == NOT_FOUND {
                 Ok(None)
@@ -316,13 +318,13 @@ impl Topology {
         })
     }
 
-    async fn binding(
+    async fn queue_binding(
         &self,
         [exchange, queue, key]: [&ShortString; 3],
         arguments: &FieldTable,
     ) -> Result<quorate_client::Binding> {
-        let name = self.name(queue.as_str())?;
-        self.find(name).await?;
+        let name = self.resolve_queue_name(queue.as_str())?;
+        self.find_queue(name).await?;
         let key = if queue.is_empty() && key.is_empty() {
             name
         } else {

@@ -81,8 +81,8 @@ impl Transaction {
                 &committed.map_err(|failed| failed.why)?,
             );
         }
-        consumers.committed();
-        consumers.settled().await;
+        consumers.finish_commit();
+        consumers.await_settles().await;
         Ok(())
     }
 }

@@ -54,7 +54,7 @@ enum Expects {
     #[default]
     Method,
     Header(basic::Publish),
-    /// The message without its body, the body so far, and its size.
+    /// The message without its body, the body so far, and the body's announced size.
     Body(Published, Vec<u8>, usize),
     /// Discarding the body of a rejected message.
     Skipped,
@@ -98,10 +98,10 @@ impl Dispatcher {
                 }
                 (0, _) => Err(CHANNEL_ERROR.with("unexpected frame on channel 0"))?,
                 (id, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Open(_)), _)) => {
-                    self.open(id).map_err(|why| why.caused_by((20, 10)))?
+                    self.open_channel(id).map_err(|why| why.caused_by((20, 10)))?
                 }
                 (id, frame) => {
-                    let memory = self.reserve(&frame).await?;
+                    let memory = self.reserve_memory(&frame).await?;
                     if let Some((request, bytes)) = self.assemble(id, frame, memory)? {
                         self.send_to_channel(id, request, bytes).await?;
                     }
@@ -111,7 +111,7 @@ impl Dispatcher {
     }
 
     /// Waits for the memory that a content header announces. Nothing is read meanwhile.
-    async fn reserve(&mut self, frame: &Frame) -> std::result::Result<Option<Permit>, End> {
+    async fn reserve_memory(&mut self, frame: &Frame) -> std::result::Result<Option<Permit>, End> {
         let bytes = match frame {
             Frame::Header(size, properties) if *size <= BODY_BYTES_MAX as u64 => {
                 *size as usize + properties.len() + REQUEST_OVERHEAD_BYTES
@@ -188,7 +188,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    fn open(&mut self, id: u16) -> Result {
+    fn open_channel(&mut self, id: u16) -> Result {
         while self.tasks.try_join_next().is_some() {}
         // Channels that are still closing have tasks too.
         if id > self.channel_max || self.tasks.len() > 2 * usize::from(CHANNELS_MAX) {

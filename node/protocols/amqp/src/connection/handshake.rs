@@ -15,7 +15,7 @@ use super::supervise;
 use crate::declare::{Policies, Vhost, namespace_of};
 use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
 use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
-use crate::login::{Credentials, Logins, refused};
+use crate::login::{Credentials, Logins, login_refused};
 use crate::method;
 use crate::shared::{ConnectionState, Outbox, Process};
 use crate::wire::frame::Frame;
@@ -59,9 +59,9 @@ pub(super) async fn open(
 ) -> Result<Opened, End> {
     let expected =
         |method| End::from(COMMAND_INVALID.with(format!("expected connection.{method}")));
-    reader.protocol_header().await?;
-    outbox.send(0, &start());
-    let Some(AMQPMethod::StartOk(started)) = next(reader).await? else {
+    reader.read_protocol_header().await?;
+    outbox.send(0, &start_method());
+    let Some(AMQPMethod::StartOk(started)) = next_method(reader).await? else {
         return Err(expected("start-ok"));
     };
     let credentials = Credentials::parse(started.mechanism.as_str(), started.response.as_bytes());
@@ -72,7 +72,7 @@ pub(super) async fn open(
     let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
     let user = user
         .or_else(|| is_guest.then(|| GUEST.into()))
-        .ok_or_else(refused)?;
+        .ok_or_else(login_refused)?;
 
     let channel_max = CHANNELS_MAX;
     let frame_max = FRAME_BYTES_MAX;
@@ -88,12 +88,12 @@ pub(super) async fn open(
             }
         ),
     );
-    let Some(AMQPMethod::TuneOk(tuned)) = next(reader).await? else {
+    let Some(AMQPMethod::TuneOk(tuned)) = next_method(reader).await? else {
         return Err(expected("tune-ok"));
     };
     let channel_max = tune(&tuned, outbox).map_err(|why| why.caused_by((10, 31)))?;
 
-    let Some(AMQPMethod::Open(open)) = next(reader).await? else {
+    let Some(AMQPMethod::Open(open)) = next_method(reader).await? else {
         return Err(expected("open"));
     };
     let vhost = Vhost::new(
@@ -124,14 +124,14 @@ pub(super) async fn open(
     })
 }
 
-async fn next(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
+async fn next_method(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
     Ok(match reader.next().await? {
         (0, Frame::Method(AMQPClass::Connection(method), _)) => Some(method),
         _ => None,
     })
 }
 
-fn start() -> AMQPClass {
+fn start_method() -> AMQPClass {
     let capabilities = table::of(CAPABILITIES.map(|name| (name, AMQPValue::Boolean(true))));
     let server_properties = table::of([
         ("product", string("Quorate")),

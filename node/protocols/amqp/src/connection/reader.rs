@@ -45,7 +45,7 @@ impl Reader {
         }
     }
 
-    pub(super) async fn protocol_header(&mut self) -> Result<(), End> {
+    pub(super) async fn read_protocol_header(&mut self) -> Result<(), End> {
         let given = self
             .io
             .read_u64()

@@ -1,5 +1,5 @@
 //! Keeps a connection counted against its quotas, and closes it if its user loses access or it
-//! starves others of memory.
+//! starves other connections of memory.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ const QUOTA_RETRY: Duration = Duration::from_millis(100);
 const OCCUPY_TIMEOUT: Duration = Duration::from_secs(3);
 const OCCUPY_RETRY: Duration = Duration::from_secs(5);
 
-async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
+async fn count_connection(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
     vhost
         .client
         .with_timeout(OCCUPY_TIMEOUT)
@@ -29,13 +29,13 @@ async fn occupy(vhost: &Vhost) -> std::result::Result<Occupation, Error> {
 /// Counts a new connection against its quotas. `None` if the leader is unavailable or too old to do
 /// that.
 pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
-    let mut occupied = occupy(vhost).await;
+    let mut occupied = count_connection(vhost).await;
     if occupied
         .as_ref()
         .is_err_and(|error| error.reason() == Some(&Reason::QuotaReached))
     {
         sleep(QUOTA_RETRY).await;
-        occupied = occupy(vhost).await;
+        occupied = count_connection(vhost).await;
     }
     match occupied {
         Err(error) if error.reason() == Some(&Reason::QuotaReached) || error.is_out_of_time() => {
@@ -59,7 +59,7 @@ pub(super) async fn wait_until_revoked(
             }
             None => sleep(OCCUPY_RETRY).await,
         }
-        occupation = match occupy(vhost).await {
+        occupation = match count_connection(vhost).await {
             Err(error)
                 if matches!(
                     error.reason(),

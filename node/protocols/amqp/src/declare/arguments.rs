@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 use crate::wire::table;
 
-/// A void value is `None`.
+/// Arguments by name. An AMQP void value is stored as `None`.
 #[derive(Clone, Debug, Default, PartialEq, serde::Deserialize)]
 #[serde(try_from = "Value")]
 pub(crate) struct Arguments(pub(super) BTreeMap<String, Option<String>>);

@@ -71,14 +71,14 @@ impl Consuming {
         Ok(all)
     }
 
-    /// Follows a change of the queue's policy or settings.
+    /// Updates the rules after a change of the queue's policy or settings.
     pub(crate) fn refresh(&mut self, queue: &DeclaredQueue) {
         if let Ok(new) = Self::of(queue, &self.own) {
             *self = new;
         }
     }
 
-    /// A requeue that counts as a failed attempt.
+    /// The outcome for a requeue that counts as a failed attempt.
     pub(crate) fn retry(&self) -> Outcome {
         if self.has_backoff {
             Outcome::retry()

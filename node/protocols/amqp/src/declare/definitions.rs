@@ -14,7 +14,7 @@ use super::reconcile;
 use super::vhost::{Vhost, namespace_of};
 use crate::exception::{ACCESS_REFUSED, Exception};
 
-/// What `rabbitmqctl export_definitions` writes.
+/// The contents of a file written by `rabbitmqctl export_definitions`.
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct Definitions {
@@ -276,7 +276,7 @@ impl Definitions {
             true => return Ok(Vec::new()),
             false if !vhost.has_current_format() => "format version 6",
             false => match vhost.store_policies(&[], &own).await {
-                Ok(()) => return reconcile::all(vhost).await.map(|(_, refusals)| refusals),
+                Ok(()) => return reconcile::whole_vhost(vhost).await.map(|(_, refusals)| refusals),
                 Err(why) if why.code == ACCESS_REFUSED => "the admin permission",
                 Err(why) => return Err(vec![format!("policies of vhost '{}': {why}", vhost.name)]),
             },

@@ -170,7 +170,7 @@ pub(crate) fn binding(
         .headers
         .retain(|name, _| name != "x-match" && (with_x || !name.starts_with("x-")));
     if vhost.has_current_format() {
-        // All arguments identify a binding, also those that do not affect what it matches.
+        // Every argument is part of a binding's identity, even one that does not affect matching.
         binding.labels = arguments
             .labels("")
             .filter(|(name, _)| !binding.headers.contains_key(name))

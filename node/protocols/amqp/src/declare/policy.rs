@@ -8,7 +8,7 @@ use super::arguments::Arguments;
 use super::settings::settings;
 use super::vhost::{POLICY_PREFIX, STORED_POLICY_LABEL};
 
-/// RabbitMQ's keys that apply to queues here.
+/// The RabbitMQ policy keys that Quorate supports for queues.
 const KEYS: &str = "consumer-timeout dead-letter-exchange dead-letter-routing-key dead-letter-strategy \
                     delivery-limit expires max-length max-length-bytes max-priority message-ttl overflow \
                     queue-type single-active-consumer";
@@ -133,7 +133,7 @@ impl Policy {
         self.priority
     }
 
-    /// Its keys that have no effect, such as misspelt ones and those of federation.
+    /// The policy's keys that have no effect, such as misspelt ones and those of federation.
     pub(super) fn unsupported_keys(&self) -> Vec<String> {
         let keys = self
             .arguments(false)

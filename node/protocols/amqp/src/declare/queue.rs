@@ -39,7 +39,7 @@ pub(crate) struct QueueSpec {
     pub(crate) auto_delete: bool,
     #[serde(default)]
     pub(crate) arguments: Arguments,
-    /// Definitions may have the queue's type outside its arguments.
+    /// The queue type, which a definitions file may give outside the arguments.
     #[serde(rename = "type")]
     pub(crate) kind: Option<String>,
     /// The owning connection, if the queue is exclusive.
@@ -47,7 +47,8 @@ pub(crate) struct QueueSpec {
     pub(crate) owner: Option<String>,
 }
 
-/// An exclusive queue also expires, in case its node dies.
+/// How long the queue may go unused before it is deleted. An exclusive queue always has an expiry,
+/// in case its node dies.
 pub(super) fn expiry(options: &QueueOptions, is_exclusive: bool) -> Option<Duration> {
     options
         .expires
@@ -136,10 +137,10 @@ impl QueueSpec {
             // Another client may have declared it first.
             return find()
                 .await?
-                .map(|queue| self.compare(vhost, &queue.options).map(|()| queue))
+                .map(|queue| self.check_redeclaration(vhost, &queue.options).map(|()| queue))
                 .transpose();
         };
-        self.compare(vhost, &queue.options)?;
+        self.check_redeclaration(vhost, &queue.options)?;
         // This renews the queue, and makes the user an owner of its dead-letter exchange. A
         // consumer may still start if it lacks the grants for the latter, or if the disk is full.
         if queue.options.expires.is_some() {
@@ -165,11 +166,11 @@ impl QueueSpec {
         }
         find()
             .await?
-            .map(|queue| self.compare(vhost, &queue.options).map(|()| queue))
+            .map(|queue| self.check_redeclaration(vhost, &queue.options).map(|()| queue))
             .transpose()
     }
 
-    fn compare(&self, vhost: &Vhost, current: &QueueOptions) -> Result {
+    fn check_redeclaration(&self, vhost: &Vhost, current: &QueueOptions) -> Result {
         let of = &vhost.describe("queue", &self.name);
         let labels = &current.labels;
         if labels.get(OWNER_LABEL) != self.owner.as_ref() {

@@ -1,8 +1,8 @@
 //! Applies a changed policy to existing queues and exchanges.
 //!
-//! Their labels record their own arguments and those of their last policy. Only the differences
-//! between that policy and the new one are applied, so other settings from `quorate queue update`
-//! are kept.
+//! The labels of a queue or exchange record its own arguments and those of the policy last applied
+//! to it. Only the differences between that policy and the new one are applied, so other settings
+//! from `quorate queue update` are kept.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +52,7 @@ fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
 }
 
 /// The arguments of the declaration and its policy together.
-fn arguments(labels: &Labels) -> Arguments {
+fn effective_arguments(labels: &Labels) -> Arguments {
     let named = |(name, value): (&String, &String)| {
         (
             name.strip_prefix(POLICY_PREFIX).unwrap_or(name).to_owned(),
@@ -67,7 +67,7 @@ fn arguments(labels: &Labels) -> Arguments {
     own.overlay_on(policy)
 }
 
-fn merge<T: PartialEq>(current: &mut T, old: T, new: T) {
+fn set_if_changed<T: PartialEq>(current: &mut T, old: T, new: T) {
     if old != new {
         *current = new;
     }
@@ -93,21 +93,21 @@ pub(super) async fn queue(
     let target = Target::of_queue(current.labels.get("x-queue-type").map(String::as_str));
     let mut labels = relabelled(&current.labels, vhost.policy(stored, target, &info.name));
     labels.extend(added);
-    let (old, old_options) = settings(&arguments(&current.labels), true)?;
-    let (new, new_options) = settings(&arguments(&labels), true)?;
+    let (old, old_options) = settings(&effective_arguments(&current.labels), true)?;
+    let (new, new_options) = settings(&effective_arguments(&labels), true)?;
     let mut options = current.clone();
     let is_exclusive = labels.contains_key(OWNER_LABEL);
-    merge(
+    set_if_changed(
         &mut options.expires,
         expiry(&old_options, is_exclusive),
         expiry(&new_options, is_exclusive),
     );
-    merge(
+    set_if_changed(
         &mut options.dead_letter,
         old_options.dead_letter,
         new_options.dead_letter,
     );
-    merge(
+    set_if_changed(
         &mut options.id_header,
         old_options.id_header,
         new_options.id_header,
@@ -129,7 +129,7 @@ pub(super) async fn queue(
     if both != *current {
         vhost.check(topology.replace_options(&info.name, both.clone()).await)?;
     }
-    update(vhost, info, old, new).await?;
+    update_settings(vhost, info, old, new).await?;
     options.labels = labels;
     if options != both {
         vhost.check(topology.replace_options(&info.name, options).await)?;
@@ -137,27 +137,27 @@ pub(super) async fn queue(
     Ok(true)
 }
 
-async fn update(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -> Result {
+async fn update_settings(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: NewQueue) -> Result {
     let mut own = info.settings.clone();
-    merge(&mut own.ttl, old.settings.ttl, new.settings.ttl);
-    merge(
+    set_if_changed(&mut own.ttl, old.settings.ttl, new.settings.ttl);
+    set_if_changed(
         &mut own.max_length,
         old.settings.max_length,
         new.settings.max_length,
     );
-    merge(
+    set_if_changed(
         &mut own.max_bytes,
         old.settings.max_bytes,
         new.settings.max_bytes,
     );
-    merge(&mut own.on_full, old.settings.on_full, new.settings.on_full);
-    merge(&mut own.retain, old.settings.retain, new.settings.retain);
+    set_if_changed(&mut own.on_full, old.settings.on_full, new.settings.on_full);
+    set_if_changed(&mut own.retain, old.settings.retain, new.settings.retain);
     let old = old.default_subscription;
     let new = new.default_subscription;
     if let Some(mut sub) = info.default_subscription.clone().filter(|_| old != new) {
-        merge(&mut sub.backoff, old.backoff, new.backoff);
-        merge(&mut sub.max_attempts, old.max_attempts, new.max_attempts);
-        merge(&mut sub.on_exhausted, old.on_exhausted, new.on_exhausted);
+        set_if_changed(&mut sub.backoff, old.backoff, new.backoff);
+        set_if_changed(&mut sub.max_attempts, old.max_attempts, new.max_attempts);
+        set_if_changed(&mut sub.on_exhausted, old.on_exhausted, new.on_exhausted);
         sub.on_exhausted = sub.max_attempts.and(sub.on_exhausted);
         vhost.check(
             vhost
@@ -190,7 +190,7 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
     {
         return Ok(false);
     }
-    new.alternate = arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
+    new.alternate = effective_arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
     vhost
         .check(vhost.client.topology().replace_exchange(new).await)
         .map(|()| true)
@@ -198,7 +198,9 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
 
 /// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning
 /// for each partitioned queue that rejected its policy.
-pub(super) async fn all(vhost: &Vhost) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
+pub(super) async fn whole_vhost(
+    vhost: &Vhost,
+) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
     let client = vhost.first_partition();
     let topology = client.topology();
     let listed = async {

@@ -30,8 +30,8 @@ pub(super) fn settings(
     let mut exchange = None;
     let mut key = None;
     let has_defaults = has_current_format && arguments.get("x-queue-type") == Some("quorum");
-    // AMQP requeues immediately. A lost consumer session means here that a node died, which is not
-    // the message's fault.
+    // AMQP requeues immediately. In the gateway, a consumer session is lost only if a node died,
+    // which is not the message's fault.
     new.default_subscription.backoff = Some((NO_BACKOFF, NO_BACKOFF));
     new.default_subscription.max_deaths = Some(DEATHS_MAX);
     new.default_subscription.max_attempts = has_defaults.then_some(QUORUM_ATTEMPTS);
@@ -133,8 +133,8 @@ fn apply_extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOpt
             ])?
         }
         "x-quorate-key" if one.value == "routing-key" => options.key_header = Some(String::new()),
-        "x-quorate-key" => options.key_header = Some(header(one)?),
-        "x-quorate-id" => options.id_header = Some(header(one)?),
+        "x-quorate-key" => options.key_header = Some(mirrored_header(one)?),
+        "x-quorate-id" => options.id_header = Some(mirrored_header(one)?),
         "x-quorate-backoff" => {
             let range = one
                 .value
@@ -168,7 +168,7 @@ fn apply_extension(one: Argument<'_>, new: &mut NewQueue, options: &mut QueueOpt
 }
 
 /// Resolves `header:NAME` or `property:NAME` to the name of its mirrored header.
-fn header(one: Argument<'_>) -> Result<String> {
+fn mirrored_header(one: Argument<'_>) -> Result<String> {
     match one.value.split_once(':').unwrap_or(("property", one.value)) {
         ("header", name) if !name.is_empty() => Ok(name.into()),
         ("property", name @ ("correlation-id" | "message-id" | "type")) => {

@@ -11,10 +11,10 @@ use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 const ATTEMPTS_MAX: usize = 8;
 
 fn parse(entry: Option<&KvEntry>) -> Result<Vec<Policy>> {
-    entry.map_or_else(|| Ok(Vec::new()), |entry| entry.json().map_err(invalid))
+    entry.map_or_else(|| Ok(Vec::new()), |entry| entry.json().map_err(invalid_policies))
 }
 
-fn invalid(why: impl std::fmt::Display) -> Exception {
+fn invalid_policies(why: impl std::fmt::Display) -> Exception {
     PRECONDITION_FAILED.with(format!(
         "invalid policies in the key {AMQP_POLICIES_KEY}: {why}"
     ))
@@ -26,10 +26,11 @@ impl Vhost {
             return Ok(Policies::default());
         }
         let entry = self.check(self.client.kv().get(AMQP_POLICIES_KEY).await)?;
-        Policies::new(parse(entry.as_ref())?).map_err(invalid)
+        Policies::new(parse(entry.as_ref())?).map_err(invalid_policies)
     }
 
-    /// Removes the policies with the names in `removed` and `added`, and then adds the latter.
+    /// Removes the policies with the names in `removed` and `added`, and then stores the policies
+    /// in `added`.
     pub(super) async fn store_policies(&self, removed: &[String], added: &[Policy]) -> Result {
         let mut attempts = 0;
         let added = added.iter().map(Policy::for_storage).collect::<Vec<_>>();
@@ -98,7 +99,7 @@ pub async fn change_policies(
         .store_policies(removed, added)
         .await
         .map_err(|why| vec![why.to_string()])?;
-    let (changed, refusals) = reconcile::all(&vhost).await?;
+    let (changed, refusals) = reconcile::whole_vhost(&vhost).await?;
     if refusals.is_empty() {
         Ok(changed)
     } else {

@@ -17,7 +17,8 @@ pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
 /// The label that names the replicated policy in effect.
 pub(super) const STORED_POLICY_LABEL: &str = "amqp.policy";
-/// The format version that has RabbitMQ's length limits, single active consumers and the like.
+/// The first format version that supports RabbitMQ's length limits, single active consumers and the
+/// like.
 const CURRENT_FORMAT: u32 = 6;
 
 pub(crate) struct Vhost {

@@ -1,4 +1,4 @@
-//! Turns a `basic.publish` into a part of a transaction.
+//! Converts a `basic.publish` to a message for a cluster transaction.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -86,8 +86,8 @@ impl Published {
             stored[Property::ReplyTo] = Some(queue.as_bytes());
         }
 
-        let mut meta = self.routing(&headers)?;
-        meta.ttl = given[Property::Expiration].map(expiration).transpose()?;
+        let mut meta = self.routing_meta(&headers)?;
+        meta.ttl = given[Property::Expiration].map(parse_expiration).transpose()?;
         meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
         let encoded = if stored == given {
             self.properties.clone()
@@ -109,9 +109,9 @@ impl Published {
         ))
     }
 
-    /// Builds the routing metadata. A valid routing key becomes the subject; keys also go into
-    /// headers if it is invalid or has `CC` or `BCC` keys with it.
-    fn routing(&self, headers: &FieldTable) -> Result<Meta> {
+    /// Builds the routing metadata. A valid routing key becomes the subject; routing keys are also
+    /// stored in headers if the key is invalid or the message has `CC` or `BCC` keys.
+    fn routing_meta(&self, headers: &FieldTable) -> Result<Meta> {
         let key = self.method.routing_key.as_str();
         let mut meta = Meta::default();
         let header = |key: &[u8]| (ROUTING_KEY_HEADER.to_owned(), Bytes::copy_from_slice(key));
@@ -150,7 +150,7 @@ fn without_bcc(headers: &FieldTable) -> Option<Vec<u8>> {
     table::encode(&others.into())
 }
 
-fn expiration(text: &[u8]) -> Result<Duration> {
+fn parse_expiration(text: &[u8]) -> Result<Duration> {
     let text = String::from_utf8_lossy(text);
     let ms = text.parse().ok().filter(|ms| *ms <= TTL_MS_MAX);
     ms.map(Duration::from_millis)
@@ -185,8 +185,8 @@ fn mirror_headers(
             Some(value) if meta.headers.len() < limit => meta
                 .headers
                 .push((name.to_string(), value.into_owned().into())),
-            // The rest is packed for bindings only. Long values are omitted, since no binding can
-            // match one.
+            // The remaining headers are packed into one, which only bindings read. Long values are
+            // omitted, since no binding can match one.
             _ => pack_header(&mut packed, name.as_str(), value.as_deref()),
         }
     }

@@ -17,7 +17,7 @@ use crate::wire::table::{self, string};
 /// Maximum size of the headers. The rest of the frame is for the other properties and the headers
 /// that the gateway adds.
 const HEADERS_BYTES_MAX: usize = FRAME_BYTES_MAX as usize - (8 << 10);
-/// A field's two lengths and its type.
+/// The encoding overhead of a table field: its name length, value length and type tag.
 const FIELD_OVERHEAD_BYTES: usize = 6;
 const KEY_HEADER: &str = "x-quorate-key";
 
@@ -44,11 +44,11 @@ pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound
     Outbound {
         exchange: short(exchange),
         routing_key,
-        properties: properties(delivery, with_lease),
+        properties: encode_properties(delivery, with_lease),
     }
 }
 
-fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
+fn encode_properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
     let stored = delivery
         .meta
         .header(PROPERTIES_HEADER)
@@ -79,15 +79,15 @@ fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
     if delivery.attempt > 1 {
         headers.insert(
             "x-delivery-count".into(),
-            number((delivery.attempt - 1).into()),
+            long_value((delivery.attempt - 1).into()),
         );
     }
     if with_lease {
-        headers.insert("x-quorate-position".into(), number(delivery.position));
-        headers.insert("x-quorate-token".into(), number(delivery.token));
-        headers.insert("x-quorate-attempt".into(), number(delivery.attempt.into()));
+        headers.insert("x-quorate-position".into(), long_value(delivery.position));
+        headers.insert("x-quorate-token".into(), long_value(delivery.token));
+        headers.insert("x-quorate-attempt".into(), long_value(delivery.attempt.into()));
         if let Some(partition) = delivery.partition() {
-            headers.insert("x-quorate-partition".into(), number(partition.into()));
+            headers.insert("x-quorate-partition".into(), long_value(partition.into()));
         }
     }
     let headers = table::encode(&headers);
@@ -95,7 +95,7 @@ fn properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u8]> {
     properties.encode().into()
 }
 
-fn number(value: u64) -> AMQPValue {
+fn long_value(value: u64) -> AMQPValue {
     AMQPValue::LongLongInt(value.cast_signed())
 }
 
@@ -122,7 +122,7 @@ fn native_properties(delivery: &Delivery<Bytes>) -> Vec<u8> {
         .iter()
         .filter(|(name, _)| !is_own(name))
         .map(|(name, value)| (name.as_str(), &value[..]));
-    // The key goes first, so that it fits.
+    // The key goes first, so that it is kept if the headers overflow the frame.
     let own_key = (!key.is_empty()).then(|| (KEY_HEADER, &key[..]));
     let headers = headers.filter(|(name, _)| key.is_empty() || *name != KEY_HEADER);
     let headers = table::encode(&headers_within_frame(own_key.into_iter().chain(headers)));
@@ -159,7 +159,7 @@ fn headers_within_frame<'a>(headers: impl Iterator<Item = (&'a str, &'a [u8])>) 
     });
     let mut all = table::of(kept.map(|(name, value)| (name, string(value))));
     if omitted > 0 {
-        all.insert("x-quorate-omitted-headers".into(), number(omitted));
+        all.insert("x-quorate-omitted-headers".into(), long_value(omitted));
     }
     all
 }
@@ -174,7 +174,7 @@ fn add_deaths(headers: &mut FieldTable, deaths: &[Death<'_>], expiration: Option
     let record = |death: &Death<'_>| {
         let keys = [&[string(death.routing_key)], copies.as_slice()].concat();
         let fields = [
-            ("count", number(death.count)),
+            ("count", long_value(death.count)),
             ("reason", string(death.amqp_reason())),
             ("queue", string(death.queue)),
             ("time", AMQPValue::Timestamp(death.time_ms / 1000)),

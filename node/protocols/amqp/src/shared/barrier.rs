@@ -15,7 +15,8 @@ pub(crate) struct Barrier {
     last: u64,
 }
 
-/// Held by all publishes between two requests, until they are stored.
+/// A guard shared by the publishes that arrive between two other requests. Each holds it until the
+/// publish is stored.
 pub(crate) struct Ticket(u64, watch::Sender<BTreeSet<u64>>);
 
 impl Barrier {

@@ -18,7 +18,7 @@ pub(crate) struct Memory {
     large: Share,
     pub(crate) transactions: Share,
     deliveries: Share,
-    /// The connection's own part of `deliveries`.
+    /// The bytes of the `deliveries` budget that this connection uses.
     undelivered: Arc<AtomicUsize>,
 }
 
@@ -52,15 +52,16 @@ impl Memory {
         self.small.is_contended() || self.large.is_contended()
     }
 
-    /// Whether connections of this namespace get no deliveries even if they keep up.
+    /// Whether this namespace's delivery budget is so low that even connections that keep up must
+    /// wait.
     pub(crate) fn are_consumers_waiting(&self) -> bool {
         !self.deliveries.fits(KEEPS_UP_BYTES)
     }
 }
 
 impl BufferLimit for Memory {
-    /// The further a connection is behind, the earlier it stops, which leaves memory for the
-    /// others.
+    /// Whether the budget allows another delivery. A connection with a larger backlog is stopped
+    /// earlier, which leaves memory for the others.
     fn has_room(&self, is_awaited: bool) -> bool {
         let own = self.undelivered.load(Ordering::Relaxed);
         self.deliveries.fits(if is_awaited || own < KEEPS_UP_BYTES {

@@ -26,7 +26,7 @@ use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
 use crate::method;
 
 pub(crate) struct ConnectionState {
-    /// Marks the connection's exclusive queues.
+    /// Identifies this connection in the owner label of its exclusive queues.
     pub(crate) id: String,
     pub(crate) user: String,
     pub(crate) vhost: Vhost,
@@ -139,7 +139,7 @@ impl ConnectionState {
         Ok(queue)
     }
 
-    pub(crate) fn block(&self) -> Blocked<'_> {
+    pub(crate) fn enter_blocked(&self) -> Blocked<'_> {
         let mut blocked = self.blocked.lock();
         *blocked += 1;
         if *blocked == 1 && self.supports("connection.blocked") {

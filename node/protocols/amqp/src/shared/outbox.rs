@@ -115,7 +115,7 @@ impl Outbox {
         self.written.load(Ordering::Acquire)
     }
 
-    /// Changes after every write.
+    /// A receiver that is notified after every write to the socket.
     pub(crate) fn progress(&self) -> watch::Receiver<()> {
         self.progress.subscribe()
     }

@@ -6,12 +6,12 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use crate::exception::{Exception, FRAME_ERROR, SYNTAX_ERROR, UNEXPECTED_FRAME};
 use crate::limits::TABLE_DEPTH_MAX;
 
-/// What a client sends first.
+/// The protocol header that a client sends to open a connection.
 pub const PROTOCOL_HEADER: &[u8; 8] = b"AMQP\0\0\x09\x01";
 /// A whole heartbeat frame.
 pub const HEARTBEAT: &[u8] = &[8, 0, 0, 0, 0, 0, 0, END];
 const END: u8 = 0xCE;
-/// Type, channel and length.
+/// The size of a frame header: type, channel and length.
 const HEAD_BYTES: usize = 7;
 
 /// A frame's payload. Its bytes are slices of the read buffer.

@@ -22,7 +22,7 @@ use crate::problem::{Problem, Result};
 use crate::route::Node;
 
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
-/// Large enough for the largest message in Base64.
+/// The body size limit for publishes, which fits the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum
@@ -105,7 +105,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let mut chunks = body.into_data_stream();
         let begun = Instant::now();
         loop {
-            // Only bytes received extend the deadline, so a stalled sender times out early.
+            // Only received bytes extend the deadline, so a stalled sender times out early.
             let deadline = begun
                 + MESSAGE_TIMEOUT
                 + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
@@ -196,7 +196,7 @@ fn parse_with_field_paths<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
             Ok(value) => return json.end().map(|()| value).map_err(syntax_error),
             Err(error) => error,
         };
-        match zero_fraction(&bytes, error.inner()).filter(|_| passes_left > 0) {
+        match find_zero_fraction(&bytes, error.inner()).filter(|_| passes_left > 0) {
             Some(fraction) => bytes.to_mut()[fraction].fill(b' '),
             None => return Err(parse_error(error)),
         }
@@ -206,7 +206,7 @@ fn parse_with_field_paths<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
 
 /// The byte range of the `.0`, if the error is about an integer written as `600000.0`. Only numbers
 /// that the parser rejects are rewritten, so JSON message bodies stay unchanged.
-fn zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
+fn find_zero_fraction(bytes: &[u8], error: &serde_json::Error) -> Option<Range<usize>> {
     let lines = bytes
         .split_inclusive(|byte| *byte == b'\n')
         .take(error.line().checked_sub(1)?);

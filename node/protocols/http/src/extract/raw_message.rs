@@ -68,7 +68,7 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         else {
             continue;
         };
-        let value = str::from_utf8(value.as_bytes()).map_err(|_| not_utf8(name.as_str()))?;
+        let value = str::from_utf8(value.as_bytes()).map_err(|_| not_utf8_error(name.as_str()))?;
         let Some(name) = field.strip_prefix("header-") else {
             let known = "Key, Key-Base64, Id, Subject, Delay-Ms, Deliver-At, Ttl-Ms, Priority, Partition and Header-NAME";
             return Err(Problem::field(
@@ -95,28 +95,28 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
         }
         (None, Some(encoded)) => from_base64("Quorate-Key-Base64", encoded)?,
         (key, None) => str::from_utf8(key.unwrap_or_default())
-            .map_err(|_| not_utf8("Quorate-Key"))?
+            .map_err(|_| not_utf8_error("Quorate-Key"))?
             .to_owned()
             .into(),
     };
     Ok(Message {
-        id: parsed(headers, "Quorate-Id")?.unwrap_or_default(),
+        id: parse_header(headers, "Quorate-Id")?.unwrap_or_default(),
         key,
-        subject: parsed(headers, "Quorate-Subject")?.unwrap_or_default(),
+        subject: parse_header(headers, "Quorate-Subject")?.unwrap_or_default(),
         headers: own,
         body,
-        content_type: parsed(headers, "Content-Type")?.unwrap_or_default(),
-        delay_ms: parsed(headers, "Quorate-Delay-Ms")?.unwrap_or(0),
-        deliver_at_ms: parsed(headers, "Quorate-Deliver-At")?.map_or(0, |Time(ms)| ms),
-        ttl_ms: parsed(headers, "Quorate-Ttl-Ms")?.unwrap_or(0),
-        priority: parsed(headers, "Quorate-Priority")?.unwrap_or(0),
-        partition: parsed(headers, "Quorate-Partition")?,
+        content_type: parse_header(headers, "Content-Type")?.unwrap_or_default(),
+        delay_ms: parse_header(headers, "Quorate-Delay-Ms")?.unwrap_or(0),
+        deliver_at_ms: parse_header(headers, "Quorate-Deliver-At")?.map_or(0, |Time(ms)| ms),
+        ttl_ms: parse_header(headers, "Quorate-Ttl-Ms")?.unwrap_or(0),
+        priority: parse_header(headers, "Quorate-Priority")?.unwrap_or(0),
+        partition: parse_header(headers, "Quorate-Partition")?,
     })
 }
 
 /// Python and Node.js send headers as Latin-1. Accepting that would give one key or tenant two
 /// encodings.
-fn not_utf8(header: &str) -> Problem {
+fn not_utf8_error(header: &str) -> Problem {
     let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
     Problem::field(header, "is not valid UTF-8").action(action)
 }
@@ -156,7 +156,7 @@ pub fn reject_headers(headers: &HeaderMap) -> Result<()> {
     }
 }
 
-fn parsed<T: FromStr<Err: std::fmt::Display>>(
+fn parse_header<T: FromStr<Err: std::fmt::Display>>(
     headers: &HeaderMap,
     name: &str,
 ) -> Result<Option<T>> {

@@ -131,8 +131,8 @@ impl Gate {
         }
     }
 
-    /// Skipped for a forwarded request, which the follower has checked against the client's own
-    /// connection.
+    /// The access checks are skipped for a forwarded request, which the follower has checked
+    /// against the client's own connection.
     fn check_access(&self, request: &Request) -> Result<()> {
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|connection| connection.is_forwarded) {

@@ -11,7 +11,8 @@ use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 
 use crate::problem::{Problem, Result};
 
-/// `None` unless origins are configured. Cookies are never allowed across origins.
+/// Builds the CORS layer; `None` unless origins are configured. Cookies are never allowed across
+/// origins.
 pub fn cors(origins: &[String]) -> Option<CorsLayer> {
     let allowed = origins
         .iter()

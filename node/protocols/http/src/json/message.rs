@@ -11,7 +11,7 @@ use super::headers::Headers;
 use super::values::{Time, decode_bytes, encode_key, text_or_base64, unless_default};
 use crate::problem::{Problem, Result};
 
-/// Matches the limit of `serde_json`.
+/// The maximum nesting depth of a JSON body, which matches the limit of `serde_json`.
 const NESTING_MAX: usize = 128;
 
 /// A message to publish. It has exactly one of `body`, `json` and `body_base64`.
@@ -22,7 +22,7 @@ pub struct NewMessage {
     /// The body as text.
     body: Option<String>,
     /// The body as any JSON value. It is stored as written, by default as `application/json`.
-    #[serde(default, deserialize_with = "even_null")]
+    #[serde(default, deserialize_with = "deserialize_keeping_null")]
     #[cfg_attr(test, schema(value_type = Value, required = false))]
     json: Option<Box<RawValue>>,
     /// The body as bytes.
@@ -51,7 +51,9 @@ pub struct NewMessage {
     partition: Option<u32>,
 }
 
-fn even_null<'de, D: Deserializer<'de>>(input: D) -> Result<Option<Box<RawValue>>, D::Error> {
+fn deserialize_keeping_null<'de, D: Deserializer<'de>>(
+    input: D,
+) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(input).map(Some)
 }
 

@@ -21,7 +21,7 @@ use crate::problem::{Problem, Result};
 pub struct Time(pub u64);
 
 impl Time {
-    /// The state machine uses 0 for "no time".
+    /// Returns `None` for 0, which the state machine uses for "no time".
     pub fn unless_zero(ms: u64) -> Option<Self> {
         (ms != 0).then_some(Self(ms))
     }

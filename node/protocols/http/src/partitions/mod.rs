@@ -39,8 +39,9 @@ pub fn routes() -> Router<Node> {
 }
 
 impl Caller {
-    /// A question on the caller's behalf. `answer` gets the caller, admitted to a partition that
-    /// this node leads. `forward` gets a copy of the caller's request for another leader.
+    /// Builds a per-partition request on the caller's behalf. If this node leads the partition,
+    /// `answer` runs with the caller admitted to it. Otherwise `forward` gets a copy of the
+    /// caller's request to send to the leader.
     pub fn question<I, T, A, F>(
         &self,
         effect: Effect,
@@ -76,7 +77,8 @@ impl Caller {
         Question::new(self.service(), namespace, effect, answer_here, send)
     }
 
-    /// The caller's own request as a question, with this body.
+    /// Builds a question that forwards the caller's own request to other leaders, with `body` as
+    /// its body.
     pub fn same_question<T, A>(
         &self,
         body: Bytes,

@@ -78,7 +78,7 @@ pub struct Repeat {
     pub wait: Duration,
 }
 
-/// Answers the caller's request in a partition, or else here.
+/// Answers the caller's request in the given partition, or on this node if none is given.
 pub async fn answer_in<A>(
     caller: Caller,
     partition: Option<u32>,

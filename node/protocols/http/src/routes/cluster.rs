@@ -76,7 +76,7 @@ struct Cluster {
     members: Vec<Member>,
 }
 
-fn member(
+fn to_member(
     NodeStatus {
         id,
         name,
@@ -142,7 +142,7 @@ async fn cluster_status(caller: Caller) -> Result<Json<Cluster>> {
         .accounts(context)
         .await?
         .into_iter()
-        .map(member)
+        .map(to_member)
         .collect();
     let known = service.members(context, FIRST).await?;
     let name_of = |id| {

@@ -82,14 +82,14 @@ struct QueueOptions {
     bindings: Vec<Binding>,
 }
 
-fn labels(labels: Vec<Label>) -> BTreeMap<String, String> {
+fn labels_to_map(labels: Vec<Label>) -> BTreeMap<String, String> {
     labels
         .into_iter()
         .map(|label| (label.name, label.value))
         .collect()
 }
 
-async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
+async fn read_bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
     let (mut found, cursor) = caller
         .service()
         .bindings(&caller.context, which, &[])
@@ -115,7 +115,7 @@ async fn bindings(caller: &Caller, which: Which<'_>) -> Result<Bindings> {
             key,
             headers,
             match_any,
-            labels: labels(own),
+            labels: labels_to_map(own),
         }
     };
     Ok(Bindings {
@@ -139,7 +139,7 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
         internal: one.internal,
         delays: one.delays,
         alternate: unless_default(one.alternate),
-        labels: labels(one.labels),
+        labels: labels_to_map(one.labels),
     };
     caller.json_response(&Exchanges {
         exchanges: found.into_iter().map(to_json).collect(),
@@ -151,7 +151,7 @@ async fn list_exchanges(caller: Caller, Query(After { after }): Query<After>) ->
 #[cfg_attr(test, utoipa::path(get, path = "/v1/exchanges/{exchange}/bindings", tag = "queues",
     responses((status = OK, description = "Up to 1,024 bindings.", body = Bindings))))]
 async fn list_bindings(caller: Caller, Path(exchange): Path<String>) -> Result<Response> {
-    caller.json_response(&bindings(&caller, Which::From(&exchange)).await?)
+    caller.json_response(&read_bindings(&caller, Which::From(&exchange)).await?)
 }
 
 /// Get the options and bindings of a queue
@@ -164,11 +164,11 @@ async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<
         .map(|to| (to.exchange, to.routing_key))
         .unzip();
     caller.json_response(&QueueOptions {
-        labels: labels(options.labels),
+        labels: labels_to_map(options.labels),
         auto_delete: options.auto_delete,
         expires_ms: unless_default(options.expires_ms),
         dead_letter_exchange,
         dead_letter_routing_key: key.flatten(),
-        bindings: bindings(&caller, Which::ToQueue(&queue)).await?.bindings,
+        bindings: read_bindings(&caller, Which::ToQueue(&queue)).await?.bindings,
     })
 }

@@ -123,7 +123,7 @@ impl Obstacle {
         }
     }
 
-    fn since(self, since_ms: u64) -> Self {
+    fn with_since(self, since_ms: u64) -> Self {
         Self {
             since: Time::unless_zero(since_ms),
             ..self
@@ -137,7 +137,7 @@ impl Obstacle {
         }
     }
 
-    fn at(self, position: u64, key: &[u8], until_ms: u64) -> Self {
+    fn with_position(self, position: u64, key: &[u8], until_ms: u64) -> Self {
         let (key, key_base64) = encode_key(key);
         Self {
             position: unless_default(position),
@@ -148,7 +148,7 @@ impl Obstacle {
         }
     }
 
-    fn by(self, consumer: String) -> Self {
+    fn with_consumer(self, consumer: String) -> Self {
         Self {
             consumer: unless_default(consumer),
             ..self
@@ -156,14 +156,14 @@ impl Obstacle {
     }
 }
 
-fn obstacle(found: Found) -> Obstacle {
+fn to_obstacle(found: Found) -> Obstacle {
     use ObstacleKind as Kind;
     let of = Obstacle::new;
     match found {
-        Found::Paused { since_ms } => of(Kind::Paused, 0).since(since_ms),
-        Found::NoConsumer { since_ms } => of(Kind::NoConsumer, 0).since(since_ms),
-        Found::Away { consumer, messages } => of(Kind::Away, messages).by(consumer),
-        Found::Active { consumer, messages } => of(Kind::Active, messages).by(consumer),
+        Found::Paused { since_ms } => of(Kind::Paused, 0).with_since(since_ms),
+        Found::NoConsumer { since_ms } => of(Kind::NoConsumer, 0).with_since(since_ms),
+        Found::Away { consumer, messages } => of(Kind::Away, messages).with_consumer(consumer),
+        Found::Active { consumer, messages } => of(Kind::Active, messages).with_consumer(consumer),
         Found::NoCredit { consumers } => of(Kind::NoCredit, consumers.into()),
         Found::RateLimit {
             header,
@@ -171,7 +171,7 @@ fn obstacle(found: Found) -> Obstacle {
             until_ms,
             messages,
         } => of(Kind::RateLimit, messages)
-            .at(0, &tenant, until_ms)
+            .with_position(0, &tenant, until_ms)
             .per_header(header),
         Found::ConcurrencyLimit {
             header,
@@ -181,7 +181,7 @@ fn obstacle(found: Found) -> Obstacle {
         } => Obstacle {
             limit: Some(limit),
             ..of(Kind::ConcurrencyLimit, messages)
-                .at(0, &tenant, 0)
+                .with_position(0, &tenant, 0)
                 .per_header(header)
         },
         Found::FanIn {
@@ -194,7 +194,7 @@ fn obstacle(found: Found) -> Obstacle {
             name: Some(name),
             of: Some(children),
             missing: Some(missing),
-            ..of(Kind::FanIn, done.into()).at(0, &[], until_ms)
+            ..of(Kind::FanIn, done.into()).with_position(0, &[], until_ms)
         },
         Found::StepRejected {
             name,
@@ -208,19 +208,23 @@ fn obstacle(found: Found) -> Obstacle {
         Found::Empty => of(Kind::Empty, 0),
         Found::Looking { positions } => of(Kind::Looking, positions),
         Found::Delayed { messages } => of(Kind::Delayed, messages),
-        Found::Alone { position, messages } => of(Kind::Alone, messages).at(position, &[], 0),
+        Found::Alone { position, messages } => {
+            of(Kind::Alone, messages).with_position(position, &[], 0)
+        }
         Found::Retrying {
             position,
             key,
             until_ms,
             behind,
-        } => of(Kind::Retrying, behind).at(position, &key, until_ms),
+        } => of(Kind::Retrying, behind).with_position(position, &key, until_ms),
         Found::Blocked {
             position,
             key,
             behind,
-        } => of(Kind::Blocked, behind).at(position, &key, 0),
-        Found::KeyParked { key, messages } => of(Kind::KeyParked, messages).at(0, &key, 0),
+        } => of(Kind::Blocked, behind).with_position(position, &key, 0),
+        Found::KeyParked { key, messages } => {
+            of(Kind::KeyParked, messages).with_position(0, &key, 0)
+        }
         Found::Held {
             key,
             position,
@@ -228,8 +232,8 @@ fn obstacle(found: Found) -> Obstacle {
             until_ms,
             behind,
         } => of(Kind::Held, behind)
-            .at(position, &key, until_ms)
-            .by(consumer),
+            .with_position(position, &key, until_ms)
+            .with_consumer(consumer),
         Found::Failed { messages } => of(Kind::Failed, messages),
         Found::Parked { messages } => of(Kind::Parked, messages),
         Found::Leased {
@@ -238,8 +242,8 @@ fn obstacle(found: Found) -> Obstacle {
             position,
             until_ms,
         } => of(Kind::Leased, messages)
-            .at(position, &[], until_ms)
-            .by(consumer),
+            .with_position(position, &[], until_ms)
+            .with_consumer(consumer),
     }
 }
 
@@ -270,7 +274,7 @@ async fn explain_locally(caller: Caller, source: (String, String)) -> Result<Exp
     let service = caller.service();
     let context = &caller.context;
     let (found, _) = service.explain(context, &queue, &subscription).await?;
-    let mut obstacles = Vec::from_iter(found.into_iter().map(obstacle));
+    let mut obstacles = Vec::from_iter(found.into_iter().map(to_obstacle));
     if let Some(partition) = caller.partition() {
         let count = service.in_transit(context, &queue).await?;
         obstacles.extend((count > 0).then(|| Obstacle::new(ObstacleKind::InTransit, count)));

@@ -100,7 +100,7 @@ async fn find_messages(
         Ok(all
             .subscriptions
             .into_iter()
-            .map(with_queue)
+            .map(parse_matches)
             .collect::<Result<_>>()?)
     };
     let subscriptions = caller
@@ -161,7 +161,7 @@ fn encode(found: Matches, partition: Option<u32>) -> Result<EncodedMatches> {
     })
 }
 
-fn with_queue(value: Box<RawValue>) -> Result<EncodedMatches> {
+fn parse_matches(value: Box<RawValue>) -> Result<EncodedMatches> {
     #[derive(Deserialize)]
     struct Named {
         queue: String,

@@ -274,8 +274,8 @@ async fn write(caller: &Caller, headers: &HeaderMap, put: Put) -> Result<Transac
             })
             .await
         }
-        (None, None) => write_at(caller, headers, put, None, "None").await,
-        (None, Some("*")) => write_at(caller, headers, put, Some(0), "Some(0)").await,
+        (None, None) => write_at_version(caller, headers, put, None, "None").await,
+        (None, Some("*")) => write_at_version(caller, headers, put, Some(0), "Some(0)").await,
         _ => Err(Problem::field(
             "If-None-Match",
             "must be *, and cannot be combined with If-Match",
@@ -290,7 +290,7 @@ async fn write_if_match(
     version: u64,
 ) -> Result<Transacted> {
     if version != 0 {
-        return write_at(
+        return write_at_version(
             caller,
             headers,
             put.clone(),
@@ -303,9 +303,9 @@ async fn write_if_match(
         .service()
         .keys(&caller.context, std::slice::from_ref(&put.key))
         .await?;
-    // An absent key requires `u64::MAX`, which never matches. A retry with an idempotency key still
-    // gets its first result.
-    write_at(
+    // If the key is absent, require version `u64::MAX`, which never matches. A retry with an
+    // idempotency key still gets its first result.
+    write_at_version(
         caller,
         headers,
         put.clone(),
@@ -316,7 +316,7 @@ async fn write_if_match(
 }
 
 /// `condition` represents the request's precondition in the idempotency fingerprint.
-async fn write_at(
+async fn write_at_version(
     caller: &Caller,
     headers: &HeaderMap,
     put: Put,

@@ -49,7 +49,7 @@ enum States {
 }
 
 impl States {
-    fn each(self) -> Vec<read::State> {
+    fn to_read_states(self) -> Vec<read::State> {
         use read::State::{Delayed, Done, Leased, Parked, Ready, Retrying};
         match self {
             Self::Open => vec![Ready, Leased, Delayed, Retrying, Parked],
@@ -76,7 +76,7 @@ struct Excerpt {
     truncated: bool,
 }
 
-fn excerpt(
+fn to_excerpt(
     position: u64,
     published_at_ms: u64,
     message: message::Message,
@@ -190,7 +190,7 @@ async fn search(
     let search = Search {
         queue,
         subscription,
-        states: query.state.unwrap_or_default().each(),
+        states: query.state.unwrap_or_default().to_read_states(),
         selector,
         reason: query.reason,
         kind: query.kind,
@@ -213,7 +213,7 @@ async fn search(
         .search(&caller.context, &search, query.count.unwrap_or(0), cut)
         .await?;
     let to_json = |((peeked, message), size): ((Peeked, _), _)| FoundMessage {
-        message: excerpt(peeked.position, peeked.published_at_ms, message, size),
+        message: to_excerpt(peeked.position, peeked.published_at_ms, message, size),
         progress: progress(
             &search.queue,
             &search.subscription,
@@ -325,7 +325,7 @@ async fn show_message(
         &mut message.body,
         limit.max_body_bytes.unwrap_or(usize::MAX),
     );
-    let message = excerpt(position, stored.published_at_ms, message, body_bytes);
+    let message = to_excerpt(position, stored.published_at_ms, message, body_bytes);
     caller.json_response(&MessageDetail {
         message,
         subscriptions,

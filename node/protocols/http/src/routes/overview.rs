@@ -202,7 +202,8 @@ enum Trouble {
 }
 
 impl Trouble {
-    /// A waiting run counts as retrying and has any age, so that says nothing about a workflow.
+    /// Finds a subscription's problem, if any. Workflows are never reported as failing or stalled,
+    /// because a waiting run counts as retrying and can be arbitrarily old.
     fn of(paused: bool, is_workflow: bool, stats: &Stats) -> Option<Self> {
         let waits = |ms| stats.acknowledged_per_second == 0.0 && stats.oldest_age_ms >= ms;
         let found = [
@@ -344,7 +345,7 @@ struct RateHistory {
 #[cfg_attr(test, utoipa::path(get, path = "/v1/rates", tag = "queues", params(HistoryQuery),
     responses((status = OK, description = "Sums over the queues that the user may see.", body = RateHistory))))]
 async fn namespace_rates(caller: Caller, Query(query): Query<HistoryQuery>) -> Result<Response> {
-    history(&caller, None, query.span).await
+    history_response(&caller, None, query.span).await
 }
 
 /// Get the history of a subscription's rates
@@ -355,10 +356,10 @@ async fn subscription_rates(
     Path((queue, subscription)): Source,
     Query(query): Query<HistoryQuery>,
 ) -> Result<Response> {
-    history(&caller, Some((queue, subscription)), query.span).await
+    history_response(&caller, Some((queue, subscription)), query.span).await
 }
 
-async fn history(
+async fn history_response(
     caller: &Caller,
     source: Option<(String, String)>,
     span: Option<Span>,
@@ -373,7 +374,7 @@ async fn history(
         async move {
             let service = caller.service();
             Ok(service
-                .rate_history(&caller.context, borrow(&source), span)
+                .rate_history(&caller.context, source_as_strs(&source), span)
                 .await?)
         }
     };
@@ -383,13 +384,13 @@ async fn history(
     };
     let points = caller
         .question(Effect::Read, answer, forward)
-        .sum_history(&caller.context, borrow(&source), span)
+        .sum_history(&caller.context, source_as_strs(&source), span)
         .await?;
     let points = points.into_iter().map(RatePoint::from).collect();
     caller.json_response(&RateHistory { points })
 }
 
-fn borrow(source: &Option<(String, String)>) -> Option<(&str, &str)> {
+fn source_as_strs(source: &Option<(String, String)>) -> Option<(&str, &str)> {
     let (queue, subscription) = source.as_ref()?;
     Some((queue, subscription))
 }

@@ -96,7 +96,7 @@ async fn parked_reasons(
 }
 
 /// Rejects `null`, which is more likely a bug in a script than a request to select everything.
-fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+fn reject_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     input: D,
 ) -> Result<Option<T>, D::Error> {
     T::deserialize(input).map(Some)
@@ -110,14 +110,14 @@ fn not_null<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 struct UnparkRequest {
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false))]
     key: Option<String>,
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false))]
@@ -125,7 +125,7 @@ struct UnparkRequest {
     /// A subject pattern.
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false, min_length = 1))]
@@ -134,7 +134,7 @@ struct UnparkRequest {
     headers: Headers,
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
@@ -142,7 +142,7 @@ struct UnparkRequest {
     /// Inclusive.
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
@@ -150,7 +150,7 @@ struct UnparkRequest {
     /// The last failure's reason; empty for messages without one.
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false))]
@@ -158,7 +158,7 @@ struct UnparkRequest {
     /// The kind of that reason, as `by_kind` lists it.
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false))]
@@ -166,7 +166,7 @@ struct UnparkRequest {
     /// Only these messages.
     #[serde(
         default,
-        deserialize_with = "not_null",
+        deserialize_with = "reject_null",
         skip_serializing_if = "Option::is_none"
     )]
     #[cfg_attr(test, schema(nullable = false, min_items = 1, max_items = 1000))]
@@ -224,7 +224,7 @@ async fn discard(
         .map(Json)
 }
 
-fn selector(given: &UnparkRequest) -> Result<Selector> {
+fn to_selector(given: &UnparkRequest) -> Result<Selector> {
     // The state machine would treat these values as "no condition".
     if given.from_position == Some(0) || given.to_position == Some(0) {
         return Err(Problem::field("position", "must be at least 1"));
@@ -301,7 +301,7 @@ async fn unpark_locally(
     action: Action,
 ) -> Result<Unparked> {
     let (queue, subscription) = source;
-    let mut selector = selector(&given)?;
+    let mut selector = to_selector(&given)?;
     let service = caller.service();
     let UnparkRequest {
         reason,

@@ -120,7 +120,7 @@ async fn extend_namespace(
 ) -> Result<()> {
     let name = caller.context.namespace().to_owned();
     let path = format!("/v1/namespaces/{}/partitions", escape(&name));
-    let answer = move |caller, wanted| grow(caller, name.clone(), wanted);
+    let answer = move |caller, wanted| add_namespace_partitions(caller, name.clone(), wanted);
     let forward = move |request: LeaderRequest, wanted| {
         let request = request.route(Method::PUT, path.clone()).json(&wanted);
         async { request?.parsed().await }
@@ -146,10 +146,14 @@ async fn add_partitions(
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<NewPartitions>,
 ) -> Result<Json<PartitionCount>> {
-    grow(caller, name, wanted).await.map(Json)
+    add_namespace_partitions(caller, name, wanted).await.map(Json)
 }
 
-async fn grow(caller: Caller, name: String, wanted: NewPartitions) -> Result<PartitionCount> {
+async fn add_namespace_partitions(
+    caller: Caller,
+    name: String,
+    wanted: NewPartitions,
+) -> Result<PartitionCount> {
     let service = caller.service();
     let deadline = Instant::now() + ADDING_TIME_MAX;
     loop {

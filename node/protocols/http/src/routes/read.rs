@@ -157,8 +157,10 @@ async fn follow(caller: &Caller, queue: String, start: Start, count: u64) -> Res
         .id((first - 1).to_string());
     let events = pages.flat_map(move |page| {
         let _held = &counted;
-        let events = page.map_err(Problem::from).and_then(events);
-        stream::iter(events.unwrap_or_else(|problem| vec![event("problem", &problem.into_body())]))
+        let events = page.map_err(Problem::from).and_then(page_to_events);
+        stream::iter(
+            events.unwrap_or_else(|problem| vec![json_event("problem", &problem.into_body())]),
+        )
     });
     let events = stream::iter([Ok(opening)]).chain(events);
     // The header keeps nginx from buffering the stream.
@@ -169,18 +171,18 @@ async fn follow(caller: &Caller, queue: String, start: Start, count: u64) -> Res
         .into_response())
 }
 
-fn event(name: &str, data: &impl Serialize) -> Result<Event, axum::Error> {
+fn json_event(name: &str, data: &impl Serialize) -> Result<Event, axum::Error> {
     Event::default().event(name).json_data(data)
 }
 
-fn events(page: Page) -> Result<Vec<Result<Event, axum::Error>>> {
+fn page_to_events(page: Page) -> Result<Vec<Result<Event, axum::Error>>> {
     let missing = page
         .missing
         .into_iter()
-        .map(|(from, to)| Ok(event("missing", &Missing { from, to })));
+        .map(|(from, to)| Ok(json_event("missing", &Missing { from, to })));
     let messages = page.messages.into_iter().map(|stored| {
         let id = stored.position.to_string();
-        Ok(event("message", &to_message(stored)?).map(|event| event.id(id)))
+        Ok(json_event("message", &to_message(stored)?).map(|event| event.id(id)))
     });
     missing.chain(messages).collect()
 }

@@ -128,7 +128,7 @@ async fn receive_locally(caller: &Caller, wanted: Receive) -> Result<Response> {
     let partition = caller.partition();
     let source = (wanted.queue.clone(), wanted.subscription.clone());
     let encode = Box::new(move |received: &Received| {
-        let json = deliveries(&source, partition, received)
+        let json = to_deliveries(&source, partition, received)
             .ok()
             .and_then(|all| serde_json::to_vec(&all).ok());
         json.map(Into::into)
@@ -179,7 +179,7 @@ async fn receive_from_any(caller: &Caller, wanted: Receive, partitions: u32) -> 
     })
 }
 
-fn deliveries(
+fn to_deliveries(
     source: &(String, String),
     partition: Option<u32>,
     received: &Received,

@@ -60,7 +60,7 @@ async fn who_am_i(caller: Caller) -> Result<Json<Identity>> {
 }
 
 /// The session cookie has no `Path`, so it applies to `/v1` under any prefix that a proxy adds.
-fn cookie(
+fn set_cookie_header(
     caller: &Caller,
     headers: &HeaderMap,
     value: &str,
@@ -114,7 +114,7 @@ async fn log_in(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse>
     }
     Ok((
         StatusCode::NO_CONTENT,
-        cookie(&caller, &headers, &value, LIFETIME_SECONDS),
+        set_cookie_header(&caller, &headers, &value, LIFETIME_SECONDS),
     ))
 }
 
@@ -130,5 +130,5 @@ async fn log_out(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse
     {
         caller.service().revoke_own_token(&caller.context).await?;
     }
-    Ok((StatusCode::NO_CONTENT, cookie(&caller, &headers, "", 0)))
+    Ok((StatusCode::NO_CONTENT, set_cookie_header(&caller, &headers, "", 0)))
 }

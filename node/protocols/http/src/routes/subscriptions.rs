@@ -117,7 +117,7 @@ struct Subscriptions {
     subscriptions: Vec<Subscription>,
 }
 
-async fn all(
+async fn read_subscriptions(
     caller: &Caller,
     queue: &str,
     if_unavailable: IfUnavailable,
@@ -174,7 +174,7 @@ async fn subscription_response(
     name: String,
     if_unavailable: IfUnavailable,
 ) -> Result<Response> {
-    let found = all(caller, queue, if_unavailable)
+    let found = read_subscriptions(caller, queue, if_unavailable)
         .await?
         .into_iter()
         .find(|one| one.name == name);
@@ -191,7 +191,7 @@ async fn list_subscriptions(
     Query(partial): Query<Partial>,
 ) -> Result<Response> {
     caller.json_response(&Subscriptions {
-        subscriptions: all(&caller, &queue, partial.if_unavailable()).await?,
+        subscriptions: read_subscriptions(&caller, &queue, partial.if_unavailable()).await?,
     })
 }
 

@@ -152,7 +152,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         return commit(&caller, given, &body.headers, &body.bytes).await;
     };
     drop(given);
-    // Only one value could be forwarded.
+    // Reject a repeated header, since only one value could be forwarded.
     single_header(&body.headers, "Idempotency-Key")?;
     let answer = async |caller: Caller, (headers, bytes): (HeaderMap, Bytes)| {
         commit(&caller, parse_json(&bytes)?, &headers, &bytes).await
@@ -214,11 +214,11 @@ async fn commit(
         subscription,
         position,
     };
-    let (publish, first_indexes) = batches(publish)?;
+    let (publish, first_indexes) = group_into_batches(publish)?;
     let transaction = Transaction {
         require: require
             .into_iter()
-            .map(precondition)
+            .map(to_require)
             .collect::<Result<_>>()?,
         settle: settle.into_iter().map(lease).collect::<Result<_>>()?,
         cancel: cancel.into_iter().map(cancelled).collect(),
@@ -247,8 +247,8 @@ async fn commit(
 }
 
 impl TransactRequest {
-    /// The partition of the request's leases, to which it must be forwarded. `None` if they have
-    /// none, or the request has `named` one.
+    /// The partition of the request's leases, to which it must be forwarded. `None` if the leases
+    /// have no partition, or the request already names one in `named`.
     fn target_partition(&self, named: Option<u32>) -> Result<Option<u32>> {
         let required = self.require.iter().filter_map(|one| one.lease.as_ref());
         let mut leases = self.settle.iter().map(|one| &one.lease).chain(required);
@@ -278,7 +278,7 @@ impl TransactRequest {
     }
 }
 
-fn precondition(given: Precondition) -> Result<Require> {
+fn to_require(given: Precondition) -> Result<Require> {
     let Precondition {
         key,
         version,
@@ -348,7 +348,7 @@ type Batch = (String, Vec<Bytes>);
 
 /// Groups adjacent messages for the same queue into batches. Also returns the index of each batch's
 /// first message.
-fn batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
+fn group_into_batches(all: Vec<PublishTo>) -> Result<(Vec<Batch>, Vec<usize>)> {
     let mut batches = Vec::<Batch>::new();
     let mut first_indexes = Vec::new();
     for (index, PublishTo { queue, message }) in all.into_iter().enumerate() {

@@ -96,7 +96,7 @@ async fn list_runs(
         return Err(Problem::field("limit", "must be at least 1"));
     }
     let count = partitions(&caller, &workflow).await?;
-    let answer = move |caller, ()| list(caller, workflow.clone(), query.clone(), limit);
+    let answer = move |caller, ()| list_locally(caller, workflow.clone(), query.clone(), limit);
     let (listed, unavailable) = if count == 0 {
         (answer(caller.clone(), ()).await?, Vec::new())
     } else {
@@ -110,7 +110,12 @@ async fn list_runs(
     caller.json_response(&Runs::of(listed, unavailable))
 }
 
-async fn list(caller: Caller, workflow: String, query: ListQuery, limit: u32) -> Result<Listed> {
+async fn list_locally(
+    caller: Caller,
+    workflow: String,
+    query: ListQuery,
+    limit: u32,
+) -> Result<Listed> {
     let state = query.state.map(RunState::stored);
     let after = query.after.unwrap_or_default();
     let (page, counts) = caller
@@ -140,7 +145,7 @@ struct KeyQuery {
 }
 
 impl KeyQuery {
-    fn run(self, workflow: String, id: String) -> RunName {
+    fn into_run_name(self, workflow: String, id: String) -> RunName {
         let key = self.key.unwrap_or_default().into();
         RunName { workflow, id, key }
     }
@@ -155,8 +160,8 @@ struct RunReceipt {
     duplicate: bool,
 }
 
-/// An empty body means `null`.
-fn value(body: &ValueBody) -> Result<Bytes> {
+/// Parses a request body as a JSON value. An empty body means `null`.
+fn parse_value(body: &ValueBody) -> Result<Bytes> {
     let json: Box<RawValue> = parse_json(if body.bytes.trim_ascii().is_empty() {
         b"null"
     } else {
@@ -180,11 +185,11 @@ async fn start_run(
     Query(query): Query<KeyQuery>,
     body: ValueBody,
 ) -> Result<Response> {
-    let run = query.run(workflow, id);
+    let run = query.into_run_name(workflow, id);
     let mut message = Message {
         id: run.id.clone(),
         key: run.key.clone(),
-        body: value(&body)?,
+        body: parse_value(&body)?,
         content_type: "application/json".into(),
         ..Message::default()
     };
@@ -306,7 +311,7 @@ async fn show_run(
     Path((workflow, id)): Path<(String, String)>,
     Query(given): Query<ShowQuery>,
 ) -> Result<Response> {
-    let run = KeyQuery { key: given.key }.run(workflow, id);
+    let run = KeyQuery { key: given.key }.into_run_name(workflow, id);
     let partition = home(&caller, &run).await?;
     let query = RunQuery {
         workflow: run.workflow,
@@ -372,13 +377,13 @@ async fn signal_run(
         ..Address::default()
     };
     let repeat = Repeat {
-        body: value(&body)?,
+        body: parse_value(&body)?,
         parameter: signal_id.map(|id| ("signal_id", id)),
         ..Repeat::default()
     };
     send_to_run(
         caller,
-        KeyQuery { key }.run(workflow, id),
+        KeyQuery { key }.into_run_name(workflow, id),
         AddressKind::Signal,
         address,
         repeat,
@@ -396,7 +401,8 @@ struct CancelQuery {
     force: Option<bool>,
 }
 
-/// Options are query parameters, so a body must not seem to set one.
+/// A body that accepts no fields. Options are query parameters, so one sent in the body must be
+/// rejected instead of ignored.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct NoBody {}
@@ -419,7 +425,7 @@ async fn cancel_run(
     };
     send_to_run(
         caller,
-        KeyQuery { key }.run(workflow, id),
+        KeyQuery { key }.into_run_name(workflow, id),
         kind,
         Address::default(),
         Repeat::default(),
@@ -456,6 +462,6 @@ async fn resume_run(
         republishes: query.republish == Some(true),
         ..Address::default()
     };
-    let run = KeyQuery { key: query.key }.run(workflow, id);
+    let run = KeyQuery { key: query.key }.into_run_name(workflow, id);
     send_to_run(caller, run, AddressKind::Resume, address, Repeat::default()).await
 }

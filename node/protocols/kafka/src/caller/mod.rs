@@ -32,12 +32,13 @@ pub(crate) struct Caller {
     pub(crate) version: i16,
     pub(crate) client_id: String,
     pub(crate) peer: Arc<Peer>,
-    /// The owner whose share of the budgets the request uses.
+    /// The name of the memory budget share that the request is charged to.
     pub(crate) owner: String,
     pub(crate) usage: Mutex<Usage>,
-    /// Held until the response is written.
+    /// Budget permits, held until the response is written.
     pub(crate) permits: Mutex<Vec<Permit>>,
-    /// Passed on to the connection.
+    /// The transaction offsets that this request announced. The connection takes over waiting for
+    /// them.
     pub(crate) announcement: Mutex<Option<Announcement>>,
     closes: AtomicBool,
 }
@@ -107,7 +108,8 @@ impl Caller {
         Ok(())
     }
 
-    /// The node's own access to its replica of a partition, which may lag. It checks no permission.
+    /// A context for reading this node's replica of a partition, which may lag. It checks no
+    /// permission.
     pub(crate) fn replica(&self, partition: i32) -> Result<Context, Fault> {
         let partition = u32::try_from(partition)
             .ok()
@@ -147,7 +149,7 @@ pub(crate) struct Partitions<'a> {
 }
 
 impl Partitions<'_> {
-    /// [`Self::find`] for costly work, which a request may not repeat.
+    /// [`Self::find`] for costly work. Fails if the request names the same partition twice.
     pub(crate) async fn find_once(
         &mut self,
         topic: &str,

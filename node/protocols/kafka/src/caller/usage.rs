@@ -19,7 +19,7 @@ use crate::limits::{
     THROTTLE_MAX,
 };
 
-/// The cost of a change, which comes to 16 steps with its admission.
+/// The steps charged for changing one object. With its admission, a change costs 16 steps.
 const CHANGE_STEPS: usize = 11;
 /// Work of at least this many steps yields to other tasks first.
 const LONG_STEPS: usize = 64;
@@ -38,7 +38,7 @@ pub(crate) struct Usage {
     response_bytes: usize,
     /// How many of the response bytes `memory` covers.
     covered_bytes: usize,
-    /// Held until the response is written.
+    /// Memory permits for the response, held until it is written.
     pub(crate) memory: Vec<Permit>,
     /// The permit for the decoded request and its size, unless the request is small.
     pub(crate) request: Option<(Permit, usize)>,
@@ -76,7 +76,8 @@ impl Caller {
         }
     }
 
-    /// Counts a change. As in Kafka, a request may not change the same thing twice.
+    /// Charges the request for changing one object. As in Kafka, a request may not change the same
+    /// thing twice.
     pub(crate) async fn spend_on_change(&self, kind: i8, name: &str) -> Result<(), Fault> {
         self.spend(1).await?;
         if !self

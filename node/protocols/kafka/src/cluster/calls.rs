@@ -20,7 +20,7 @@ pub(crate) struct Call {
     listener: u32,
     #[prost(string, optional, tag = "3")]
     user: Option<String>,
-    /// A password with `user`, and otherwise a token.
+    /// A password if `user` is set, and otherwise a token.
     #[prost(string, optional, tag = "4")]
     secret: Option<String>,
     #[prost(bytes = "bytes", optional, tag = "5")]
@@ -70,7 +70,7 @@ pub(crate) struct Names {
     pub(crate) names: Vec<String>,
     #[prost(bool, tag = "2")]
     pub(crate) is_all: bool,
-    /// A follower may answer.
+    /// Whether a follower may answer from possibly stale state.
     #[prost(bool, tag = "3")]
     pub(crate) may_be_stale: bool,
 }

@@ -31,7 +31,7 @@ const STALE_LIST_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) fn brokers(service: Service, listeners: Vec<String>) -> Arc<Brokers> {
     let hello = encode(&Call::from_node("", Kind::Hello(())));
-    Brokers::new(service, listeners, hello, read_if_ok)
+    Brokers::new(service, listeners, hello, decode_if_ok)
 }
 
 pub(crate) fn broker_id(node: u64) -> i32 {
@@ -46,16 +46,17 @@ fn decode<T: Message + Default>(bytes: Bytes) -> Result<T, Fault> {
     Ok(T::decode(bytes).map_err(|_| Code::InvalidRequest)?)
 }
 
-fn read(answer: Bytes) -> Result<Bytes, Fault> {
+fn decode_answer(answer: Bytes) -> Result<Bytes, Fault> {
     decode::<Answer>(answer)?.into()
 }
 
-fn read_if_ok<T: Message + Default>(answer: Bytes) -> Option<T> {
-    read(answer).and_then(decode).ok()
+fn decode_if_ok<T: Message + Default>(answer: Bytes) -> Option<T> {
+    decode_answer(answer).and_then(decode).ok()
 }
 
-/// A question whose input `to_call` turns into a call. `timeout` applies to another node.
-fn question<I: Clone + Send + 'static>(
+/// Builds a request for shard leaders. `to_call` converts its input to a call, and `timeout`
+/// applies if the leader is another node.
+fn leader_question<I: Clone + Send + 'static>(
     service: &Service,
     timeout: Duration,
     to_call: fn(I) -> Call,
@@ -66,7 +67,7 @@ fn question<I: Clone + Send + 'static>(
         let call = encode(&to_call(input));
         async move {
             let answer = service.answer_gateway(call).await;
-            read(answer.ok_or(Unavailable::ShuttingDown)?)
+            decode_answer(answer.ok_or(Unavailable::ShuttingDown)?)
         }
     };
     let remote = service.clone();
@@ -78,7 +79,7 @@ fn question<I: Clone + Send + 'static>(
                 .forward_to_gateway(shard, encode(&call), timeout)
                 .await
             {
-                Ok(answer) => Ok(read(answer)?),
+                Ok(answer) => Ok(decode_answer(answer)?),
                 Err(ForwardError::Unsent) => Err(ForwardError::Unsent),
                 Err(ForwardError::Failed(error)) => Err(to_fault(error, &call).into()),
             }
@@ -107,7 +108,7 @@ async fn call_leader(
     call: Call,
     timeout: Duration,
 ) -> Result<Bytes, Fault> {
-    let question = question(service, timeout, |call| call);
+    let question = leader_question(service, timeout, |call| call);
     question.ask_leader(Target::Shard(shard), call, None).await
 }
 
@@ -169,20 +170,21 @@ pub(crate) async fn list(
         Err(fault) if fault.code == Code::UnknownTopicOrPartition => return Ok((Vec::new(), true)),
         Err(fault) => fault,
     };
-    let stale = service.ask_any_gateway(home, encode(&call(true)), STALE_LIST_TIMEOUT, read_if_ok);
+    let stale =
+        service.ask_any_gateway(home, encode(&call(true)), STALE_LIST_TIMEOUT, decode_if_ok);
     let Topics { all } = stale.await.ok_or(fault)?;
     Ok((all, false))
 }
 
 /// Delivers transaction markers to their partitions.
-pub(crate) async fn mark(
+pub(crate) async fn send_markers(
     gateway: &GatewayState,
     marks: impl Iterator<Item = Mark>,
 ) -> Result<(), Fault> {
     let to_call =
         |all: Vec<Mark>| Call::from_node(&all[0].namespace.clone(), Kind::Marks(Marks { all }));
     let marks = marks.map(|mark| (mark.namespace.clone(), mark));
-    let answers = question(&gateway.service, CALL_TIMEOUT, to_call).ask_each_shard(marks);
+    let answers = leader_question(&gateway.service, CALL_TIMEOUT, to_call).ask_each_shard(marks);
     answers
         .await
         .into_iter()
@@ -204,7 +206,7 @@ pub(crate) async fn resolve(
 }
 
 /// Returns the start and end offsets of the partitions whose shards respond.
-pub(crate) async fn ends(
+pub(crate) async fn fetch_bounds(
     gateway: &GatewayState,
     namespace: &str,
     partitions: BTreeSet<(String, u32)>,
@@ -223,7 +225,7 @@ pub(crate) async fn ends(
         };
         (namespace.clone(), (namespace, end))
     });
-    let answers = question(&gateway.service, LIST_TIMEOUT, to_call).ask_each_shard(wanted);
+    let answers = leader_question(&gateway.service, LIST_TIMEOUT, to_call).ask_each_shard(wanted);
     let answers = answers.await.into_iter().flatten();
     let ends = answers.flat_map(decode::<Ends>).flat_map(|ends| ends.all);
     ends.map(|end| ((end.topic.clone(), end.partition), end))

@@ -108,7 +108,7 @@ const CONNECTION_REQUESTS: [(ApiKey, i16, i16, Route); 4] = [
     (ApiKey::SaslAuthenticate, 0, 2, Route::Here),
 ];
 
-fn find(key: ApiKey, version: i16) -> Option<Route> {
+fn find_route(key: ApiKey, version: i16) -> Option<Route> {
     CONNECTION_REQUESTS
         .iter()
         .chain(HANDLED)
@@ -122,7 +122,7 @@ pub(crate) fn read_head(mut frame: Bytes, caller: &mut Caller) -> Option<(Head, 
     let number = |at: usize| Some(i16::from_be_bytes(*frame.get(at..)?.first_chunk()?));
     let key = ApiKey::try_from(number(0)?).ok()?;
     let version = number(2)?;
-    if find(key, version).is_none() && key != ApiKey::ApiVersions {
+    if find_route(key, version).is_none() && key != ApiKey::ApiVersions {
         // Log only once per request type, because such a client retries immediately.
         if caller.gateway.unsupported.lock().insert(key as i16) {
             tracing::warn!(
@@ -170,14 +170,14 @@ pub(crate) async fn handle(
             .map(listed)
             .collect();
         // A newer client learns the supported versions from a response in the oldest format.
-        let (version, error_code) = find(head.key, head.version)
+        let (version, error_code) = find_route(head.key, head.version)
             .map_or((0, Code::UnsupportedVersion.code()), |_| (head.version, 0));
         return Head { version, ..head }.respond(&build!(ApiVersionsResponse {
             error_code,
             api_keys
         }));
     }
-    let shard = match find(head.key, head.version)? {
+    let shard = match find_route(head.key, head.version)? {
         Route::Here => None,
         Route::Home => Some(caller.home_shard()),
         Route::First => Some(FIRST),

@@ -11,8 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum blocks read ahead while looking for the end of the stream. They hold more than both
-/// sides' socket buffers.
+/// Maximum blocks read ahead while looking for the end of the stream. Together they exceed the
+/// client's and the server's socket buffers.
 const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {

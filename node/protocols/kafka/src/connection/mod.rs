@@ -79,7 +79,7 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection,
         tokio::select! {
             biased;
             () = revoked => tracing::debug!("closing a Kafka connection: its credentials are no longer valid"),
-            () = async { while connection.next(&mut from).await.is_some() {} } => {}
+            () = async { while connection.next_request(&mut from).await.is_some() {} } => {}
         }
         share::release_all(&connection.caller()).await;
     };
@@ -123,7 +123,7 @@ impl Connection {
     }
 
     /// Reads and starts one request. `None` ends the connection.
-    async fn next(&mut self, from: &mut Input<impl AsyncRead + Unpin>) -> Option<()> {
+    async fn next_request(&mut self, from: &mut Input<impl AsyncRead + Unpin>) -> Option<()> {
         let length = tokio::select! {
             biased;
             () = self.responses.closed() => return None,
@@ -164,7 +164,7 @@ impl Connection {
         if self.authentication.expects_raw_token() {
             let answer = self
                 .authentication
-                .raw_token(caller, &self.seat, &frame)
+                .handle_raw_token(caller, &self.seat, &frame)
                 .await?;
             return Some(std::future::ready(Some(answer)).boxed());
         }
@@ -182,7 +182,7 @@ impl Connection {
         if head.key == ApiKey::Metadata && self.peer.is_gone.load(Ordering::Relaxed) {
             return Some(std::future::ready(Some(Response::default())).boxed());
         }
-        self.drain().await?;
+        self.await_responses().await?;
         let response = match is_login {
             true => {
                 self.authentication
@@ -224,7 +224,7 @@ impl Connection {
             tracing::debug!("closing a Kafka connection: its request has {length} bytes");
             return None;
         }
-        // A slow sender must not hold the memory for decoding.
+        // A slow sender must not tie up the budget for decoded requests while it uploads.
         let budget = if factor == 1 {
             &self.gateway.budgets().requests
         } else {
@@ -260,7 +260,7 @@ impl Connection {
     }
 
     /// Returns when all earlier responses are written.
-    async fn drain(&self) -> Option<()> {
+    async fn await_responses(&self) -> Option<()> {
         let (reached, waits) = oneshot::channel();
         let marker = async move { reached.send(()).ok().map(|()| Response::default()) };
         self.responses

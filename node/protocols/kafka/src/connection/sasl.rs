@@ -45,10 +45,10 @@ pub(super) struct Authentication {
     login: Arc<Login>,
     /// Once authenticated: the user, the budget owner, and the connection's shares of the quotas.
     admitted: Option<(Option<u64>, String, Vec<Share>)>,
-    /// Publishes each admitted login.
+    /// Announces each successful login to the task that watches for revocation.
     logins: watch::Sender<Option<Arc<Login>>>,
     step: Step,
-    /// Version 0 of the handshake is followed by tokens without a request header.
+    /// Whether SASL tokens arrive without a request header, as they do after handshake version 0.
     is_raw: bool,
 }
 
@@ -154,7 +154,7 @@ impl Authentication {
         }))
     }
 
-    pub(super) async fn raw_token(
+    pub(super) async fn handle_raw_token(
         &mut self,
         caller: &Caller,
         seat: &Seat,
@@ -182,8 +182,8 @@ impl Authentication {
                     "a SASL handshake is required",
                 ));
             }
-            Step::First("PLAIN") => plain(token).ok_or_else(malformed)?,
-            Step::First("OAUTHBEARER") => bearer(token).ok_or_else(malformed)?,
+            Step::First("PLAIN") => parse_plain(token).ok_or_else(malformed)?,
+            Step::First("OAUTHBEARER") => parse_bearer(token).ok_or_else(malformed)?,
             Step::First(scram) => {
                 let bits = if scram.ends_with("256") { 256 } else { 512 };
                 let (exchange, answer) =
@@ -264,7 +264,7 @@ impl Authentication {
 pub(super) type Claim = (Option<String>, Credentials, String);
 
 /// Parses a PLAIN message (RFC 4616). The password may be a token.
-fn plain(message: &str) -> Option<Claim> {
+fn parse_plain(message: &str) -> Option<Claim> {
     let [acting_as, name, password] = *Vec::from_iter(message.split('\0')) else {
         return None;
     };
@@ -282,7 +282,7 @@ fn plain(message: &str) -> Option<Claim> {
 }
 
 /// Parses an OAUTHBEARER message (RFC 7628). The `namespace` extension selects the namespace.
-fn bearer(message: &str) -> Option<Claim> {
+fn parse_bearer(message: &str) -> Option<Claim> {
     let value = |name: &str| {
         message
             .split('\x01')

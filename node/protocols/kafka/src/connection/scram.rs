@@ -64,7 +64,7 @@ fn hash(bits: u32, bytes: &[u8]) -> Bytes {
     )
 }
 
-fn attribute<'a>(message: &'a str, name: &str) -> Option<&'a str> {
+fn find_attribute<'a>(message: &'a str, name: &str) -> Option<&'a str> {
     message
         .split(',')
         .find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
@@ -100,7 +100,7 @@ impl Exchange {
         });
         let nonce = format!(
             "{}{:032x}",
-            attribute(bare, "r")?,
+            find_attribute(bare, "r")?,
             u128::from_be_bytes(service.random_id())
         );
         let answer = format!(
@@ -135,9 +135,11 @@ impl Exchange {
         let client_key =
             Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
         // librdkafka before 2.6.1 prepends its own nonce again.
-        let has_nonce = attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
+        let has_nonce =
+            find_attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
         let is_bound =
-            attribute(unproven, "c") == Some(&self.binding) && attribute(unproven, "m").is_none();
+            find_attribute(unproven, "c") == Some(&self.binding)
+                && find_attribute(unproven, "m").is_none();
         if !has_nonce || !is_bound || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
             return Err(wrong());
         }

@@ -147,7 +147,7 @@ async fn is_missing(caller: &Caller, context: &Context, name: &str) -> Result<bo
 }
 
 /// Returns a group, its state name and, if requested, the caller's authorized operations.
-async fn find(
+async fn find_group(
     caller: &Caller,
     name: &str,
     with_operations: bool,
@@ -177,7 +177,7 @@ pub(crate) async fn describe(
 ) -> DescribeGroupsResponse {
     let mut groups = Vec::new();
     for group_id in distinct(request.groups) {
-        let found = find(caller, &group_id, request.include_authorized_operations).await;
+        let found = find_group(caller, &group_id, request.include_authorized_operations).await;
         let error_code = found.code();
         let (group, state, authorized_operations) = found
             .ok()
@@ -217,7 +217,8 @@ macro_rules! describe {
         let mut groups = Vec::new();
         for group_id in distinct($request.group_ids) {
             let is_one = |found: &(Group, &str, i32)| found.0.kind() == $kind && found.1 != "Dead";
-            let found = find($caller, &group_id, $request.include_authorized_operations).await;
+            let found =
+                find_group($caller, &group_id, $request.include_authorized_operations).await;
             let found = found.and_then(|it| {
                 Some(it).filter(is_one).ok_or_else(|| {
                     Fault::new(Code::GroupIdNotFound, "there is no such group of this type")
@@ -332,7 +333,7 @@ async fn delete_one(caller: &Caller, name: &str) -> Result<(), Fault> {
         let identity = group.created.get(topic).map(|it| &it.identity[..]);
         share::unsubscribe(service, &context, name, topic, identity).await?;
     }
-    let prefix = offsets::committed(name);
+    let prefix = offsets::committed_prefix(name);
     offsets::write(
         service,
         &context,

@@ -45,16 +45,20 @@ async fn expire_all(gateway: &Arc<GatewayState>, namespace: String) -> Result<()
     )
     .await?;
     for name in all {
-        expire(gateway, &context, &name).await?;
+        expire_group(gateway, &context, &name).await?;
     }
     Ok(())
 }
 
 /// Expires one group's offsets. Loading the group also starts the session timers of members
 /// inherited from an earlier leader.
-async fn expire(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<(), Fault> {
+async fn expire_group(
+    gateway: &Arc<GatewayState>,
+    context: &Context,
+    name: &str,
+) -> Result<(), Fault> {
     let service = &gateway.service;
-    let prefix = offsets::committed(name);
+    let prefix = offsets::committed_prefix(name);
     // A group may have been active in history that was lost, so retention counts from the loss at
     // the earliest.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);

@@ -298,7 +298,7 @@ impl LiveGroup {
         let (mut member, replaced) = self.find_member(&beat)?;
         if beat.epoch < 0 {
             match beat.epoch == STATIC_LEAVE_EPOCH && member.instance.is_some() {
-                true => self.pause(id, member),
+                true => self.leave_temporarily(id, member),
                 false => self.remove(id),
             }
             return Ok((beat.epoch.min(LEAVE_EPOCH), None, 0));
@@ -389,8 +389,9 @@ impl LiveGroup {
         ))
     }
 
-    /// Handles a static member's temporary leave. Its target stays reserved until its session ends.
-    fn pause(&mut self, id: &str, member: Member) {
+    /// Handles a static member's temporary leave. Its target assignment stays reserved until its
+    /// session ends.
+    fn leave_temporarily(&mut self, id: &str, member: Member) {
         self.revocations.remove(id);
         self.group.members.insert(
             id.into(),

@@ -8,7 +8,7 @@ use quorate_service::error::QueryError;
 use quorate_service::logs::GroupOffset;
 use quorate_terms::names::KAFKA_OFFSET_PREFIX;
 
-use super::offsets::{Offset, committed};
+use super::offsets::{Offset, committed_prefix};
 use super::{VIEW_PERMISSIONS, permit, restored};
 use crate::cluster;
 use crate::state::GatewayState;
@@ -26,7 +26,7 @@ pub(crate) async fn offsets(
     let prefix = if group.is_empty() {
         KAFKA_OFFSET_PREFIX.into()
     } else {
-        committed(&group)
+        committed_prefix(&group)
     };
     let mut all = Vec::<Offset>::new();
     let mut after = String::new();
@@ -53,7 +53,7 @@ pub(crate) async fn offsets(
     }
     let partitions =
         BTreeSet::from_iter(all.iter().map(|it| (it.topic.clone(), it.partition as u32)));
-    let ends = cluster::ends(&gateway, context.namespace(), partitions).await;
+    let ends = cluster::fetch_bounds(&gateway, context.namespace(), partitions).await;
     let compared = |commit: Offset| {
         let bounds = ends.get(&(commit.topic.clone(), commit.partition as u32));
         let lost_at_ms = service

@@ -52,7 +52,7 @@ pub(super) async fn topics(
         let mut all = topics::list(caller.service(), context, None).await?;
         all.retain(|topic| permit(context, Permission::Consume, &topic.name).is_ok());
         let mut known = std::mem::take(&mut *caller.peer.matches.lock());
-        let done = known.extend(caller, pattern, &all).await;
+        let done = known.match_new_names(caller, pattern, &all).await;
         found.extend(
             all.into_iter()
                 .filter(|topic| known.by_name.get(&hash(&topic.name)) == Some(&true)),
@@ -68,7 +68,12 @@ pub(super) async fn topics(
 impl Matches {
     /// Matches the names that are not cached yet. If they exceed one request's budget, the client's
     /// retry continues from there.
-    async fn extend(&mut self, caller: &Caller, pattern: &str, all: &[Topic]) -> Result<(), Fault> {
+    async fn match_new_names(
+        &mut self,
+        caller: &Caller,
+        pattern: &str,
+        all: &[Topic],
+    ) -> Result<(), Fault> {
         let is_known = self.pattern == hash(pattern) && self.by_name.len() <= 2 * all.len();
         let new = Vec::from_iter(
             all.iter()
@@ -141,7 +146,7 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
     {
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
         // librdkafka puts each of its patterns in a group, and captures take memory.
-        let plain = without_quotes(pattern).replace("|(^", "|(?:^");
+        let plain = escape_quoted(pattern).replace("|(^", "|(?:^");
         // Compile it unanchored first, since the anchors' group would balance the parentheses of
         // `a)|(b`.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
@@ -161,7 +166,7 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
 
 /// Escapes what is between `\Q` and `\E`. Java's `Pattern.quote` writes these, and the library
 /// lacks them.
-fn without_quotes(mut pattern: &str) -> String {
+fn escape_quoted(mut pattern: &str) -> String {
     let mut plain = String::new();
     while let Some((before, after)) = pattern.split_once('\\') {
         plain.push_str(before);
@@ -195,7 +200,7 @@ mod tests {
 
     #[test]
     fn quoted_text_is_escaped() {
-        assert_eq!(super::without_quotes(r"\Qa.b\E\d\\Q.\Q."), r"a\.b\d\\Q.\.");
-        assert_eq!(super::without_quotes(r"a\"), r"a\");
+        assert_eq!(super::escape_quoted(r"\Qa.b\E\d\\Q.\Q."), r"a\.b\d\\Q.\.");
+        assert_eq!(super::escape_quoted(r"a\"), r"a\");
     }
 }

@@ -34,7 +34,7 @@ use crate::state::loaded_groups::{Held, Slot, SlotKey};
 
 pub(crate) use expiry::expiry_loop;
 
-/// The kind of state in the ledger.
+/// The name under which group states are stored in the `ledger`.
 const KIND: &str = "group";
 /// A group without members is evicted from memory after this long.
 const IDLE_FOR: Duration = Duration::from_secs(5);
@@ -76,7 +76,7 @@ async fn with_group<T>(
     name: &str,
     work: impl FnOnce(&mut LiveGroup) -> Result<T, Fault>,
 ) -> Result<(T, Fence), Fault> {
-    let slot = slot(gateway, context, name)?;
+    let slot = group_slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
     // The group is taken out, so that the next request reloads it if this one is cancelled or the
     // write fails.
@@ -88,7 +88,11 @@ async fn with_group<T>(
     done.map(|done| (done, fence))
 }
 
-fn slot(gateway: &Arc<GatewayState>, context: &Context, name: &str) -> Result<Arc<Slot>, Fault> {
+fn group_slot(
+    gateway: &Arc<GatewayState>,
+    context: &Context,
+    name: &str,
+) -> Result<Arc<Slot>, Fault> {
     let key = (
         context.namespace().to_owned(),
         name.to_owned(),
@@ -150,8 +154,8 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        // Use the quota reserve: members must be able to rejoin at a quota, and a share group frees
-        // what it consumes.
+        // Use the quota reserve: members must be able to rejoin when the namespace is at its quota,
+        // and a share group frees space by consuming.
         let drains = held.place.version != 0 || live.group.kind() == Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve
@@ -163,7 +167,7 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             ..LedgerWrite::default()
         };
         held.place
-            .save(&gateway.service, context, &live.stored(), 0, write)
+            .save(&gateway.service, context, &live.encode_for_storage(), 0, write)
             .await?;
     }
     live.answer_syncs();
@@ -195,7 +199,7 @@ async fn run_timers(gateway: Arc<GatewayState>, context: Context, key: SlotKey, 
             .is_err()
         {
             let mut slots = gateway.groups.lock();
-            // Only the map and this task hold a reference.
+            // Evict the group only if the map and this task hold the sole references.
             if Arc::strong_count(&slot) == 2
                 && slot
                     .held

@@ -60,7 +60,8 @@ pub(crate) struct Offset {
     /// When the group first committed in this partition, if that was an earlier commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     since_ms: Option<u64>,
-    /// The version of the key under which it was first written, or 0 for its current key's version.
+    /// The KV version with which the offset was first written; 0 means the version of its current
+    /// key.
     pub(super) version: u64,
 }
 
@@ -122,12 +123,12 @@ impl Offset {
     }
 }
 
-pub(super) fn committed(group: &str) -> String {
+pub(super) fn committed_prefix(group: &str) -> String {
     format!("{KAFKA_OFFSET_PREFIX}{}/", hashed(group))
 }
 
 /// The prefix of a group's offsets in the transactions of one producer, or of all.
-fn pending(group: &str, producer: Option<i64>) -> String {
+fn pending_prefix(group: &str, producer: Option<i64>) -> String {
     format!(
         "{}{}/{}",
         ledger::prefix("pending"),
@@ -149,7 +150,8 @@ pub(super) async fn read(
     Ok(all)
 }
 
-/// Puts offsets under one prefix and deletes them under another, unless a fence has changed.
+/// Puts offsets under one prefix and deletes them under another, unless the state behind a `Fence`
+/// has changed.
 pub(super) async fn write(
     service: &Service,
     context: &Context,
@@ -249,8 +251,8 @@ pub(crate) async fn store(
     keep_first_commits(service, &context, &mut valid).await?;
     let mut attempts = 0;
     let prefix = transaction.as_ref().map_or_else(
-        || committed(group),
-        |(producer, _)| pending(group, Some(*producer)),
+        || committed_prefix(group),
+        |(producer, _)| pending_prefix(group, Some(*producer)),
     );
     loop {
         let (_, fence) = with_group(&caller.gateway, &context, group, |live| {
@@ -279,7 +281,7 @@ async fn keep_first_commits(
     }
     for offset in all {
         consume_budget().await;
-        let entry = service.ledger_entry(context, &offset.key(&committed(&offset.group)))?;
+        let entry = service.ledger_entry(context, &offset.key(&committed_prefix(&offset.group)))?;
         let replaced = entry
             .as_ref()
             .and_then(Offset::of)
@@ -298,8 +300,8 @@ pub(crate) async fn resolve(
     commits: bool,
     fence: Fence,
 ) -> Result<(), Fault> {
-    let from = pending(group, Some(producer));
-    let to = committed(group);
+    let from = pending_prefix(group, Some(producer));
+    let to = committed_prefix(group);
     let mut offsets = read(service, context, &from).await?;
     for offset in &mut offsets {
         consume_budget().await;
@@ -324,7 +326,7 @@ pub(crate) async fn resolve(
 }
 
 /// Yields each offset's error code in turn, or the same code for all if the whole commit failed.
-pub(crate) fn codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
+pub(crate) fn error_codes(stored: Result<Vec<i16>, Fault>) -> impl FnMut() -> i16 {
     let stored = stored.map_err(Fault::for_coordinator);
     let for_all = stored.code();
     let mut each = stored.unwrap_or_default().into_iter();
@@ -363,7 +365,7 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
 }
 
 pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> OffsetCommitResponse {
-    let mut next = codes(store_request(caller, &request).await);
+    let mut next = error_codes(store_request(caller, &request).await);
     let mut topics = Vec::new();
     for topic in request.topics {
         let each = topic.partitions.iter().map(|it| {
@@ -383,7 +385,7 @@ pub(crate) async fn commit(caller: &Caller, request: OffsetCommitRequest) -> Off
 /// The offsets with their error codes, by topic.
 type Found = BTreeMap<String, Vec<(Offset, i16)>>;
 
-async fn find(
+async fn find_offsets(
     caller: &Caller,
     group: &str,
     wanted: Option<&[(&str, &[i32])]>,
@@ -402,14 +404,14 @@ async fn find(
     // Read pending offsets first, so that one committed meanwhile is seen in at least one of the
     // two places.
     let unstable = if needs_stable {
-        read(service, &context, &pending(group, None)).await?
+        read(service, &context, &pending_prefix(group, None)).await?
     } else {
         Vec::new()
     };
     let unstable = BTreeSet::from_iter(unstable.into_iter().map(|it| (it.topic, it.partition)));
     let mut known = BTreeMap::new();
     let mut oldest = BTreeMap::new();
-    for offset in read(service, &context, &committed(group)).await? {
+    for offset in read(service, &context, &committed_prefix(group)).await? {
         consume_budget().await;
         caller.reserve(2 * (ITEM_BYTES + offset.topic.len() + offset.metadata.len()))?;
         if offset.is_current(service, &context)? {
@@ -455,7 +457,7 @@ macro_rules! fetch_group {
                     .map(|it| (it.name.as_str(), &it.partition_indexes[..])),
             )
         });
-        let found = find(
+        let found = find_offsets(
             $caller,
             &$asked.group_id,
             wanted.as_deref(),
@@ -605,7 +607,7 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
             &context,
             &Vec::from_iter(offsets.into_values()),
             None,
-            Some(&committed(group)),
+            Some(&committed_prefix(group)),
             &[fence],
         )
         .await?;

@@ -32,7 +32,7 @@ pub(super) async fn correct_all(
         tokio::task::coop::consume_budget().await;
         let partition = commit.partition.cast_unsigned();
         if let Some(lost_at_ms) = service.loss_time_ms(context, partition)?
-            && may_precede(commit, lost_at_ms)
+            && may_predate_loss(commit, lost_at_ms)
             && (commit.offset >= 0 || is_recent(service, context, lost_at_ms))
             && let Ok(first) = service.log(context, &commit.topic)
             && partition < first.partitions
@@ -48,7 +48,7 @@ pub(super) async fn correct_all(
         }
     }
     let wanted = suspects.keys().cloned().collect();
-    let mut ends = cluster::ends(&caller.gateway, context.namespace(), wanted).await;
+    let mut ends = cluster::fetch_bounds(&caller.gateway, context.namespace(), wanted).await;
     let mut known = caller.gateway.known_ends.lock();
     for (place, (commit, lost_at_ms, origin)) in suspects {
         let was_reading = |end: &End| {
@@ -75,8 +75,8 @@ pub(super) async fn correct_all(
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
-            // An idle partition keeps its old commit, which must not hold up the others in every
-            // outage.
+            // An idle partition keeps its old commit, which must not block the other partitions
+            // whenever its shard is down.
             None => {}
         }
     }
@@ -87,9 +87,9 @@ pub(super) async fn correct_all(
 pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
     let start = partition.start.cast_signed();
     let is_outdated = match commit.offset {
-        _ if !may_precede(commit, lost_at_ms) => false,
+        _ if !may_predate_loss(commit, lost_at_ms) => false,
         // The commit may have been lost together with the partition.
-        ..0 => is_new(
+        ..0 => is_new_since_loss(
             partition.created_at_ms,
             partition.skipped.first() == Some(&0),
             lost_at_ms,
@@ -132,7 +132,7 @@ fn may_replace_lost_topic(
         return Ok(false);
     };
     Ok(is_recent(service, context, lost_at_ms)
-        && is_new(log.created_at_ms, log.may_replace_lost, lost_at_ms))
+        && is_new_since_loss(log.created_at_ms, log.may_replace_lost, lost_at_ms))
 }
 
 fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
@@ -141,11 +141,11 @@ fn is_recent(service: &Service, context: &Context, lost_at_ms: u64) -> bool {
 
 /// Whether a commit may predate a data loss. Key versions jump at a loss, but only in the affected
 /// shard.
-fn may_precede(commit: &Offset, lost_at_ms: u64) -> bool {
+fn may_predate_loss(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }
 
 /// Whether all records of a partition are from after this loss, or after one shortly before it.
-fn is_new(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
+fn is_new_since_loss(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
     created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
 }

@@ -29,7 +29,7 @@ const REREAD_AFTER: Duration = Duration::from_millis(10);
 /// The delay is also at least this multiple of the last read's duration.
 const REREAD_FACTOR: u32 = 10;
 
-/// How often a fetch polls if it got no watch, or no memory to wait with.
+/// How often a fetch polls if it could not register a watch, or reserve memory for waiting.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Maximum extra reads that one fetch spends on crossing offset gaps.
 const GAP_READS_MAX: usize = 32;
@@ -181,7 +181,7 @@ fn read_all(
             };
             let source = source.as_ref().map_err(Clone::clone);
             let read = source.and_then(|(context, _)| {
-                read(caller, context, &topic.topic, one, wanted, &mut gap_reads)
+                read_partition(caller, context, &topic.topic, one, wanted, &mut gap_reads)
             });
             let read = read.map_err(Fault::for_read);
             let partition_index = one.partition;
@@ -214,7 +214,7 @@ fn read_all(
     (build!(FetchResponse { responses }), bytes, has_failed)
 }
 
-fn read(
+fn read_partition(
     caller: &Caller,
     context: &Context,
     topic: &str,
@@ -268,7 +268,7 @@ fn read(
         }
         return Ok((
             log.bounds,
-            message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max),
+            encode_message_set(&records, u8::from(caller.version >= 2), wanted.bytes_max),
         ));
     }
     let bytes = records
@@ -296,7 +296,7 @@ fn read(
 
 /// Encodes records in format 0 or 1. These take more space than stored messages, so the limit is
 /// applied again.
-fn message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
+fn encode_message_set(records: &Records, format: u8, bytes_max: usize) -> bytes::Bytes {
     let mut set = Vec::new();
     for stretch in &records.stretches {
         for (offset, message) in messages(stretch) {

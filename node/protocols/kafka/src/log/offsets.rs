@@ -51,7 +51,7 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
                         }
                         .cast_signed(),
                     )),
-                    LATEST_TIME => latest(caller, &context, &log, is_committed).await,
+                    LATEST_TIME => find_max_timestamp(caller, &context, &log, is_committed).await,
                     LATEST_TIERED => Ok((-1, -1)),
                     time @ 0.. if caller.version == 0 => {
                         search_in_version_0(caller, &context, &log, time).await
@@ -123,7 +123,7 @@ async fn search_in_version_0(
 
 /// Finds the record with the latest timestamp. A log tracks that timestamp, so a full scan is
 /// needed only if the record was deleted or aborted.
-async fn latest(
+async fn find_max_timestamp(
     caller: &Caller,
     context: &Context,
     log: &LogInfo,

@@ -101,7 +101,7 @@ pub(crate) async fn start(
         for (name, pending) in topics {
             let mut partition_responses = Vec::new();
             for (index, stored) in pending {
-                let stored = stored.await.map_err(|fault| for_version(version, fault));
+                let stored = stored.await.map_err(|fault| fault_for_version(version, fault));
                 has_failed |= stored.is_err();
                 partition_responses.push(partition_response(index, stored));
             }
@@ -111,7 +111,7 @@ pub(crate) async fn start(
             }));
         }
         if acks == 0 {
-            // Closing the connection is the only way to report a failure to such a producer.
+            // Closing the connection is the only way to report a failure to an `acks=0` producer.
             return (!has_failed).then(Response::default);
         }
         let mut response = head.respond(&build!(ProduceResponse {
@@ -123,7 +123,7 @@ pub(crate) async fn start(
     }))
 }
 
-fn for_version(version: i16, fault: Fault) -> Fault {
+fn fault_for_version(version: i16, fault: Fault) -> Fault {
     match fault.code {
         Code::KafkaStorageError if version < RETRIES_STORAGE_ERRORS => Fault {
             code: Code::NotEnoughReplicas,

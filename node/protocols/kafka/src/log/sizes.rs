@@ -17,7 +17,7 @@ pub(crate) async fn describe(
     caller: &Caller,
     request: DescribeLogDirsRequest,
 ) -> DescribeLogDirsResponse {
-    let found = sizes(caller, &request).await;
+    let found = partition_sizes(caller, &request).await;
     // Report a placeholder: partitions have no directories of their own, and not every user may see
     // a node's paths.
     let result = build!(DescribeLogDirsResult {
@@ -30,7 +30,7 @@ pub(crate) async fn describe(
     })
 }
 
-async fn sizes(
+async fn partition_sizes(
     caller: &Caller,
     request: &DescribeLogDirsRequest,
 ) -> Result<Vec<DescribeLogDirsTopic>, Fault> {

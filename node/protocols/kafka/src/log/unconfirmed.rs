@@ -13,7 +13,7 @@ use crate::limits::REQUEST_PARTITIONS_MAX;
 /// a failed one.
 const GAPS_MAX: u8 = 8;
 
-/// Topic, partition, producer and epoch.
+/// Identifies a sequence of batches: topic, partition, producer and epoch.
 type Lane = (String, i32, u64, u32);
 
 /// The lanes of one connection that have a batch without a final result.

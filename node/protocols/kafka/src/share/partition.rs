@@ -114,7 +114,7 @@ impl Source {
             return Ok(None);
         }
         let leased = LeaseList::default();
-        let encode = encoder(&self.log, bytes, needs_one, Arc::clone(&leased));
+        let encode = response_encoder(&self.log, bytes, needs_one, Arc::clone(&leased));
         let name = member
             .chars()
             .filter(char::is_ascii_graphic)
@@ -225,7 +225,7 @@ impl Source {
             is_stale |= held + gaps < count;
             for (offset, (first_token, _)) in leases.range(first..=last) {
                 // Kafka's release maps to a retry, since Quorate's release counts no attempt. A
-                // delay of 0 would mean the backoff.
+                // delay of 0 would select the subscription's backoff.
                 let (outcome, delay_ms, reason) =
                     match types[(offset - first) as usize % types.len()] {
                         GAP | ACCEPT => (Outcome::Ack, 0, ""),
@@ -277,7 +277,7 @@ impl Source {
 /// response.
 type LeaseList = Arc<Mutex<(Vec<(u64, u64, u32, u64)>, usize)>>;
 
-fn encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> Encode {
+fn response_encoder(log: &LogInfo, bytes: usize, needs_one: bool, noted: LeaseList) -> Encode {
     let base = log.bounds.base;
     let has_append_times = Configs::of(log).has_append_times();
     Box::new(move |received: &Received| {

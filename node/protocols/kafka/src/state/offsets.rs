@@ -39,8 +39,8 @@ impl End {
 #[derive(Default)]
 pub(crate) struct KnownEnds(BTreeMap<EndKey, End>);
 
-/// The cache key. An entry is valid only for one data loss, and not for a later topic of the same
-/// name.
+/// The cache key. An entry no longer matches after another data loss, or once the topic is
+/// recreated.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct EndKey {
     pub(crate) lost_at_ms: u64,

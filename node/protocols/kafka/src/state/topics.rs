@@ -55,20 +55,20 @@ impl Topic {
 
 const DELETED_MS: u64 = 3000;
 pub(crate) const REFUSED_MS: u64 = 600_000;
-/// Maximum withheld topics in memory per namespace.
+/// Maximum withheld topics (those that must not be auto-created) in memory per namespace.
 const TOPICS_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum WithholdReason {
     /// The topic was deleted, and clients that still use it would immediately recreate it.
     Deleted,
-    /// Its creation was refused. Its creator would otherwise continue with a topic that has
-    /// different settings and may delete its records.
+    /// An explicit creation was refused. The client would otherwise continue with an auto-created
+    /// topic that has different settings and may delete its records.
     Refused,
 }
 
 impl WithholdReason {
-    fn until(self) -> Instant {
+    fn expires_at(self) -> Instant {
         Instant::now()
             + Duration::from_millis(if self == Self::Deleted {
                 DELETED_MS
@@ -94,10 +94,11 @@ impl Withheld {
             let (_, median, _) = ends.select_nth_unstable(TOPICS_MAX / 2);
             own.retain(|_, (until, _)| until > median);
         }
-        own.insert(hash(topic), (why.until(), why));
+        own.insert(hash(topic), (why.expires_at(), why));
     }
 
-    /// A refused topic stays withheld for as long as clients keep asking for it.
+    /// Whether the topic must not be auto-created. A refused topic stays withheld for as long as
+    /// clients keep asking for it.
     pub(crate) fn contains(&self, namespace: &str, topic: &str) -> bool {
         let mut all = self.0.lock();
         let found = all
@@ -107,7 +108,7 @@ impl Withheld {
             return false;
         };
         if *why == WithholdReason::Refused {
-            *until = why.until();
+            *until = why.expires_at();
         }
         true
     }

@@ -39,8 +39,8 @@ impl Deadlines {
     }
 }
 
-/// The deadline of each producer whose offsets have not arrived. They may come on another
-/// connection.
+/// The deadline of each producer that has announced transaction offsets but not sent them yet. The
+/// offsets may come on another connection.
 #[derive(Clone, Default)]
 pub(crate) struct Announced(Arc<Mutex<BTreeMap<Key, Instant>>>);
 

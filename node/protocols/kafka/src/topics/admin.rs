@@ -82,7 +82,7 @@ pub(crate) async fn create_topics(
                 .as_ref()
                 .is_err_and(|fault| REFUSALS.contains(&fault.code))
         {
-            withheld::refuse(caller, &topic.name).await;
+            withheld::record_refusal(caller, &topic.name).await;
         }
         let error_code = created.code();
         let error_message = created.message();

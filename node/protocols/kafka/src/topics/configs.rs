@@ -29,7 +29,7 @@ const GROUP: i8 = 32;
 /// Kafka's operation (set, delete, append, subtract), a name and a value.
 type Change<'a> = (i8, &'a str, Option<&'a StrBytes>);
 
-fn entry(
+fn config_entry(
     name: &str,
     value: &str,
     config_source: i8,
@@ -48,14 +48,14 @@ fn entry(
     })
 }
 
-fn entries(
+fn config_entries(
     table: Table,
     given: &[LogConfig],
     source: i8,
     read_only: bool,
 ) -> Vec<DescribeConfigsResourceResult> {
     let one = |((name, value, is_set), known): ((_, _, bool), &(_, _, Values))| {
-        entry(
+        config_entry(
             name,
             value,
             if is_set {
@@ -115,7 +115,7 @@ async fn broker_configs(
         ("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX),
     ];
     all.into_iter()
-        .map(|(name, value)| entry(name, &value.to_string(), 4, 2, true))
+        .map(|(name, value)| config_entry(name, &value.to_string(), 4, 2, true))
         .collect()
 }
 
@@ -140,9 +140,9 @@ pub(crate) async fn describe(
                 TOPIC if !topics::is_name(name) => Err(Code::InvalidTopicException.into()),
                 TOPIC => Ok(match caller.service().log(&context, name)?.settings {
                     Some(own) => {
-                        entries(settings::TOPIC, &own.configs, settings::source(true), false)
+                        config_entries(settings::TOPIC, &own.configs, settings::source(true), false)
                     }
-                    None => entries(
+                    None => config_entries(
                         settings::TOPIC,
                         &[LogConfig {
                             name: "retention.ms".into(),
@@ -152,7 +152,7 @@ pub(crate) async fn describe(
                         true,
                     ),
                 }),
-                GROUP => Ok(entries(
+                GROUP => Ok(config_entries(
                     settings::GROUP,
                     &groups::admin::configs(caller, &context, name).await?,
                     8,
@@ -204,7 +204,7 @@ pub(crate) async fn alter(caller: &Caller, request: AlterConfigsRequest) -> Alte
                 it.value.as_ref(),
             )
         }));
-        let done = change(
+        let done = change_configs(
             caller,
             one.resource_type,
             &one.resource_name,
@@ -236,7 +236,7 @@ pub(crate) async fn alter_incrementally(
                 .iter()
                 .map(|it| (it.config_operation, it.name.as_str(), it.value.as_ref())),
         );
-        let done = change(
+        let done = change_configs(
             caller,
             one.resource_type,
             &one.resource_name,
@@ -257,7 +257,7 @@ pub(crate) async fn alter_incrementally(
     build!(IncrementalAlterConfigsResponse { responses })
 }
 
-async fn change(
+async fn change_configs(
     caller: &Caller,
     kind: i8,
     name: &str,
@@ -266,7 +266,9 @@ async fn change(
     only_validates: bool,
 ) -> Result<(), Fault> {
     let changed =
-        |table, before: &[LogConfig]| apply(table, if replaces { &[] } else { before }, changes);
+        |table, before: &[LogConfig]| {
+            apply_changes(table, if replaces { &[] } else { before }, changes)
+        };
     let alter = async {
         caller.spend_on_change(kind, name).await?;
         caller.spend(changes.len()).await?;
@@ -306,7 +308,7 @@ async fn change(
     alter.await.map_err(Fault::for_controller)
 }
 
-fn apply(
+fn apply_changes(
     table: Table,
     before: &[LogConfig],
     changes: &[Change<'_>],

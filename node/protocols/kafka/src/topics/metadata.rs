@@ -90,7 +90,7 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         names = Some(Vec::from_iter(all));
     }
     let creates = request.allow_auto_topic_creation && caller.gateway.config.auto_creates;
-    let found = look_up(caller, &context, names, creates).await;
+    let found = look_up_topics(caller, &context, names, creates).await;
     let widest = found
         .values()
         .flatten()
@@ -111,7 +111,7 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     let partitions = Vec::from_iter(
         (0..)
             .zip(shards)
-            .map(|(index, shard)| partition(caller, &view, index, shard)),
+            .map(|(index, shard)| partition_metadata(caller, &view, index, shard)),
     );
     for (name, topic) in found {
         consume_budget().await;
@@ -136,10 +136,10 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
         }
         topics.push(one);
     }
-    let brokers = view.brokers.iter().map(listed).collect();
+    let brokers = view.brokers.iter().map(broker_metadata).collect();
     let controller_id = controller(caller, &view);
     let cluster_authorized_operations =
-        on_cluster(&context, request.include_cluster_authorized_operations);
+        cluster_operations(&context, request.include_cluster_authorized_operations);
     build!(MetadataResponse {
         brokers,
         cluster_id: Some(cluster_id(caller)),
@@ -149,7 +149,7 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
     })
 }
 
-fn listed(broker: &Broker) -> MetadataResponseBroker {
+fn broker_metadata(broker: &Broker) -> MetadataResponseBroker {
     build!(MetadataResponseBroker {
         node_id: broker_id(broker.node).into(),
         host: text(&broker.host),
@@ -157,7 +157,7 @@ fn listed(broker: &Broker) -> MetadataResponseBroker {
     })
 }
 
-fn on_cluster(context: &Context, is_asked: bool) -> i32 {
+fn cluster_operations(context: &Context, is_asked: bool) -> i32 {
     if is_asked {
         operations::on_cluster(context)
     } else {
@@ -165,7 +165,7 @@ fn on_cluster(context: &Context, is_asked: bool) -> i32 {
     }
 }
 
-async fn look_up(
+async fn look_up_topics(
     caller: &Caller,
     context: &Context,
     names: Option<Vec<String>>,
@@ -230,7 +230,7 @@ async fn look_up(
     found
 }
 
-fn partition(
+fn partition_metadata(
     caller: &Caller,
     view: &View,
     partition_index: i32,
@@ -273,7 +273,7 @@ pub(crate) async fn describe_cluster(
         return DescribeClusterResponse::default();
     };
     let cluster_authorized_operations =
-        on_cluster(&context, request.include_cluster_authorized_operations);
+        cluster_operations(&context, request.include_cluster_authorized_operations);
     if request.endpoint_type != 1 {
         return build!(DescribeClusterResponse {
             error_code: Code::MismatchedEndpointType.code()

@@ -10,7 +10,7 @@ use crate::fault::Fault;
 use crate::ledger;
 use crate::state::topics::{REFUSED_MS, WithholdReason};
 
-fn key(topic: &str) -> String {
+fn refusal_key(topic: &str) -> String {
     REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hashed(topic)
 }
 
@@ -23,14 +23,14 @@ async fn write(caller: &Caller, context: &Context, put: Put) -> bool {
     caller.service().write_ledger(context, write).await.is_ok()
 }
 
-pub(super) async fn refuse(caller: &Caller, topic: &str) {
+pub(super) async fn record_refusal(caller: &Caller, topic: &str) {
     if let Ok(context) = caller.admit_caught_up().await
         && caller.service().deletes_refused_topics(&context)
         && write(
             caller,
             &context,
             Put {
-                key: key(topic),
+                key: refusal_key(topic),
                 ttl_ms: REFUSED_MS,
                 ..Put::default()
             },
@@ -47,7 +47,7 @@ pub(super) async fn refuse(caller: &Caller, topic: &str) {
 
 /// Clears a stored refusal once the topic has been created.
 pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &str) {
-    if let Ok(Some(entry)) = caller.service().ledger_entry(context, &key(topic)) {
+    if let Ok(Some(entry)) = caller.service().ledger_entry(context, &refusal_key(topic)) {
         write(
             caller,
             context,
@@ -63,13 +63,13 @@ pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &s
 
 pub(super) async fn is_withheld(caller: &Caller, topic: &str) -> Result<bool, Fault> {
     let context = caller.admit_caught_up().await?;
-    let stored = caller.service().ledger_entry(&context, &key(topic))?;
+    let stored = caller.service().ledger_entry(&context, &refusal_key(topic))?;
     let renew_before_ms = caller.service().time_ms(&context) + REFUSED_MS * 9 / 10;
     if stored
         .as_ref()
         .is_some_and(|entry| entry.expires_ms < renew_before_ms)
     {
-        refuse(caller, topic).await;
+        record_refusal(caller, topic).await;
     }
     Ok(caller
         .gateway

@@ -31,7 +31,7 @@ use crate::{cluster, groups};
 
 pub(crate) use deadlines::deadline_loop;
 
-/// The kind of state in the ledger.
+/// The name under which transaction states are stored in the `ledger`.
 const KIND: &str = "transaction";
 
 /// See [`quorate_machine::command::Sequence::owner`]. A transactional id owns its producer, so that
@@ -51,7 +51,7 @@ pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
         .map_or(0, u64::from_be_bytes)
 }
 
-/// The variants have Kafka's names.
+/// The state of a transaction. The variants have Kafka's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, prost::Enumeration)]
 #[repr(i32)]
 enum Phase {
@@ -72,7 +72,8 @@ struct State {
     producer: i64,
     #[prost(int32, tag = "3")]
     epoch: i32,
-    /// An epoch whose producer was not replaced by another, and may ask for the current epoch.
+    /// The previous epoch, if it was fenced without a new producer taking over. Its producer may
+    /// then ask for the current epoch.
     #[prost(int32, optional, tag = "4")]
     former_epoch: Option<i32>,
     #[prost(int32, tag = "5")]
@@ -84,7 +85,7 @@ struct State {
     serial: u64,
     #[prost(uint64, tag = "8")]
     started_at_ms: u64,
-    /// Sorted.
+    /// The partitions in the transaction, sorted.
     #[prost(message, repeated, tag = "9")]
     partitions: Vec<Partition>,
     #[prost(string, repeated, tag = "10")]
@@ -226,7 +227,7 @@ impl Transaction {
         self.save().await
     }
 
-    async fn mark(&self, partitions: &[Partition], marker: Marker) -> Result<(), Fault> {
+    async fn send_markers(&self, partitions: &[Partition], marker: Marker) -> Result<(), Fault> {
         let State {
             producer,
             epoch,
@@ -243,7 +244,7 @@ impl Transaction {
             marker: marker.into(),
             owner,
         };
-        cluster::mark(
+        cluster::send_markers(
             &self.gateway,
             Vec::from_iter(partitions.iter().map(mark)).into_iter(),
         )
@@ -273,7 +274,7 @@ impl Transaction {
             Ok(())
         };
         let (marked, resolved) =
-            futures::future::join(self.mark(&self.state.partitions, marker), offsets).await;
+            futures::future::join(self.send_markers(&self.state.partitions, marker), offsets).await;
         marked.and(resolved)?;
         self.state.phase = phase.into();
         self.state.partitions = Vec::new();

@@ -70,7 +70,7 @@ pub(crate) async fn resolve_loop(gateway: Arc<GatewayState>) {
 
 async fn scan_shard(gateway: &Arc<GatewayState>, shard: u32) -> Result<(), Fault> {
     let mut names = gateway.service.ledger_namespaces(shard, "").await?;
-    // Every shard lists `default`.
+    // Filter by the catalogue, because every shard lists the namespace `default`.
     let catalogue = gateway.service.directory().catalogue();
     names.retain(|name| catalogue.shard_of(name) == shard);
     names.sort_by(|one, other| split(one).cmp(&split(other)));
@@ -118,7 +118,7 @@ pub(crate) async fn resolve(
     reports: Vec<Mark>,
 ) -> Result<(), Fault> {
     gateway.service.catch_up(&context).await?;
-    let ids = ids_of(
+    let ids = ids_by_owner(
         gateway,
         &context,
         reports.iter().map(|report| report.owner).collect(),
@@ -128,7 +128,7 @@ pub(crate) async fn resolve(
     for report in reports {
         let marker = match ids.get(&report.owner) {
             Some(id) => {
-                decide(
+                decide_marker(
                     Transaction::load(gateway, context.clone(), id).await?,
                     &report,
                 )
@@ -141,10 +141,10 @@ pub(crate) async fn resolve(
             ..report
         }));
     }
-    cluster::mark(gateway, marks.into_iter()).await
+    cluster::send_markers(gateway, marks.into_iter()).await
 }
 
-async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, Fault> {
+async fn decide_marker(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, Fault> {
     if !own.exists() {
         // The state changed while it was being read.
         return Err(Code::ConcurrentTransactions.into());
@@ -167,7 +167,7 @@ async fn decide(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, F
 
 /// Finds the transactional ids with these owner hashes. It reads only the first part of each state,
 /// so concurrent writes cannot hide one.
-async fn ids_of(
+async fn ids_by_owner(
     gateway: &GatewayState,
     context: &Context,
     owners: BTreeSet<u64>,

@@ -61,7 +61,7 @@ async fn load(caller: &Caller, id: &str) -> Result<Transaction, Fault> {
 }
 
 impl Transaction {
-    fn check(&self, producer: ProducerId, epoch: i16) -> Result<(), Fault> {
+    fn check_producer(&self, producer: ProducerId, epoch: i16) -> Result<(), Fault> {
         match i32::from(epoch) {
             _ if !self.exists() || producer.0 != self.state.producer => {
                 Err(Code::InvalidProducerIdMapping.into())
@@ -76,7 +76,7 @@ impl Transaction {
         }
     }
 
-    /// Opens a transaction unless one is open, and adds to it.
+    /// Opens a transaction unless one is open, and adds the partitions and the group to it.
     async fn add(&mut self, partitions: &[Partition], group: Option<&str>) -> Result<(), Fault> {
         let now_ms = self.now_ms();
         let before = (
@@ -110,7 +110,7 @@ impl Transaction {
         if before != (state.phase(), state.partitions.len(), state.groups.len()) {
             self.save().await?;
         }
-        self.mark(partitions, Marker::Begin)
+        self.send_markers(partitions, Marker::Begin)
             .await
             .map_err(|fault| Fault {
                 code: Code::ConcurrentTransactions,
@@ -123,7 +123,7 @@ impl Transaction {
 const FIRST_PRODUCER_MAX: u64 = 1 << 50;
 
 /// Allocates a producer id from a KV version, which never repeats in a namespace, even after a
-/// restore. Deleting an absent key consumes one.
+/// restore. Deleting an absent key allocates such a version.
 async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> {
     let puts = vec![Put {
         key: ledger::prefix("producer"),
@@ -241,7 +241,7 @@ pub(crate) async fn add_partitions(
     let mut codes = Vec::new();
     let add = async {
         let mut own = load(caller, &request.v3_and_below_transactional_id).await?;
-        own.check(
+        own.check_producer(
             request.v3_and_below_producer_id,
             request.v3_and_below_producer_epoch,
         )?;
@@ -322,7 +322,7 @@ pub(crate) async fn add_offsets(
     let add = async {
         let mut own = load(caller, &request.transactional_id).await?;
         groups::permit(&own.context, groups::USE_PERMISSIONS, &request.group_id)?;
-        own.check(request.producer_id, request.producer_epoch)?;
+        own.check_producer(request.producer_id, request.producer_epoch)?;
         own.add(&[], Some(&request.group_id)).await?;
         stalls::announce(caller, &request.transactional_id);
         Ok(())
@@ -342,7 +342,7 @@ async fn store_offsets(
     let own = load(caller, &request.transactional_id).await?;
     let group = request.group_id.as_str();
     stalls::cancel(caller, &request.transactional_id);
-    own.check(request.producer_id, request.producer_epoch)?;
+    own.check_producer(request.producer_id, request.producer_epoch)?;
     let is_open = own.state.phase() == Phase::Ongoing
         && *serial.get_or_insert(own.state.serial) == own.state.serial;
     if !is_open || own.state.groups.iter().all(|known| known != group) {
@@ -403,7 +403,7 @@ pub(crate) async fn commit_offsets(
             it
         }
     };
-    let mut next = offsets::codes(
+    let mut next = offsets::error_codes(
         stored
             .map_err(to_client_error(caller, i16::MAX))
             .map_err(retried),
@@ -427,7 +427,7 @@ pub(crate) async fn commit_offsets(
 pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnResponse {
     let end = async {
         let mut own = load(caller, &request.transactional_id).await?;
-        own.check(request.producer_id, request.producer_epoch)?;
+        own.check_producer(request.producer_id, request.producer_epoch)?;
         stalls::cancel(caller, &request.transactional_id);
         match (own.state.phase(), request.committed) {
             (Phase::Ongoing, commits) => {

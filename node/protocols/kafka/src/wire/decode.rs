@@ -48,7 +48,7 @@ fn invalid(problem: impl Into<String>) -> Fault {
 /// # Errors
 /// The batch is malformed, damaged or too large.
 pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batch, Fault> {
-    let head = head(bytes).ok_or_else(|| invalid("the record batch is truncated"))??;
+    let head = parse_head(bytes).ok_or_else(|| invalid("the record batch is truncated"))??;
     let bytes_max = BATCH_BYTES_MAX.min(*budget);
     let records = decompress(head.attributes & 7, &bytes[HEADER_BYTES..], bytes_max);
     *budget -= records.as_ref().map_or(bytes_max, |records| records.len());
@@ -64,7 +64,9 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
         let before = out.len();
         let record = rest.record_bytes().flatten();
         let converted = record
-            .and_then(|it| convert(Reader(it), &head, nth, keeps_times, &mut batch, &mut out));
+            .and_then(|it| {
+                convert_record(Reader(it), &head, nth, keeps_times, &mut batch, &mut out)
+            });
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
         if out.len() == before {
             out.extend_from_slice(EMPTY_MESSAGE);
@@ -111,7 +113,7 @@ pub(crate) fn claimed_attributes(bytes: &[u8]) -> (bool, bool) {
     (attributes & 7 != 0, attributes & TRANSACTIONAL != 0)
 }
 
-fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
+fn parse_head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     let mut from = Reader(bytes);
     let _base_offset = from.i64()?;
     let length = from.i32()?;
@@ -180,7 +182,7 @@ fn head(bytes: &[u8]) -> Option<Result<Head, Fault>> {
     })
 }
 
-fn convert(
+fn convert_record(
     mut record: Reader<'_>,
     head: &Head,
     nth: usize,

@@ -46,7 +46,7 @@ impl<'a> Record<'a> {
                     match field {
                         HEADER_NAME => name = fields.delimited()?,
                         HEADER_VALUE => value = fields.delimited()?,
-                        other => skip(&mut fields, other)?,
+                        other => skip_field(&mut fields, other)?,
                     }
                 }
                 self.headers.push((name, Some(value)));
@@ -59,13 +59,13 @@ impl<'a> Record<'a> {
                 .get_mut(from.varint()? as usize)
                 .into_iter()
                 .for_each(|it| it.1 = None),
-            other => skip(from, other)?,
+            other => skip_field(from, other)?,
         }
         Some(())
     }
 }
 
-fn skip(from: &mut Reader<'_>, field: u64) -> Option<()> {
+fn skip_field(from: &mut Reader<'_>, field: u64) -> Option<()> {
     match field & 7 {
         0 => from.varint().map(drop),
         1 => from.take(8).map(drop),
@@ -76,7 +76,7 @@ fn skip(from: &mut Reader<'_>, field: u64) -> Option<()> {
     }
 }
 
-/// Each message of a stretch, with its offset.
+/// Each message of a stretch of consecutive stored messages, with its offset.
 pub fn messages(stretch: &Stretch) -> impl Iterator<Item = (u64, &[u8])> {
     let mut rest = Reader(&stretch.messages);
     (stretch.offset..).zip(
@@ -163,7 +163,7 @@ impl Writer {
             open.attributes == attributes && has_time && offset - open.offset < i32::MAX as u64
         };
         if !self.open.as_ref().is_some_and(fits) {
-            self.close();
+            self.close_batch();
         }
         let out = &mut self.out;
         let open = self.open.get_or_insert_with(|| {
@@ -207,7 +207,7 @@ impl Writer {
         }
     }
 
-    fn close(&mut self) {
+    fn close_batch(&mut self) {
         let Some(open) = self.open.take() else { return };
         let batch = &mut self.out[open.at..];
         let length = batch.len() as i32 - 12;
@@ -232,7 +232,7 @@ impl Writer {
 
     /// Returns the encoded batches.
     pub fn finish(mut self) -> Bytes {
-        self.close();
+        self.close_batch();
         self.out.into()
     }
 }

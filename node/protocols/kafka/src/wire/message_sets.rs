@@ -51,7 +51,7 @@ impl Conversion {
         let mut rest = Reader(set);
         // An empty set is malformed too.
         loop {
-            let (codec, record) = read(&mut rest)
+            let (codec, record) = read_message(&mut rest)
                 .filter(|it| it.0 == 0 || !is_inner)
                 .ok_or(Code::CorruptMessage)?;
             if self.count == APPEND_MESSAGES_MAX {
@@ -82,7 +82,7 @@ impl Conversion {
 }
 
 /// Reads a message and its codec. A compressed message's value is another set.
-fn read<'a>(set: &mut Reader<'a>) -> Option<(u16, Record<'a>)> {
+fn read_message<'a>(set: &mut Reader<'a>) -> Option<(u16, Record<'a>)> {
     let blob = |from: &mut Reader<'a>| from.i32().and_then(|length| from.nullable(length.into()));
     let _offset = set.i64()?;
     let mut from = Reader(blob(set)??);

@@ -29,7 +29,7 @@ impl Consumers {
         } else {
             consume.consumer_tag.clone()
         };
-        if self.find(&tag).is_some() {
+        if self.find_by_tag(&tag).is_some() {
             return Err(NOT_ALLOWED.with(format!("attempt to reuse consumer tag '{tag}'")));
         }
         let declared = self
@@ -138,25 +138,25 @@ impl Consumers {
         Ok(self.last_source)
     }
 
-    fn find(&mut self, wanted: &ShortString) -> Option<&mut Source> {
+    fn find_by_tag(&mut self, wanted: &ShortString) -> Option<&mut Source> {
         self.sources
             .values_mut()
             .find(|source| matches!(&source.state, State::Consuming { tag, .. } if tag == wanted))
     }
 
     pub(crate) async fn cancel(&mut self, tag: &ShortString) {
-        let Some(source) = self.find(tag) else { return };
+        let Some(source) = self.find_by_tag(tag) else { return };
         source.state = State::Cancelled;
         if source.held > 0 {
             source.session.set_credit(0);
             source.release_untaken();
             source.session.retire().await;
         }
-        self.settled().await;
+        self.await_settles().await;
     }
 
     /// Ends the sessions that have nothing left to do.
-    pub(crate) fn reap(&mut self, is_tick: bool) {
+    pub(crate) fn end_finished_sessions(&mut self, is_tick: bool) {
         let is_over = |_: &u64, source: &mut Source| match source.state {
             State::Consuming { .. } => false,
             State::Polling { lingers: true } if !is_tick => false,
@@ -179,7 +179,7 @@ impl Consumers {
         };
         self.acknowledge_written(written);
         self.roll_back();
-        // Otherwise each requeue would lease a further message.
+        // Withdraw the credit first, or each requeue would lease a further message.
         let requeues = |source: &&Source| source.held > 0 && source.rules.counts_requeues;
         self.sources
             .values()
@@ -187,8 +187,8 @@ impl Consumers {
             .for_each(|source| source.session.set_credit(0));
         let mut seen = BTreeSet::new();
         for held in std::mem::take(&mut self.unacked).into_values() {
-            // A quorum queue counts a failure for each. Others count it only for the oldest
-            // delivery, since the rest were probably not started.
+            // A quorum queue counts a failure for each delivery. Other queues count one only for
+            // the oldest delivery, since the rest were probably not started.
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
@@ -204,17 +204,18 @@ impl Consumers {
         for source in std::mem::take(&mut self.sources).into_values() {
             self.detaching.spawn(source.detach());
         }
-        self.settled().await;
+        self.await_settles().await;
     }
 
     pub(crate) fn set_prefetch(&mut self, count: u16, is_global: bool) {
-        // As in RabbitMQ, a prefetch per consumer lifts the channel's.
+        // As in RabbitMQ, setting a per-consumer prefetch removes the channel-wide limit.
         (self.prefetch, self.global_prefetch) = if is_global {
             (self.prefetch, count)
         } else {
             (count, 0)
         };
-        // RabbitMQ applies it to new consumers only. Celery expects that of no other broker.
+        // RabbitMQ applies a new prefetch only to new consumers, but Celery expects any other
+        // broker to apply it to existing ones too.
         if !is_global && self.shared.peer.inner().get("product") == Some(&string("py-amqp")) {
             for source in self.sources.values_mut() {
                 if let State::Consuming { prefetch, .. } = &mut source.state {

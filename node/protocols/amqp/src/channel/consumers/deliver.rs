@@ -1,4 +1,4 @@
-//! Sends deliveries, and keeps their leases.
+//! Sends deliveries, and keeps extending their leases.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -66,7 +66,7 @@ impl Consumers {
     }
 
     /// Whether the channel's own prefetch is used up. As in RabbitMQ, `basic.get` does not count.
-    fn is_full(&self) -> bool {
+    fn is_at_prefetch(&self) -> bool {
         let held = || {
             self.sources
                 .values()
@@ -78,7 +78,7 @@ impl Consumers {
     }
 
     fn deliver_one(&mut self, id: u64, cx: &mut Context<'_>) -> Result<bool> {
-        let is_full = self.is_full();
+        let is_full = self.is_at_prefetch();
         let Some(source) = self.sources.get_mut(&id) else {
             return Ok(false);
         };
@@ -109,7 +109,7 @@ impl Consumers {
                 unwanted.settle_later(Outcome::release());
                 source.is_dirty = true;
             }
-            // The session keeps looking for a leader.
+            // Ignore these errors, since the session keeps looking for a leader.
             (Err(error), _) if error.is_no_leader() || error.is_out_of_time() => {}
             (Err(error), _)
                 if matches!(
@@ -208,7 +208,8 @@ impl Consumers {
         }
     }
 
-    /// Consumers that hold nothing and wait for a message need no timer.
+    /// Whether the timer is needed. It is not while all consumers hold no deliveries and are only
+    /// waiting for a message.
     pub(crate) fn needs_tick(&self, can_deliver: bool) -> bool {
         let is_idle = |source: &Source| {
             can_deliver && source.held == 0 && matches!(source.state, State::Consuming { .. })
@@ -225,7 +226,7 @@ impl Consumers {
 
     /// Extends leases until the consumer timeout.
     pub(crate) fn tick(&mut self) -> Result {
-        self.reap(true);
+        self.end_finished_sessions(true);
         let now = Instant::now();
         let deferred = self.deferred.values_mut().map(|(_, held)| held);
         for held in self
@@ -254,10 +255,10 @@ impl Consumers {
                 drop(held.delivery.extend(None).now_or_never());
             }
         }
-        let is_full = self.is_full();
+        let is_full = self.is_at_prefetch();
         for source in self.sources.values_mut() {
-            // Each consumer has credit for the channel's whole prefetch. The excess goes back to
-            // its queue.
+            // Each consumer has credit for the channel's whole prefetch. Messages leased beyond
+            // that limit are released to their queues.
             if is_full
                 && source.is_limited
                 && source.state.credit(self.global_prefetch) > Some(source.held)

@@ -61,8 +61,8 @@ impl Consumers {
         self.get_from(&queue, None, further, no_ack).await
     }
 
-    /// Tries one partition at a time, since credit in all of them would lease a message in each.
-    /// Unless the queue was `counted`, a partition may be down, so they are tried in the order in
+    /// Tries one partition at a time, since credit in all of them would lease a message in each. If
+    /// `counted` is `None`, a partition may be down, so the partitions are tried in the order in
     /// which they respond.
     async fn get_from_any(
         &mut self,

@@ -32,12 +32,12 @@ pub(super) struct Consumers {
     /// The source served last, for round-robin delivery.
     served_last: u64,
     detaching: JoinSet<()>,
-    /// The source of direct reply-to.
+    /// The id of the source that consumes direct reply-to messages.
     replies: Option<u64>,
     /// Unacknowledged deliveries, by delivery tag.
     unacked: BTreeMap<u64, Held>,
     last_tag: u64,
-    /// Settled in the open transaction, by delivery tag.
+    /// Deliveries settled in the open transaction, by delivery tag.
     deferred: BTreeMap<u64, (Settlement, Held)>,
     /// `no-ack` deliveries, each with the outbox offset at which it is written and can be
     /// acknowledged.
@@ -60,13 +60,13 @@ struct Source {
     refresh: (Instant, Option<AbortOnDropHandle<Option<DeclaredQueue>>>),
     /// Whether the cluster drops the messages that this consumer rejects.
     discards: bool,
-    /// Its deliveries count against the channel's prefetch.
+    /// Whether this consumer's deliveries count against the channel's prefetch.
     is_limited: bool,
-    /// It has no free credit, because the channel is at its prefetch.
+    /// Whether the session's free credit is withdrawn because the channel is at its prefetch limit.
     is_paused: bool,
-    /// How many of its deliveries the channel holds.
+    /// How many of this session's deliveries the channel holds.
     held: u32,
-    /// Settles may be in flight.
+    /// Whether the session may have settles in flight.
     is_dirty: bool,
     _share: OwnedSemaphorePermit,
 }

@@ -39,7 +39,7 @@ impl Consumers {
             };
             match is_deferred {
                 true => drop(self.deferred.insert(tag, (settlement, held))),
-                false => self.finish(held, Some(settlement)),
+                false => self.settle_held(held, Some(settlement)),
             }
         }
         self.unacked = unacked;
@@ -52,7 +52,7 @@ impl Consumers {
     }
 
     /// Settles a held delivery. `None` means that a transaction has already settled it.
-    fn finish(&mut self, held: Held, settlement: Option<Settlement>) {
+    fn settle_held(&mut self, held: Held, settlement: Option<Settlement>) {
         let Some(source) = self.sources.get_mut(&held.source) else {
             return;
         };
@@ -77,14 +77,14 @@ impl Consumers {
             .unwritten
             .pop_front_if(|(out_at, _)| *out_at <= written)
         {
-            self.finish(held, Some(Settlement::Ack));
+            self.settle_held(held, Some(Settlement::Ack));
         }
     }
 
     /// Waits until the next request sees the effect of all settles so far.
-    pub(crate) async fn settled(&mut self) {
+    pub(crate) async fn await_settles(&mut self) {
         self.acknowledge_written(self.shared.outbox.written());
-        self.reap(false);
+        self.end_finished_sessions(false);
         for source in self.sources.values_mut() {
             if std::mem::take(&mut source.is_dirty) {
                 drop(source.session.settled().await);
@@ -132,9 +132,9 @@ impl Consumers {
             })
     }
 
-    pub(crate) fn committed(&mut self) {
+    pub(crate) fn finish_commit(&mut self) {
         for (settlement, held) in std::mem::take(&mut self.deferred).into_values() {
-            self.finish(
+            self.settle_held(
                 held,
                 (settlement == Settlement::Requeue).then_some(settlement),
             );

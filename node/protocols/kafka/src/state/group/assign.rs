@@ -31,7 +31,7 @@ impl LiveGroup {
             .max_by_key(votes)
             .map(|it| (*it).to_owned())
             .unwrap_or_default();
-        let targets = targets(group);
+        let targets = compute_targets(group);
         for (member, mut target) in group.members.values_mut().zip(targets) {
             target.sort_unstable();
             member.target = target;
@@ -92,7 +92,7 @@ impl LiveGroup {
 }
 
 /// Computes each member's target partitions, in member id order.
-fn targets(group: &Group) -> Vec<Vec<Partition>> {
+fn compute_targets(group: &Group) -> Vec<Vec<Partition>> {
     let members = Vec::from_iter(&group.members);
     let mut all = vec![Vec::new(); group.members.len()];
     let subscribers = |topic: &Topic| {
@@ -103,7 +103,7 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
     };
     let topics = Vec::from_iter(group.topics.iter().map(|topic| (topic, subscribers(topic))));
     if group.kind() == Kind::Consumer && group.protocol == "uniform" {
-        return uniform(&Vec::from_iter(group.members.values()), &topics);
+        return assign_uniformly(&Vec::from_iter(group.members.values()), &topics);
     }
     for (topic, mut subscribers) in topics {
         // A static member keeps its place in the order when it restarts.
@@ -122,7 +122,7 @@ fn targets(group: &Group) -> Vec<Vec<Partition>> {
 }
 
 /// The `uniform` assignor: balances the counts, and otherwise leaves each partition with its owner.
-fn uniform(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Partition>> {
+fn assign_uniformly(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec<Vec<Partition>> {
     let mut owners = BTreeMap::from_iter(
         members
             .iter()

@@ -60,7 +60,7 @@ impl Waiters {
         self.joining.contains_key(id) || self.syncing.contains_key(id)
     }
 
-    pub(crate) fn promised(&self) -> usize {
+    pub(crate) fn promised_count(&self) -> usize {
         self.promised.len()
     }
 
@@ -93,7 +93,7 @@ impl Member {
     }
 }
 
-fn ready<T>(answer: Result<T, Code>) -> Receiver<Result<T, Code>> {
+fn ready_receiver<T>(answer: Result<T, Code>) -> Receiver<Result<T, Code>> {
     let (sender, receiver) = oneshot::channel();
     drop(sender.send(answer));
     receiver
@@ -152,7 +152,7 @@ impl LiveGroup {
                 self.mark_dirty();
                 // Before version 9, a leader would compute new assignments, so it is not told that
                 // it leads.
-                let joined = self.joined(&id);
+                let joined = self.join_response(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
                     joined
@@ -163,13 +163,17 @@ impl LiveGroup {
                         ..joined
                     }
                 };
-                return Ok(ready(Ok(Joined {
+                return Ok(ready_receiver(Ok(Joined {
                     skips_assignment,
                     ..joined
                 })));
             }
-            (Phase::Stable, true, false) if id != leader => return Ok(ready(Ok(self.joined(&id)))),
-            (Phase::Syncing(_), true, false) => return Ok(ready(Ok(self.joined(&id)))),
+            (Phase::Stable, true, false) if id != leader => {
+                return Ok(ready_receiver(Ok(self.join_response(&id))));
+            }
+            (Phase::Syncing(_), true, false) => {
+                return Ok(ready_receiver(Ok(self.join_response(&id))));
+            }
             _ => {}
         }
         let (sender, receiver) = oneshot::channel();
@@ -212,7 +216,7 @@ impl LiveGroup {
         }
     }
 
-    fn joined(&self, id: &str) -> Joined {
+    fn join_response(&self, id: &str) -> Joined {
         let group = &self.group;
         let listed = |(id, it): (&String, &Member)| {
             (
@@ -334,7 +338,7 @@ impl LiveGroup {
         self.group.generation += 1;
         for (id, waiter) in std::mem::take(&mut self.waiters.joining) {
             drop(self.touch(&id, None));
-            drop(waiter.send(Ok(self.joined(&id))));
+            drop(waiter.send(Ok(self.join_response(&id))));
         }
     }
 

@@ -52,7 +52,7 @@ pub(crate) struct Group {
     /// Whether the classic members' assignments are outdated.
     #[prost(bool, tag = "8")]
     pub(crate) is_rebalancing: bool,
-    /// When it was last stored.
+    /// When the group was last stored.
     #[prost(uint64, tag = "9")]
     pub(crate) changed_at_ms: u64,
     #[prost(message, repeated, tag = "10")]
@@ -111,7 +111,7 @@ pub(crate) struct Member {
     pub(crate) assigned: Vec<Partition>,
     #[prost(message, repeated, tag = "15")]
     pub(crate) revoking: Vec<Partition>,
-    /// Set for members of every kind of group.
+    /// The client's address. It is set for members of every kind of group.
     #[prost(string, tag = "16")]
     pub(crate) host: String,
 }
@@ -124,7 +124,7 @@ pub(crate) struct Protocol {
     pub(crate) metadata: Bytes,
 }
 
-/// The two halves of a topic id, and a partition.
+/// A topic partition, with the topic id stored as two 64-bit halves.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
 pub(crate) struct Partition {
     #[prost(uint64, tag = "1")]
@@ -239,7 +239,7 @@ impl LiveGroup {
         };
     }
 
-    pub(crate) fn stored(&mut self) -> Vec<u8> {
+    pub(crate) fn encode_for_storage(&mut self) -> Vec<u8> {
         self.group.is_rebalancing = self.phase != Phase::Stable;
         self.group.changed_at_ms = self.now_ms;
         if self.exists {
@@ -267,7 +267,9 @@ impl LiveGroup {
     /// Rejects a member that would exceed the group's member or size limit.
     pub(crate) fn check_capacity(&self, id: &str, member: &Member) -> Result<(), Fault> {
         let known = self.group.members.get(id).map(Member::encoded_len);
-        if known.is_none() && self.group.members.len() + self.waiters.promised() >= MEMBERS_MAX {
+        if known.is_none()
+            && self.group.members.len() + self.waiters.promised_count() >= MEMBERS_MAX
+        {
             return Err(Code::GroupMaxSizeReached.into());
         }
         // Half of the state is reserved for the assignments.
