@@ -174,12 +174,12 @@ impl Service {
         &self.0.send_budget
     }
 
-    /// The budgets for gateways that call the service.
+    /// The memory budgets for gateways that call the service directly, such as Kafka's.
     pub fn request_budgets(&self) -> &RequestBudgets {
         &self.0.request_budgets
     }
 
-    /// The budgets for gateways that run on the client.
+    /// The memory budgets for gateways that are built on the client library, such as AMQP's.
     pub fn session_budgets(&self) -> &SessionBudgets {
         &self.0.session_budgets
     }
@@ -279,7 +279,7 @@ impl Service {
                 None => {
                     self.0
                         .admission
-                        .command_permit(context.owner(), cost(&command))
+                        .command_permit(context.owner(), memory_cost(&command))
                         .await?
                 }
             };
@@ -292,7 +292,7 @@ impl Service {
             for (version, check) in [EXCHANGES, OUTBOXES, JOINS].into_iter().zip(checks) {
                 if shard.replica.written_version() < version
                     && let Some(Err(refusal)) = command.op().map(check)
-                    && !self.is_active(context, version).await?
+                    && !self.is_version_active(context, version).await?
                 {
                     return Err(refusal.into());
                 }
@@ -333,13 +333,13 @@ impl Service {
         let permit = self
             .0
             .admission
-            .command_permit(context.owner(), cost(&command))
+            .command_permit(context.owner(), memory_cost(&command))
             .await?;
         Ok(self.shard(context)?.take(command, urgency, permit).await?)
     }
 
     /// Whether entries of a format version may be proposed.
-    async fn is_active(&self, context: &Context, version: u32) -> Result<bool, QueryError> {
+    async fn is_version_active(&self, context: &Context, version: u32) -> Result<bool, QueryError> {
         // Read first, so that a new cluster has applied the entry that sets its version.
         self.query(context, [Need::Nothing], |_| Ok(())).await?;
         Ok(self.shard(context)?.replica.written_version() >= version)
@@ -380,7 +380,7 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
     let by = op
         .audit()
         .filter(|_| context.is_audited())
-        .map(|_| context.principal().by());
+        .map(|_| context.principal().audit_actor());
     Ok(Measured::of(Command {
         op: Some(op),
         caller: context.principal().caller(),
@@ -390,7 +390,7 @@ fn check(context: &Context, op: Op) -> Result<Measured, CommandError> {
 
 /// The memory that a command without messages uses while in flight, in bytes, counting its encoded
 /// and decoded forms.
-fn cost(command: &Measured) -> usize {
+fn memory_cost(command: &Measured) -> usize {
     const PART_BYTES: usize = 128;
     let parts = match command.op() {
         Some(Op::Settle(settle)) => settle.ranges.len() + settle.reasons.len(),
@@ -411,7 +411,12 @@ fn typed_reply<C: Ask>(reply: Reply) -> Result<C::Reply, CommandError> {
 }
 
 /// Validates a count from a request: 0 means the default, and a value above the limit is rejected.
-fn bounded(field: &'static str, given: u32, default: u32, limit: u32) -> Result<u32, Refusal> {
+fn checked_count(
+    field: &'static str,
+    given: u32,
+    default: u32,
+    limit: u32,
+) -> Result<u32, Refusal> {
     Refusal::unless_at_most(field, given, limit, "")?;
     Ok(if given == 0 { default } else { given })
 }

@@ -28,16 +28,16 @@ impl Service {
             .served
             .write()
             .insert(served.shard.id(), served.clone());
-        self.run_for(
+        self.spawn_for_replica(
             &served,
             schedules::publish_while_leader(self.clone(), served.clone()),
         );
-        self.run_for(&served, self.clone().keep_relaying(served.clone()));
+        self.spawn_for_replica(&served, self.clone().keep_relaying(served.clone()));
         if chores.samples_rates {
-            self.run_for(&served, rates::sample_while_leader(served.clone()));
+            self.spawn_for_replica(&served, rates::sample_while_leader(served.clone()));
         }
         if chores.compact_above_bytes > 0 {
-            self.run_for(
+            self.spawn_for_replica(
                 &served,
                 self.clone()
                     .compact_periodically(served.clone(), chores.compact_above_bytes),
@@ -67,7 +67,7 @@ impl Service {
             .collect()
     }
 
-    fn run_for(&self, served: &Served, task: impl Future<Output = ()> + Send + 'static) {
+    fn spawn_for_replica(&self, served: &Served, task: impl Future<Output = ()> + Send + 'static) {
         self.0
             .streams
             .spawn(served.stop.clone().run_until_cancelled_owned(task));

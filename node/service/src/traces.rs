@@ -88,7 +88,7 @@ impl Tracer {
         }
         let found = (0..)
             .zip(messages)
-            .filter_map(|(nth, message)| Some((nth, parent(message)?, "stored")));
+            .filter_map(|(nth, message)| Some((nth, sampled_traceparent(message)?, "stored")));
         Traced {
             queue: queue.to_owned(),
             messages: found.collect(),
@@ -96,7 +96,7 @@ impl Tracer {
     }
 
     /// Reports the `store` spans of a batch that was stored or rejected.
-    pub(super) fn stored(
+    pub(super) fn report_stored(
         &self,
         context: &Context,
         traced: Traced,
@@ -129,7 +129,7 @@ impl Tracer {
     }
 
     /// Reports `deliver` spans. `deliveries` yields each message's position, age and encoded form.
-    pub(super) fn delivered<'m>(
+    pub(super) fn report_delivered<'m>(
         &self,
         context: &Context,
         (queue, subscription): &(String, String),
@@ -140,7 +140,7 @@ impl Tracer {
             return;
         };
         for (position, took, message) in deliveries {
-            let Some(parent) = parent(message) else {
+            let Some(parent) = sampled_traceparent(message) else {
                 continue;
             };
             let namespace = context.namespace().to_owned();
@@ -172,7 +172,7 @@ impl Tracer {
     }
 
     /// Finds the traced messages among the leases that are being settled.
-    pub(super) fn settling<'a>(
+    pub(super) fn find_settling<'a>(
         &self,
         context: &Context,
         queue: &str,
@@ -213,7 +213,7 @@ impl Tracer {
     }
 
     /// Reports the `settle` spans.
-    pub(super) fn settled(&self, context: &Context, traced: Traced, since: Instant) {
+    pub(super) fn report_settled(&self, context: &Context, traced: Traced, since: Instant) {
         let Some(collector) = self
             .collector
             .as_ref()
@@ -239,7 +239,7 @@ impl Tracer {
 }
 
 /// The `traceparent` of an encoded message, if its trace is sampled.
-fn parent(message: &Bytes) -> Option<String> {
+fn sampled_traceparent(message: &Bytes) -> Option<String> {
     let headers = Message::decode(message.clone()).ok()?.headers;
     let header = headers
         .into_iter()

@@ -124,7 +124,7 @@ impl Service {
                 id != FIRST || target == Target::Node && !catalogue.layout.shards.is_empty();
             let principal = self.authenticate(credentials, by_copy).await?;
             if let Some(served) = data_shard {
-                self.check_open(id)?;
+                self.check_data_shard(id)?;
                 directory
                     .await_copy(&served.shard, directory.catalogue().revision)
                     .await?;
@@ -233,7 +233,7 @@ impl Service {
     }
 
     /// Checks that a data shard may serve its namespaces.
-    fn check_open(&self, id: ShardId) -> Result<(), Unavailable> {
+    fn check_data_shard(&self, id: ShardId) -> Result<(), Unavailable> {
         if self.0.directory.is_outdated() {
             return Err(Unavailable::CatalogueOutdated);
         }

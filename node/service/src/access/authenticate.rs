@@ -82,8 +82,8 @@ impl<R: Read> Users<'_, R> {
 }
 
 impl Service {
-    /// Authenticates the caller against the users in shard 0. With `by_copy`, or on a data node, it
-    /// uses the node's copy of the catalogue instead, which needs no leader.
+    /// Authenticates the caller against the users in shard 0. If `by_copy` is set, or on a data
+    /// node, it uses the node's copy of the catalogue instead, which needs no leader.
     pub(crate) async fn authenticate(
         &self,
         credentials: &Credentials,

@@ -119,7 +119,7 @@ impl Principal {
     }
 
     /// The user name and token name, for the audit log.
-    pub(super) fn by(&self) -> Actor {
+    pub(super) fn audit_actor(&self) -> Actor {
         let Self::User(user) = self else {
             return Actor::default();
         };

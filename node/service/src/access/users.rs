@@ -11,7 +11,7 @@ use quorate_machine::versions::OWNERS;
 use super::credentials::{Secret, TOKEN_PREFIX};
 use super::{Need, Principal, Proof, Subject};
 use crate::error::{CommandError, Overload, QueryError, Unavailable};
-use crate::{Context, Service, bounded, or_default};
+use crate::{Context, Service, checked_count, or_default};
 
 /// The maximum number of attempts when the user is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
@@ -50,7 +50,7 @@ impl Service {
         change: Change,
     ) -> Result<(), CommandError> {
         context.permit(Need::Admin)?;
-        if check_name("name", &name).is_err() && !self.is_active(context, OWNERS).await? {
+        if check_name("name", &name).is_err() && !self.is_version_active(context, OWNERS).await? {
             let problem = "may have only the characters a-z A-Z 0-9 . _ - until the upgrade is finalized: run \
                            `quorate cluster upgrade finalize`";
             return Err(Refusal::Invalid {
@@ -61,7 +61,7 @@ impl Service {
         }
         check_size(&change)?;
         let mut user = User {
-            password: self.password(&name, change.password).await?,
+            password: self.hash_password(&name, change.password).await?,
             ..User::default()
         };
         change
@@ -113,7 +113,7 @@ impl Service {
             Need::Admin
         })?;
         let password = match password {
-            Some(password) => Some(self.password(name, Some(password)).await?),
+            Some(password) => Some(self.hash_password(name, Some(password)).await?),
             None => None,
         };
         let changed = |user: &mut User| {
@@ -140,7 +140,7 @@ impl Service {
     pub async fn delete_user(&self, context: &Context, name: &str) -> Result<(), CommandError> {
         context.permit(Need::Admin)?;
         let delete = async {
-            let found = self.user(context, Need::Admin, name).await?;
+            let found = self.read_user(context, Need::Admin, name).await?;
             self.propose(
                 context,
                 PutUser {
@@ -165,7 +165,7 @@ impl Service {
         after: &str,
         limit: u32,
     ) -> Result<(Vec<UserInfo>, bool), QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let (found, _) = self
             .query(context, [Need::Admin], |state| {
                 read::users(state, after, limit)
@@ -292,7 +292,7 @@ impl Service {
         };
         if !self.has_data_shards() {
             return Ok(Some((
-                self.user(context, Need::Nothing, &me.name).await?,
+                self.read_user(context, Need::Nothing, &me.name).await?,
                 me.by.clone(),
             )));
         }
@@ -338,7 +338,8 @@ impl Service {
     ) -> Result<bool, QueryError> {
         let is_own = matches!(context.principal(), Principal::User(me) if me.name == user);
         let need = if is_own { Need::Nothing } else { Need::Admin };
-        let somebody = Principal::user(self.user(context, need, user).await?, Proof::Password, 0);
+        let somebody =
+            Principal::user(self.read_user(context, need, user).await?, Proof::Password, 0);
         let subject = match resource {
             Resource::Queue => Subject::Queue(name),
             Resource::Subject => Subject::Subject(name),
@@ -359,10 +360,10 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn show_user(&self, context: &Context, name: &str) -> Result<UserInfo, QueryError> {
-        self.user(context, Need::Admin, name).await
+        self.read_user(context, Need::Admin, name).await
     }
 
-    async fn user(
+    async fn read_user(
         &self,
         context: &Context,
         need: Need<'_>,
@@ -388,7 +389,7 @@ impl Service {
                 name,
                 mut user,
                 ..
-            } = self.user(context, Need::Nothing, name).await?;
+            } = self.read_user(context, Need::Nothing, name).await?;
             change(&mut user)?;
             attempts += 1;
             match self
@@ -435,7 +436,11 @@ impl Service {
     }
 
     /// Validates and hashes a new password. Returns an empty string if there is no password.
-    async fn password(&self, user: &str, password: Option<Secret>) -> Result<String, CommandError> {
+    async fn hash_password(
+        &self,
+        user: &str,
+        password: Option<Secret>,
+    ) -> Result<String, CommandError> {
         let Some(password) = password.filter(|password| !password.expose().is_empty()) else {
             return Ok(String::new());
         };

@@ -6,7 +6,7 @@ use quorate_machine::read::{self, Acts};
 
 use crate::access::Need;
 use crate::error::QueryError;
-use crate::{Context, Service, bounded};
+use crate::{Context, Service, checked_count};
 
 impl Service {
     /// Audit records since `since_ms`, starting at number `from`, for one user or for all.
@@ -21,7 +21,7 @@ impl Service {
         from: u64,
         limit: u32,
     ) -> Result<Acts, QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let lookup = |state: &quorate_storage::state::StateReader<'_>| {
             read::acts(state, since_ms, user, from, limit)
         };

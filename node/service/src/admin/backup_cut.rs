@@ -46,13 +46,13 @@ impl Part {
         Unavailable::ShardDown(id).into()
     }
 
-    async fn confirmed(&mut self) -> Result<(), String> {
+    async fn await_confirmation(&mut self) -> Result<(), String> {
         self.pieces.next().await.ok_or("it ended early")?.map(drop)
     }
 
-    async fn step(&mut self) -> Result<(), QueryError> {
+    async fn run_next_step(&mut self) -> Result<(), QueryError> {
         let _ = self.steps.send(true).await; // if the part has ended, its stream reports why
-        self.confirmed()
+        self.await_confirmation()
             .await
             .map_err(|why| Self::failed(self.id, &why))
     }
@@ -77,12 +77,12 @@ impl Service {
         let mut attempts = 0;
         loop {
             let ids = shards();
-            let mut parts = try_join_all(ids.iter().map(|id| self.paused_part(*id))).await?;
+            let mut parts = try_join_all(ids.iter().map(|id| self.start_paused_part(*id))).await?;
             let opened = async {
                 let (data, last) = parts.split_at_mut(ids.len() - 1);
-                try_join_all(data.iter_mut().map(Part::step)).await?;
-                try_join_all(last.iter_mut().map(Part::step)).await?;
-                try_join_all(parts.iter_mut().map(Part::step)).await?;
+                try_join_all(data.iter_mut().map(Part::run_next_step)).await?;
+                try_join_all(last.iter_mut().map(Part::run_next_step)).await?;
+                try_join_all(parts.iter_mut().map(Part::run_next_step)).await?;
                 let new = shards().into_iter().find(|id| !ids.contains(id));
                 new.map_or(Ok(()), |id| {
                     Err(Part::failed(id, "it was created during the backup"))
@@ -97,7 +97,7 @@ impl Service {
         }
     }
 
-    async fn paused_part(&self, id: ShardId) -> Result<Part, QueryError> {
+    async fn start_paused_part(&self, id: ShardId) -> Result<Part, QueryError> {
         let deadline = Instant::now() + LEADER_TIMEOUT;
         loop {
             let begun = async {
@@ -113,7 +113,7 @@ impl Service {
                     false => self.0.directory.backup_of(id, taken.boxed()).await?,
                 };
                 let mut part = Part { id, steps, pieces };
-                part.confirmed().await.map(|()| part)
+                part.await_confirmation().await.map(|()| part)
             };
             match begun.await {
                 Ok(part) => return Ok(part),
@@ -169,8 +169,8 @@ async fn open_paused(
     } else {
         Some(served.relays.gate.write().await)
     };
-    // Commit a no-op command as a barrier. It follows every relay that has passed the gate, on this
-    // node or under an earlier leader.
+    // Commit a no-op command as a barrier. It follows every relay that was admitted before the
+    // pause, on this node or under an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
     confirm_and_wait(pieces, steps).await?;

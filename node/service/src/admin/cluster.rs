@@ -196,7 +196,7 @@ impl Service {
     ) -> Result<(), RemoveMemberError> {
         context.permit(Need::Admin)?;
         let Served { shard, members, .. } = &**context.served()?;
-        let done = match self.vacate(context, &name).await {
+        let done = match self.evacuate_node(context, &name).await {
             Ok(true) => Ok(()),
             Ok(false) => members
                 .remove(name.clone())
@@ -213,7 +213,11 @@ impl Service {
 
     /// Moves a node's data shard replicas away. If the node is a data node, also removes it from
     /// the cluster and returns true.
-    async fn vacate(&self, context: &Context, name: &str) -> Result<bool, RemoveMemberError> {
+    async fn evacuate_node(
+        &self,
+        context: &Context,
+        name: &str,
+    ) -> Result<bool, RemoveMemberError> {
         let directory = &self.0.directory;
         if directory.catalogue_with(self.shard(context)?).revision == 0 {
             return Ok(false);
@@ -251,7 +255,7 @@ impl Service {
         )
     }
 
-    /// The version that is active, or that the first entry of a new cluster will activate.
+    /// The format version that is active, or that the first entry of a new cluster will activate.
     ///
     /// # Errors
     /// See [`Unavailable`].

@@ -23,7 +23,7 @@ pub struct Overview {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub is_paused: bool,
-    /// The number of voters that shard 0 keeps; 0 if it has no such number.
+    /// The number of voters that shard 0 keeps; 0 if no target is set.
     pub voters: u32,
     /// The moves planned after those in progress.
     pub planned: Vec<Move>,
@@ -68,7 +68,7 @@ impl Service {
         let accounts = self.accounts(context).await?;
         let catalogue = self.0.directory.catalogue();
         let layout = self.0.directory.layout();
-        let first = first_entry(&layout, &accounts);
+        let first = shard_zero_entry(&layout, &accounts);
         let info = |entry: &ShardEntry| {
             let placed = catalogue
                 .placements
@@ -123,7 +123,7 @@ impl Service {
         to: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {from} to {to}");
-        self.administer(
+        self.apply_admin_change(
             context,
             Act::MoveShard,
             subject,
@@ -139,7 +139,7 @@ impl Service {
         is_paused: bool,
     ) -> Result<(), CommandError> {
         let subject = if is_paused { "pause" } else { "resume" }.into();
-        self.administer(
+        self.apply_admin_change(
             context,
             Act::ChangeBalancing,
             subject,
@@ -156,7 +156,7 @@ impl Service {
             return Err(Refusal::Invalid { field, problem }.into());
         }
         let change = self.0.directory.set_voters(count);
-        self.administer(
+        self.apply_admin_change(
             context,
             Act::ChangeBalancing,
             format!("{count} voters"),
@@ -180,7 +180,7 @@ impl Service {
                 .await
                 .map(drop)
         };
-        self.administer(context, Act::ChangeBalancing, subject, change)
+        self.apply_admin_change(context, Act::ChangeBalancing, subject, change)
             .await
     }
 
@@ -192,7 +192,7 @@ impl Service {
         name: &str,
     ) -> Result<(), CommandError> {
         let subject = format!("{id}: {name}");
-        self.administer(
+        self.apply_admin_change(
             context,
             Act::RefoundShard,
             subject,
@@ -201,7 +201,7 @@ impl Service {
         .await
     }
 
-    async fn administer(
+    async fn apply_admin_change(
         &self,
         context: &Context,
         act: Act,
@@ -216,8 +216,9 @@ impl Service {
     }
 }
 
-/// Describes shard 0 like a data shard, with a change of roles as its move.
-fn first_entry(layout: &Layout, accounts: &[NodeStatus]) -> ShardEntry {
+/// Describes shard 0 like a data shard. A pending promotion or demotion of a member appears as its
+/// move.
+fn shard_zero_entry(layout: &Layout, accounts: &[NodeStatus]) -> ShardEntry {
     let nodes = Vec::from_iter(hosts(layout, FIRST).map(|node| node.name.clone()));
     let is_learner = |node: &NodeEntry| accounts.iter().any(|it| it.id == node.id && !it.voter);
     let to = layout.nodes.iter().find(|node| match node.is_data_node {

@@ -12,7 +12,7 @@ use crate::access::Need;
 use crate::error::{CommandError, QueryError};
 use crate::partitions::CONCURRENCY_MAX;
 use crate::shards::{FIRST, ShardId};
-use crate::{Context, Service, bounded};
+use crate::{Context, Service, checked_count};
 
 /// The maximum number of attempts when the namespace is changed concurrently.
 const ATTEMPTS_MAX: u32 = 8;
@@ -100,7 +100,7 @@ impl Service {
     ) -> Result<ShardId, CommandError> {
         reject_partition_name(&name)?;
         let quotas = quotas.merged_with(Quotas::default());
-        match bounded("partitions", partitions, 0, 1)? {
+        match checked_count("partitions", partitions, 0, 1)? {
             0 => self
                 .propose(
                     context,
@@ -128,7 +128,7 @@ impl Service {
         revision: u64,
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
-        let result = self.put(context, name, Some(quotas), revision).await;
+        let result = self.put_namespace(context, name, Some(quotas), revision).await;
         // A revision conflict may come from an earlier attempt that stopped before it updated the
         // other partitions. In that case, finish the update.
         let is_conflict = matches!(
@@ -187,7 +187,7 @@ impl Service {
             all.iter().try_for_each(Listed::check_empty)?;
             self.put_partitions(context, name, None).await?;
         }
-        self.put(context, name, None, 0).await.map(drop)
+        self.put_namespace(context, name, None, 0).await.map(drop)
     }
 
     /// Changes or deletes the hidden namespaces of the partitions after the first.
@@ -204,12 +204,13 @@ impl Service {
             .map(|partition| bind(name, partition))
             .collect();
         for some in hidden.chunks(CONCURRENCY_MAX) {
-            try_join_all(some.iter().map(|name| self.put(context, name, quotas, 0))).await?;
+            try_join_all(some.iter().map(|name| self.put_namespace(context, name, quotas, 0)))
+                .await?;
         }
         Ok(())
     }
 
-    async fn put(
+    async fn put_namespace(
         &self,
         context: &Context,
         name: &str,
@@ -302,7 +303,7 @@ impl Service {
         after: &str,
         limit: u32,
     ) -> Result<(Vec<Listed>, bool), QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)? as usize;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)? as usize;
         let (stored, more) = self.stored_namespaces(context, after, limit, false).await?;
         let catalogue = self.0.directory.catalogue_with(self.shard(context)?);
         let is_wanted = |it: &&Placement| {

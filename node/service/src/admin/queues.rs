@@ -18,7 +18,7 @@ use crate::access::{Need, Subject};
 use crate::error::{CommandError, QueryError};
 use crate::shards::Shard;
 use crate::shards::proposal::UNSTAMPED_MS_MAX;
-use crate::{Context, Service, bounded, or_default};
+use crate::{Context, Service, checked_count, or_default};
 
 const PEEK_DEFAULT: u32 = 20;
 
@@ -105,7 +105,7 @@ impl Service {
         after: &str,
         limit: u32,
     ) -> Result<((Vec<QueueInfo>, bool), u64), QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         if context.permit(Need::Something).is_err() {
             // A caller without access gets the same answer whether or not the namespace exists.
             return self
@@ -173,7 +173,7 @@ impl Service {
         };
         let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], lookup).await?;
         sources.retain(|source| context.permit(Need::Any(source)).is_ok());
-        let warnings = warnings.iter().map(|warning| describe(name, warning));
+        let warnings = warnings.iter().map(|warning| describe_warning(name, warning));
         Ok((
             warnings
                 .chain(self.transit_warnings(context, name)?)
@@ -260,7 +260,7 @@ impl Service {
         context: &Context,
         peek: Peek,
     ) -> Result<((Vec<Peeked>, u64), u64), QueryError> {
-        let count = bounded("count", peek.count, PEEK_DEFAULT, PAGE_MAX)?;
+        let count = checked_count("count", peek.count, PEEK_DEFAULT, PAGE_MAX)?;
         let subscription = or_default(peek.subscription);
         let namespace = context.namespace();
         let queue = &peek.queue;
@@ -329,7 +329,7 @@ impl Service {
         after: &str,
         limit: u32,
     ) -> Result<((Vec<ProducerInfo>, bool), u64), QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let need = Need::To(Permission::Manage, Subject::Some);
         self.query(context, [need], |state| {
             read::producers(state, context.namespace(), after, limit)
@@ -338,7 +338,7 @@ impl Service {
     }
 }
 
-fn describe(queue: &str, warning: &Warning) -> String {
+fn describe_warning(queue: &str, warning: &Warning) -> String {
     const STOPPED: &str = "the user who set it was deleted or lacks a permission; grant it again, or remove \
                            it and set it again";
     match warning {

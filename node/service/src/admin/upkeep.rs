@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const FAILED_PAUSE: Duration = Duration::from_secs(600);
 
 impl Service {
-    /// Asks the named member to start the work, or to report its progress.
+    /// Asks the named member to start a compaction or scrub, or to report its progress.
     ///
     /// # Errors
     /// See [`LeadError`]. Any member can forward the request.

@@ -41,7 +41,11 @@ impl Budget {
     }
 
     /// Reserves a place in the admission queue; fails if the queue is full.
-    fn wait(&self, owner: &Arc<str>, bytes: usize) -> Result<quorate_budget::Permit, Overload> {
+    fn reserve_waiting(
+        &self,
+        owner: &Arc<str>,
+        bytes: usize,
+    ) -> Result<quorate_budget::Permit, Overload> {
         self.waiting
             .share(Arc::clone(owner))
             .try_acquire(charged_bytes(bytes))
@@ -99,7 +103,7 @@ impl Admission {
     /// The admission queue is full.
     pub async fn room(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
         let owner = owner.into();
-        let _waits = self.messages.wait(&owner, bytes)?;
+        let _waits = self.messages.reserve_waiting(&owner, bytes)?;
         // Acquire the large-request permit first, so that a waiting large request holds no budget
         // that a small one needs.
         let long = match u32::try_from(bytes.min(LARGE_IN_FLIGHT_BYTES_MAX)) {
@@ -117,7 +121,7 @@ impl Admission {
     /// As [`Self::room`].
     pub async fn command_permit(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
         let owner = owner.into();
-        let _waits = self.commands.wait(&owner, bytes)?;
+        let _waits = self.commands.reserve_waiting(&owner, bytes)?;
         Ok(Some(self.commands.take(owner, bytes).await))
     }
 

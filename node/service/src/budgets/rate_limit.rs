@@ -20,8 +20,8 @@ const DEBT_MAX: Duration = Duration::from_secs(3600);
 /// The lower debt limit for a request whose cost, as time at the allowed rate, exceeds the longest
 /// pause.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
-/// For each interval of this length in the debt, a borrower's pause grows by the cost of its
-/// request.
+/// A borrower's pause grows by the cost of its request for each multiple of this duration that the
+/// debt has reached.
 const PRICE_STEP: Duration = Duration::from_secs(10);
 /// Above this many entries, idle ones are evicted.
 const ENTRIES_MAX: usize = 1024;
@@ -88,9 +88,9 @@ impl Usage {
         if from > now {
             return Err(from - now);
         }
-        self.until = paid_at(self.until, self.cost(amount), now);
+        self.until = paid_off_at(self.until, self.cost(amount), now);
         if is_shared {
-            self.share_until = paid_at(self.share_until, 2 * self.cost(amount), now);
+            self.share_until = paid_off_at(self.share_until, 2 * self.cost(amount), now);
             self.borrowed_until = self.until;
         }
         Ok(())
@@ -115,12 +115,12 @@ impl Usage {
         {
             return Err(debt);
         }
-        self.until = paid_at(self.until, cost, now);
+        self.until = paid_off_at(self.until, cost, now);
         self.borrowed_until = self.until;
         // A borrower pauses for the cost of its own request times `price`. The price rises with the
         // debt, until all borrowers together stay within the rate.
         let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
-        let cheap_until = paid_at(self.cheap_until, 2 * cost, now);
+        let cheap_until = paid_off_at(self.cheap_until, 2 * cost, now);
         if cheap_until <= now {
             self.cheap_until = cheap_until;
             price = 1;
@@ -132,7 +132,7 @@ impl Usage {
     }
 }
 
-fn paid_at(before: Instant, cost: Duration, now: Instant) -> Instant {
+fn paid_off_at(before: Instant, cost: Duration, now: Instant) -> Instant {
     before.max(now.checked_sub(BURST).unwrap_or(now)) + cost
 }
 
@@ -142,10 +142,10 @@ fn take(
     amount: u64,
     per_second: impl FnOnce() -> Option<u64>,
 ) -> Result<(), Duration> {
-    update(all, key, per_second, |usage, now| usage.take(amount, now))
+    update_usage(all, key, per_second, |usage, now| usage.take(amount, now))
 }
 
-fn update<T>(
+fn update_usage<T>(
     all: &Mutex<BTreeMap<String, Usage>>,
     key: &str,
     per_second: impl FnOnce() -> Option<u64>,
@@ -213,7 +213,7 @@ impl RateLimiter {
         quota: impl FnOnce() -> Option<u64>,
         pause_max: Duration,
     ) -> Result<Duration, Duration> {
-        update(&self.namespaces, namespace, quota, |usage, now| {
+        update_usage(&self.namespaces, namespace, quota, |usage, now| {
             usage.borrow(messages, now, pause_max)
         })
     }

@@ -109,7 +109,7 @@ impl SendBudget {
         {
             Some(permit) => Ok(Permit::new(permit, bytes)),
             None => {
-                self.disconnect_idle();
+                self.disconnect_stalled();
                 Err(Overload::Untaken)
             }
         }
@@ -126,7 +126,7 @@ impl SendBudget {
                     *self.0.starved.lock() = None;
                     return Permit::new(permit, bytes);
                 }
-                () = tokio::time::sleep(STALL_CHECK_INTERVAL) => self.disconnect_idle(),
+                () = tokio::time::sleep(STALL_CHECK_INTERVAL) => self.disconnect_stalled(),
             }
             let since = self.starved_since().unwrap_or_else(Instant::now);
             *self.0.starved.lock() = Some(since..Instant::now());
@@ -158,7 +158,7 @@ impl SendBudget {
     ///
     /// # Errors
     /// Any error from `make`.
-    pub(crate) async fn make<T, E>(
+    pub(crate) async fn build_response<T, E>(
         &self,
         owner: &str,
         mut make: impl FnMut() -> Result<(T, usize), E>,
@@ -212,7 +212,7 @@ impl SendBudget {
 
     /// Disconnects stalled clients. The check scans all calls, so it runs at most once per
     /// interval, however many responses are waiting.
-    fn disconnect_idle(&self) {
+    fn disconnect_stalled(&self) {
         let now_ms = self.now_ms();
         let checked_ms = self.0.checked_ms.load(Ordering::Relaxed);
         if checked_ms != 0
@@ -372,7 +372,7 @@ mod tests {
                 .map(|item| item.strong_count())
                 .collect::<Vec<_>>()
         };
-        let mut second = std::pin::pin!(send_budget.make("shop", make));
+        let mut second = std::pin::pin!(send_budget.build_response("shop", make));
         assert!(waits(second.as_mut()).await);
         assert!(ready.next().await.is_some());
         assert!(

@@ -26,10 +26,10 @@ impl Service {
             .check_space(&self.me()?.name, log.room().tighter(state.room()))?)
     }
 
-    /// Creates the reason set for these ranges. Failure reasons can take kilobytes per message, so
-    /// they are kept only if there is disk space. Most settles have no reasons, and skip the disk
-    /// space check.
-    pub(crate) fn reasons<'a>(
+    /// Creates the set of failure reasons for these settle ranges. Failure reasons can take
+    /// kilobytes per message, so they are kept only if there is disk space. Most settles have no
+    /// reasons, and skip the disk space check.
+    pub(crate) fn reason_set<'a>(
         &self,
         shard: &Shard,
         mut ranges: impl Iterator<Item = &'a Range>,

@@ -105,8 +105,8 @@ impl MemberPoller {
         }
     }
 
-    /// Records in the replica's directory what is to follow its removal. An error means that the
-    /// report cannot be trusted yet.
+    /// Handles a report that this member was removed, marking the replica's directory if it was
+    /// demoted or left out of a recovery. An error means that the report cannot be trusted yet.
     async fn accept_removal(
         &self,
         parts: &Parts,

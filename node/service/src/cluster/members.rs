@@ -69,7 +69,7 @@ pub enum RemoveError {
         "removing {name} would lose quorum: only {answering} of the {rest} other voters can be reached"
     )]
     QuorumAtRisk {
-        /// The member.
+        /// The member's name.
         name: String,
         /// How many voters would be left.
         rest: usize,
@@ -90,11 +90,11 @@ pub enum RaiseError {
     /// A member's release cannot read the version.
     #[error("{name} (id {id}) supports {versions}, not version {to}")]
     NotRead {
-        /// The member.
+        /// The member's name.
         name: String,
-        /// The member.
+        /// The member's id.
         id: u64,
-        /// The versions that it supports.
+        /// The format versions that the member supports.
         versions: Versions,
         /// The requested version.
         to: u32,
@@ -102,9 +102,9 @@ pub enum RaiseError {
     /// A member did not report its supported versions.
     #[error("failed to get the supported versions of {name} (id {id}): {problem}")]
     Silent {
-        /// The member.
+        /// The member's name.
         name: String,
-        /// The member.
+        /// The member's id.
         id: u64,
         /// The cause.
         problem: String,

@@ -32,7 +32,7 @@ struct Round {
 impl Rounds {
     /// Returns the first learner that has caught up, so an unreachable one does not block the
     /// others. `last` is the last log index, and `matched` gives a learner's match index.
-    fn caught_up(
+    fn find_caught_up(
         &mut self,
         now: Instant,
         new: &[u64],
@@ -117,7 +117,7 @@ impl Rounds {
         let now = Instant::now();
         let last = replica.last_index();
         if membership.committed
-            && let Some(id) = self.caught_up(now, &new, last, |id| replica.matched(id))
+            && let Some(id) = self.find_caught_up(now, &new, last, |id| replica.matched(id))
         {
             let moving = wanted.map(|wanted| wanted.surplus(&membership, true));
             let outgoing =
@@ -176,7 +176,7 @@ mod tests {
         let mut rounds = Rounds::default();
         let start = Instant::now();
         let mut look = |at: Duration, last, fifth| {
-            rounds.caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))
+            rounds.find_caught_up(start + at, &[4, 5], last, |id| (id == 5).then_some(fifth))
         };
         assert_eq!(look(Duration::ZERO, 100, 10), None);
         assert_eq!(look(ROUND_MAX * 2, 200, 100), None, "it took too long");

@@ -1,5 +1,5 @@
-//! Turns members of shard 0 into data nodes, once the planner has marked them. A marked data node
-//! asks to join by itself.
+//! Turns members of shard 0 into data nodes, once the planner has marked them. A data node that is
+//! marked for promotion sends its own join request.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ impl Demotions {
         }
     }
 
-    /// A marked voter that is not needed if there are this many.
+    /// A voter that is marked for demotion, if shard 0 can spare one out of `voters`.
     pub(super) fn surplus(&self, voters: usize) -> Option<u64> {
         self.voters.last().copied().filter(|_| voters > self.wanted)
     }

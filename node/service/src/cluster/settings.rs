@@ -50,8 +50,8 @@ impl Sharding {
         })
     }
 
-    /// The number of voters to keep in a cluster that has stored this one. A larger `voters_max`
-    /// raises it.
+    /// The target number of voters in shard 0: the `stored` target, or `voters_max` if that is
+    /// larger; 0 if no target is stored.
     pub fn voters(&self, stored: u32) -> u32 {
         let given = u32::try_from(self.voters_max).unwrap_or(u32::MAX);
         if stored == 0 { 0 } else { stored.max(given) }

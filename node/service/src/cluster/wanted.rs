@@ -50,7 +50,7 @@ impl Wanted {
             .entry
             .nodes
             .iter()
-            .filter(|name| votes(membership, name));
+            .filter(|name| is_voter_named(membership, name));
         is_settled && membership.members.len() == voting.count() && self.all_vote(membership)
     }
 
@@ -78,11 +78,11 @@ impl Wanted {
         self.entry
             .nodes
             .iter()
-            .all(|name| votes(membership, name) || is_lost(name))
+            .all(|name| is_voter_named(membership, name) || is_lost(name))
     }
 }
 
-fn votes(membership: &Membership, name: &str) -> bool {
+fn is_voter_named(membership: &Membership, name: &str) -> bool {
     membership
         .named(name)
         .any(|member| membership.is_voter(member.id))

@@ -241,7 +241,7 @@ impl Describe for CommandError {
             Self::NoSpace(why) => why.describe(),
             Self::Catalogue(e) => e.describe(),
             Self::Overload(which) => which.describe(),
-            Self::Unknown => unknown(),
+            Self::Unknown => unknown_outcome(),
             Self::InTransit(why) => describe_shards::in_transit(why),
             Self::Internal(what) => Description::new(Reason::Internal, what.clone()),
         }
@@ -284,7 +284,7 @@ impl Describe for RemoveMemberError {
             Self::Denied(denied) => denied.describe(),
             Self::Unavailable(why) => why.describe(),
             Self::Busy(why) => busy(why),
-            Self::Unknown => unknown(),
+            Self::Unknown => unknown_outcome(),
         }
     }
 }
@@ -296,7 +296,7 @@ impl Describe for RaiseVersionError {
             Self::Denied(denied) => denied.describe(),
             Self::Unavailable(why) => why.describe(),
             Self::Busy(why) => busy(why),
-            Self::Unknown => unknown(),
+            Self::Unknown => unknown_outcome(),
         }
     }
 }
@@ -362,7 +362,7 @@ impl Describe for RaiseError {
     }
 }
 
-fn unknown() -> Description {
+fn unknown_outcome() -> Description {
     let message =
         "the outcome is unknown: this node lost leadership or quorum after accepting the write";
     Description::new(Reason::Unknown, message)

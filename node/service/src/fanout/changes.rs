@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{AskError, Question, TIMEOUT, collect, concurrently};
 
 impl<E: AskError> Question<(), (), E> {
-    /// Makes a change that every partition must make, such as a purge.
+    /// Applies a change in every partition, such as a purge.
     ///
     /// # Errors
     /// See [`merge::changed_all`].
@@ -47,7 +47,7 @@ where
         let deadline = Instant::now() + TIMEOUT;
         let mut sent = concurrently(partitions.into_iter(), move |partition| {
             let group = groups.remove(&partition).unwrap_or_default();
-            question.ask_by(partition, group, deadline)
+            question.ask_with_deadline(partition, group, deadline)
         });
         let mut answers = BTreeMap::new();
         while let Some((partition, answer)) = sent.next().await {

@@ -4,7 +4,7 @@ use futures::StreamExt as _;
 
 use super::{AskError, IfUnavailable, Question};
 
-/// The limit for all partitions together.
+/// The maximum number of obstacles reported for all partitions together.
 const OBSTACLES_MAX: usize = 1000;
 
 /// The kinds of obstacles that are merged in a special way.
@@ -22,12 +22,12 @@ pub enum Kind {
     Other,
 }
 
-/// An obstacle of a partitioned queue.
+/// A reason why a subscription of a partitioned queue is not delivering.
 #[derive(Debug, PartialEq)]
 pub struct Finding<T> {
-    /// `None` if it concerns the whole queue.
+    /// The affected partition; `None` if the obstacle concerns the whole queue.
     pub partition: Option<u32>,
-    /// `None` if the partition did not answer.
+    /// The obstacle; `None` if the partition did not answer.
     pub obstacle: Option<T>,
 }
 
@@ -44,7 +44,7 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
         let mut answers = self.ask_each(0..partitions, ());
         let mut merger = Merger::new(partitions, kind_of);
         while let Some((partition, answer)) = answers.next().await {
-            merger.add(partition, IfUnavailable::Skip.accept(answer)?);
+            merger.add(partition, IfUnavailable::Skip.skip_or_fail(answer)?);
         }
         Ok(merger.finish())
     }
@@ -95,7 +95,7 @@ impl<T> Merger<T> {
         let is_complete = self.answered == self.partitions;
         let is_in_transit = all.iter().any(|one| kind_of(one) == Kind::InTransit);
         for (kind, count) in self.common {
-            // A consumer may be attached to only the partition that did not answer.
+            // The partition that did not answer may be the only one with a consumer.
             let is_common = count == self.answered
                 && (kind == Kind::Paused || is_complete)
                 && (kind != Kind::Empty || !is_in_transit);

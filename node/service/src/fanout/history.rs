@@ -38,7 +38,7 @@ impl<E: AskError> Question<(), Vec<Point>, E> {
         };
         let mut answers = self.ask_each(1..partitions, ());
         while let Some((_, answer)) = answers.next().await {
-            let others = IfUnavailable::Skip.accept(answer)?.unwrap_or_default();
+            let others = IfUnavailable::Skip.skip_or_fail(answer)?.unwrap_or_default();
             for point in &mut points {
                 add_nearest(point, &others, distance_max_ms);
             }
@@ -47,7 +47,8 @@ impl<E: AskError> Question<(), Vec<Point>, E> {
     }
 }
 
-/// Adds the nearest point in time, since each shard's leader samples on its own schedule.
+/// Adds to `point` the values of the point in `others` that is nearest in time, since each shard's
+/// leader samples on its own schedule.
 fn add_nearest(point: &mut Point, others: &[Point], distance_max_ms: u64) {
     let distance = |other: &&Point| other.time_ms.abs_diff(point.time_ms);
     let later = others.partition_point(|other| other.time_ms < point.time_ms);

@@ -1,4 +1,4 @@
-//! Lists what all partitions have, and finds a message in any of them.
+//! Concatenates the listings of all partitions, and finds a message in any of them.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
     }
 }
 
-/// The input is how long to wait, in milliseconds.
+/// Status lookups. The question's input is how long to wait, in milliseconds.
 impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
     /// The status of the latest message with an id, whose key may have placed it in any partition.
     ///
@@ -41,7 +41,7 @@ impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
         let ask = |wait_ms: u64| async move {
             let partition = self.partition_of_id(partitions, published_at_ms).await?;
             let timeout = Duration::from_millis(wait_ms).saturating_add(TIMEOUT);
-            self.ask_by(partition, wait_ms, Instant::now() + timeout)
+            self.ask_with_deadline(partition, wait_ms, Instant::now() + timeout)
                 .await
         };
         match ask(wait_ms).await {

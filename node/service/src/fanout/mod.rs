@@ -1,4 +1,4 @@
-//! Puts a request to the leaders of several partitions, and merges their answers.
+//! Sends a request to the leaders of several partitions, and merges their answers.
 //!
 //! A protocol describes the request as a [`Question`]: how this node answers it, and how it is sent
 //! to another node. The protocol supplies the wire format because nodes of older releases
@@ -45,9 +45,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 /// Whether a question changes anything, which determines what a timeout means.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Effect {
-    /// It only reads.
+    /// The question only reads.
     Read,
-    /// It may have taken effect although it timed out.
+    /// The question changes state, and may have taken effect even if it timed out.
     Change,
 }
 
@@ -55,7 +55,7 @@ pub enum Effect {
 pub enum ForwardError<E> {
     /// Nothing was sent, so this node answers: it either leads now, or reports that it does not.
     Unsent,
-    /// The leader refused the question, or it was lost.
+    /// The leader refused the question, or the question or its answer was lost.
     Failed(E),
 }
 
@@ -67,9 +67,9 @@ impl<E> From<E> for ForwardError<E> {
 
 /// A question's deadline has passed.
 pub enum Late {
-    /// It was not asked.
+    /// The question was never sent.
     Unasked,
-    /// It was asked.
+    /// The question was sent, but no answer arrived in time.
     Unanswered(Effect),
 }
 
@@ -111,7 +111,7 @@ pub trait AskError:
 /// What to do about a partition that is temporarily unavailable.
 #[derive(Clone, Copy, PartialEq)]
 pub enum IfUnavailable {
-    /// Leave it out of the result.
+    /// Leave the partition out of the result.
     Skip,
     /// Fail the request.
     Fail,
@@ -119,7 +119,7 @@ pub enum IfUnavailable {
 
 impl IfUnavailable {
     /// Maps the error of a partition that is skipped to `None`.
-    fn accept<T, E: AskError>(self, answer: Result<T, E>) -> Result<Option<T>, E> {
+    fn skip_or_fail<T, E: AskError>(self, answer: Result<T, E>) -> Result<Option<T>, E> {
         match answer {
             Err(error) if self == Self::Skip && error.is_temporary() => Ok(None),
             answer => answer.map(Some),
@@ -134,7 +134,7 @@ type Forward<I, T, E> =
 /// A request with the input `I` and the answer `T`, which any leader can be asked.
 pub struct Question<I, T, E> {
     service: Service,
-    /// Without a partition.
+    /// The namespace's name, without a partition suffix.
     namespace: Arc<str>,
     effect: Effect,
     answer: Arc<Answer<I, T, E>>,
@@ -216,18 +216,18 @@ where
         let question = self.clone();
         Box::pin(async move {
             let Some(deadline) = deadline else {
-                return question.ask_until_led(target, input).await;
+                return question.ask_with_retries(target, input).await;
             };
             if Instant::now() >= deadline {
                 return Err(Late::Unasked.into());
             }
             let late = Late::Unanswered(question.effect);
-            let answer = timeout_at(deadline, question.ask_until_led(target, input)).await;
+            let answer = timeout_at(deadline, question.ask_with_retries(target, input)).await;
             answer.unwrap_or_else(|_| Err(late.into()))
         })
     }
 
-    async fn ask_until_led(self, target: Target, input: I) -> Result<T, E> {
+    async fn ask_with_retries(self, target: Target, input: I) -> Result<T, E> {
         let retry_until = Instant::now() + LEADER_WAIT;
         loop {
             let shard = self.service.shard_for(&target);
@@ -276,10 +276,10 @@ where
 impl<I: Clone + Send + 'static, T: Send + 'static, E: AskError> Question<I, T, E> {
     /// Asks one partition.
     pub fn ask(&self, partition: u32, input: I) -> BoxFuture<'static, Result<T, E>> {
-        self.ask_by(partition, input, Instant::now() + TIMEOUT)
+        self.ask_with_deadline(partition, input, Instant::now() + TIMEOUT)
     }
 
-    fn ask_by(
+    fn ask_with_deadline(
         &self,
         partition: u32,
         input: I,
@@ -293,10 +293,10 @@ impl<I: Clone + Send + 'static, T: Send + 'static, E: AskError> Question<I, T, E
 
     /// Asks each partition, and yields the answers in order.
     fn ask_each(&self, partitions: Range<u32>, input: I) -> Answers<T, E> {
-        self.ask_each_by(partitions, input, Instant::now() + TIMEOUT)
+        self.ask_each_until(partitions, input, Instant::now() + TIMEOUT)
     }
 
-    fn ask_each_by(
+    fn ask_each_until(
         &self,
         mut partitions: Range<u32>,
         input: I,
@@ -307,7 +307,7 @@ impl<I: Clone + Send + 'static, T: Send + 'static, E: AskError> Question<I, T, E
         }
         let question = self.clone();
         concurrently(partitions, move |partition| {
-            question.ask_by(partition, input.clone(), deadline)
+            question.ask_with_deadline(partition, input.clone(), deadline)
         })
     }
 }

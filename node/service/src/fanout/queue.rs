@@ -11,13 +11,13 @@ use crate::error::reason::Reason;
 pub struct QueuePart {
     /// Each subscription's name and statistics.
     pub subscriptions: Vec<(String, Stats)>,
-    /// Problems with its routes, forward rules and messages in transit.
+    /// Problems with the queue's routes, forward rules and messages in transit.
     pub warnings: Vec<String>,
 }
 
 /// A queue over all of its partitions.
 pub struct QueueSum {
-    /// In the order of partition 0.
+    /// The sum for each subscription, in the order in which partition 0 lists them.
     pub subscriptions: Vec<SubscriptionSum>,
     /// The partitions' warnings, without repeats.
     pub warnings: Vec<String>,
@@ -28,7 +28,7 @@ pub struct SubscriptionSum {
     name: String,
     /// The sum over the partitions that answered.
     pub total: Stats,
-    /// By partition; `None` for one that did not answer.
+    /// The statistics of each partition; `None` for one that did not answer.
     pub parts: Vec<Option<Stats>>,
 }
 
@@ -45,9 +45,9 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
         to_part: fn(&T) -> QueuePart,
     ) -> Result<(T, QueueSum), E> {
         let deadline = Instant::now() + TIMEOUT;
-        let first = self.ask_by(0, (), deadline).await?;
+        let first = self.ask_with_deadline(0, (), deadline).await?;
         let mut sum = QueueSum::new(to_part(&first));
-        let mut answers = self.ask_each_by(1..partitions, (), deadline);
+        let mut answers = self.ask_each_until(1..partitions, (), deadline);
         while let Some((partition, answer)) = answers.next().await {
             let part = match answer {
                 Err(error) if error.reason() == Reason::UnknownQueue => {
@@ -57,7 +57,7 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
                     ));
                     None
                 }
-                answer => if_unavailable.accept(answer)?,
+                answer => if_unavailable.skip_or_fail(answer)?,
             };
             sum.add(part.as_ref().map(to_part));
         }

@@ -62,8 +62,8 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    /// It is hashed, because a caller that alternates between queues would otherwise always start
-    /// at the same partition.
+    /// Picks the partition at which a poll starts. The counter is hashed, because a caller that
+    /// alternates between queues would otherwise always start at the same partition.
     fn first_partition(&self, partitions: u32) -> u32 {
         let count = self.count.fetch_add(1, Ordering::Relaxed);
         of_key(&count.to_le_bytes(), partitions)
@@ -80,7 +80,8 @@ impl Polls {
     }
 }
 
-/// A partition receives without waiting, and answers `None` if it has no messages.
+/// For this question, each partition receives without waiting, and answers `None` if it has no
+/// messages.
 impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
     /// Waits up to `wait` for messages in any partition.
     ///
@@ -146,7 +147,11 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
         let start = move |step| {
             let partition = (first + step) % partitions;
             let now = Instant::now();
-            let task = tokio::spawn(probe.ask_by(partition, Probe::default(), now + PROBE_TIMEOUT));
+            let task = tokio::spawn(probe.ask_with_deadline(
+                partition,
+                Probe::default(),
+                now + PROBE_TIMEOUT,
+            ));
             std::future::ready((partition, now + SLOW_PROBE_AFTER, task))
         };
         let mut probes = stream::iter(0..partitions)
@@ -163,7 +168,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
                 return Ok(Some(messages));
             }
         }
-        // If there is time to watch afterwards, the slow partitions are covered then.
+        // Wait for the slow partitions only if no time remains for the long poll, which would
+        // otherwise cover them.
         if Instant::now() + SLOW_PROBE_AFTER >= self.deadline {
             let mut slow: stream::FuturesUnordered<_> = slow.into_iter().collect();
             while let Some((partition, probed)) = slow.next().await {
@@ -187,7 +193,7 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
                 let left = deadline.saturating_duration_since(Instant::now());
                 let wait_ms = left.as_millis() as u64;
                 let probe = Probe { wait_ms, tried };
-                let probed = question.ask_by(partition, probe, deadline + TIMEOUT);
+                let probed = question.ask_with_deadline(partition, probe, deadline + TIMEOUT);
                 (partition, probed.await)
             }
         };
@@ -233,7 +239,7 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
             Err(error) if error.reason() == Reason::Overloaded => return Err(error),
             // Partition 0 gets a new queue or subscription before the others do.
             Err(error) if partition > 0 && is_missing(&error) => None,
-            taken => IfUnavailable::Skip.accept(taken)?,
+            taken => IfUnavailable::Skip.skip_or_fail(taken)?,
         };
         match taken {
             None => self.unavailable.insert(partition),

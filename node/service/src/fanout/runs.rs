@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use super::{AskError, CONCURRENCY, IfUnavailable, Question, TIMEOUT};
 use crate::error::reason::Reason;
 
-/// How long the partition of a run's id is asked alone, before the others are too.
+/// How long a lookup waits for the run's likely partition before it also asks the others.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 /// The number of runs in each state.
@@ -29,11 +29,12 @@ impl<E: AskError> Question<(), (), E> {
         if let Ok(Ok(())) = timeout(HEAD_START, self.ask(likely, ())).await {
             return Ok(likely);
         }
-        // The answers are not taken in order, so that a partition that is down hides no other.
+        // Take the answers as they arrive, so that a partition that is down does not delay the
+        // others.
         let deadline = Instant::now() + TIMEOUT;
         let question = self.clone();
         let ask = move |partition| {
-            let answer = question.ask_by(partition, (), deadline);
+            let answer = question.ask_with_deadline(partition, (), deadline);
             async move { answer.await.map(|()| partition) }
         };
         let mut answers = stream::iter(0..partitions)
@@ -56,9 +57,9 @@ impl<T: Send + 'static, E: AskError> Question<(), T, E> {
     /// Asks one partition, which may take `wait` longer than usual.
     ///
     /// # Errors
-    /// The partition's.
+    /// The partition's error.
     pub async fn ask_waiting(&self, partition: u32, wait: Duration) -> Result<T, E> {
-        self.ask_by(partition, (), Instant::now() + TIMEOUT + wait)
+        self.ask_with_deadline(partition, (), Instant::now() + TIMEOUT + wait)
             .await
     }
 }
@@ -79,7 +80,7 @@ impl<R: Send + 'static, E: AskError> Question<(), (Page<R>, Counts), E> {
         let mut sums = Counts::default();
         let mut skipped = Vec::new();
         while let Some((partition, answer)) = answers.next().await {
-            let Some((page, counts)) = if_unavailable.accept(answer)? else {
+            let Some((page, counts)) = if_unavailable.skip_or_fail(answer)? else {
                 skipped.push(partition);
                 continue;
             };

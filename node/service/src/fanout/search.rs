@@ -16,7 +16,7 @@ const UNCHARGED_BYTES_MAX: usize = 64 * 1024;
 
 /// A page of a search in the context's partition, or else in partition 0.
 pub struct FirstPage {
-    /// By queue name.
+    /// The matches, sorted by queue name.
     pub found: Vec<Matches>,
     /// The last queue of the page, if there are more.
     pub next: Option<String>,

@@ -13,7 +13,7 @@ use super::{AskError, IfUnavailable, Question};
 use crate::error::QueryError;
 use crate::{Context, Service};
 
-/// A page ends with the queue that reaches this many subscriptions.
+/// A page ends after the queue that brings its total to this many subscriptions.
 const PAGE_SUBSCRIPTIONS: usize = 2000;
 
 /// A queue with the statistics of its subscriptions.
@@ -26,7 +26,7 @@ pub struct Summary {
     pub is_workflow: bool,
     /// Partitions that the statistics leave out.
     pub unavailable: Vec<u32>,
-    /// Sorted by name.
+    /// The queue's subscriptions, sorted by name.
     pub subs: Vec<Sub>,
 }
 
@@ -114,7 +114,7 @@ impl<E: AskError> Question<Names, Vec<Summary>, E> {
         let partitions = page.iter().map(|queue| queue.partitions).max();
         let mut answers = self.ask_each(1..partitions.unwrap_or(0), names);
         while let Some((partition, answer)) = answers.next().await {
-            let found = if_unavailable.accept(answer)?.unwrap_or_default();
+            let found = if_unavailable.skip_or_fail(answer)?.unwrap_or_default();
             for queue in page.iter_mut().filter(|queue| partition < queue.partitions) {
                 match found.binary_search_by(|it| it.name.cmp(&queue.name)) {
                     Ok(at) => found[at].subs.iter().for_each(|part| queue.add(part)),

@@ -68,7 +68,7 @@ pub struct Broker {
 /// An approximate snapshot of the brokers and shard leaders.
 #[derive(Default)]
 pub struct View {
-    /// By node id.
+    /// The brokers, sorted by node id.
     pub brokers: Vec<Broker>,
     /// The term and the node id of each shard's leader.
     leaders: BTreeMap<ShardId, (u64, u64)>,

@@ -270,7 +270,7 @@ impl Service {
     ) -> (T, Option<Permit>) {
         let Ok(made) = self
             .send_budget()
-            .make(owner, || Ok::<_, std::convert::Infallible>(make()))
+            .build_response(owner, || Ok::<_, std::convert::Infallible>(make()))
             .await;
         made
     }

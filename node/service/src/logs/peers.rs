@@ -56,7 +56,7 @@ pub struct OpenTransaction {
     pub age_ms: u64,
     /// The age at which it is aborted.
     pub timeout_ms: u64,
-    /// The topics that it blocks.
+    /// The topics that the open transaction blocks.
     pub topics: Vec<String>,
 }
 

@@ -124,7 +124,7 @@ impl Service {
         };
         if shard.replica.written_version() < OUTBOXES
             && (attach.priority != 0 || attach.discards)
-            && !self.is_active(context, OUTBOXES).await?
+            && !self.is_version_active(context, OUTBOXES).await?
         {
             attach.priority = 0;
             attach.discards = false;
@@ -261,10 +261,10 @@ impl<E> Session<E> {
                     self.service
                         .0
                         .tracer
-                        .settling(&self.context, queue, subscription, &ranges);
+                        .find_settling(&self.context, queue, subscription, &ranges);
                 let mut pending = Vec::new();
                 for part in split(ranges)? {
-                    let reasons = self.service.reasons(&self.shard, part.iter());
+                    let reasons = self.service.reason_set(&self.shard, part.iter());
                     let command = settle(consumer, part, reasons);
                     pending.push(
                         self.service
@@ -324,7 +324,7 @@ impl<E> Session<E> {
         })
         .await?;
         // Leases assigned from now on arrive as notifications; earlier ones are in the state.
-        let held = self.held(self.consumer)?;
+        let held = self.read_held(self.consumer)?;
         if !held.is_session {
             // The session ended before the stream opened, so no notification will come.
             return Err(ConsumeError::SessionEnded.into());
@@ -334,7 +334,7 @@ impl<E> Session<E> {
                 .await?;
         }
         if resumed && planted(Bug::TwoHolders) {
-            for lease in self.held(self.consumer - 1)?.leases {
+            for lease in self.read_held(self.consumer - 1)?.leases {
                 self.deliver(lease, settings.auto_ack, &RevokedLeases::default())
                     .await?;
             }
@@ -376,7 +376,7 @@ impl<E> Session<E> {
         }
     }
 
-    fn held(&self, consumer: u64) -> Result<Held, CommandError> {
+    fn read_held(&self, consumer: u64) -> Result<Held, CommandError> {
         Ok(read::held(&self.shard.state().read(), consumer)?)
     }
 
@@ -414,7 +414,7 @@ impl<E> Session<E> {
             let ((messages, looked_at), permit) = self
                 .service
                 .send_budget()
-                .make(self.context.owner(), part)
+                .build_response(self.context.owner(), part)
                 .await
                 .map_err(|e: StoreError| CommandError::from(e))?;
             let refused = if auto_ack {
@@ -467,7 +467,7 @@ impl<E> Session<E> {
                 self.service
                     .0
                     .tracer
-                    .delivered(&self.context, &self.source, !auto_ack, given);
+                    .report_delivered(&self.context, &self.source, !auto_ack, given);
                 self.send_with(permit, Event::Deliveries { deliveries, now_ms })
                     .await?;
             }
@@ -543,7 +543,7 @@ impl<E> Session<E> {
                 for part in pending {
                     settled.append(reply::<Settle>(&self.shard, part.answer().await)?);
                 }
-                self.service.0.tracer.settled(&self.context, traced, since);
+                self.service.0.tracer.report_settled(&self.context, traced, since);
                 revoked.add(&settled.revoked);
                 (
                     Event::Settled {

@@ -34,7 +34,7 @@ const NAMESPACE_KEYS_MAX: u64 = KV_KEYS_MAX / 10 * 9;
 /// Identifies a request across retries.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Idempotency {
-    /// Chosen by the client. Each user and namespace has its own keys.
+    /// The idempotency key, chosen by the client. Each user and namespace has its own keys.
     pub key: String,
     /// A hash of the request, which a repeat has to match.
     pub fingerprint: [u8; 32],
@@ -65,12 +65,12 @@ impl Service {
         transaction: Transaction,
         once: Option<&Idempotency>,
     ) -> Result<Transacted, CommandError> {
-        let holders = self.holders(context, &transaction.settle);
+        let holders = self.lease_holders(context, &transaction.settle);
         let done = match once {
             None => self.transact(context, transaction).await?,
             Some(once) => Box::pin(self.commit_keyed(context, transaction, once)).await?,
         };
-        self.end_finished(context, holders).await;
+        self.end_finished_sessions(context, holders).await;
         Ok(done)
     }
 
@@ -80,7 +80,7 @@ impl Service {
         transaction: Transaction,
         once: &Idempotency,
     ) -> Result<Transacted, CommandError> {
-        check(context, &transaction, once)?;
+        check_keyed(context, &transaction, once)?;
         let user = context.principal().caller().unwrap_or_default().user;
         let hash = Sha256::new()
             .chain_update(user.to_be_bytes())
@@ -143,7 +143,7 @@ impl Service {
                 producer, epoch, ..
             },
             seq,
-        ) = self.next_number(context, once.window_ms).await?;
+        ) = self.next_sequence(context, once.window_ms).await?;
         transaction.producer = producer;
         transaction.epoch = epoch;
         transaction.seq = seq;
@@ -172,7 +172,7 @@ impl Service {
 
     /// Returns the namespace's producer session and its next sequence number. Receipts are never
     /// acknowledged, so a session fills up; it is then left to expire, and a new one is opened.
-    async fn next_number(
+    async fn next_sequence(
         &self,
         context: &Context,
         ttl_ms: u64,
@@ -233,7 +233,7 @@ impl Service {
 
 /// Validates a keyed transaction and authorizes the caller's parts of it. The command itself skips
 /// the permission check, because it also writes the reserved idempotency record.
-fn check(
+fn check_keyed(
     context: &Context,
     transaction: &Transaction,
     once: &Idempotency,
@@ -252,7 +252,7 @@ fn check(
         .put
         .iter()
         .try_for_each(|put| check_key(&put.key))?;
-    Ok(context.permit_command(&transaction.outline(context.namespace()).into())?)
+    Ok(context.permit_command(&transaction.permission_outline(context.namespace()).into())?)
 }
 
 fn invalid(problem: &str) -> CommandError {

@@ -11,7 +11,7 @@ use super::transactions::Transaction;
 use crate::access::{Need, Subject};
 use crate::error::{CommandError, Overload, QueryError, Unavailable};
 use crate::schedules::permit_key;
-use crate::{Context, Service, bounded};
+use crate::{Context, Service, checked_count};
 
 /// Longest wait for a change, in milliseconds.
 pub const WAIT_MS_MAX: u64 = 60_000;
@@ -54,7 +54,7 @@ impl Service {
         after: &str,
         limit: u32,
     ) -> Result<((Vec<KvEntry>, bool), u64), QueryError> {
-        let limit = bounded("limit", limit, PAGE_MAX, PAGE_MAX)?;
+        let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
         self.visible_keys(context, needs, prefix, after, limit, |entry| {
             permit_key(context, entry).is_ok()

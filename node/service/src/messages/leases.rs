@@ -34,7 +34,7 @@ impl Service {
     ) -> Result<Vec<LeaseResult>, CommandError> {
         let need = Need::To(Permission::Consume, Subject::Queue(source.0));
         context.permit(need)?;
-        check(&leases)?;
+        check_leases(&leases)?;
         if leases.iter().any(|lease| lease.report.is_some()) {
             return self
                 .settle_singly(context, source.0, source.1, leases)
@@ -62,14 +62,14 @@ impl Service {
             Some(holders) => holders,
             None => self.query(context, [need], lookup).await?.0,
         };
-        let traced = self.0.tracer.settling(context, source.0, source.1, &leases);
+        let traced = self.0.tracer.find_settling(context, source.0, source.1, &leases);
         let mut by_holder: BTreeMap<u64, Vec<Range>> = BTreeMap::new();
         for (holder, lease) in holders.iter().zip(&leases) {
             holder.inspect(|holder| by_holder.entry(*holder).or_default().push(lease.clone()));
         }
         let mut pending = Vec::new();
         for (consumer, ranges) in by_holder {
-            let reasons = self.reasons(shard, ranges.iter());
+            let reasons = self.reason_set(shard, ranges.iter());
             pending.push((
                 consumer,
                 self.submit(context, settle(consumer, ranges, reasons))
@@ -83,8 +83,8 @@ impl Service {
                 settled => drop(answers.insert(consumer, settled?)),
             }
         }
-        self.0.tracer.settled(context, traced, since);
-        self.end_finished(context, answers.keys().copied()).await;
+        self.0.tracer.report_settled(context, traced, since);
+        self.end_finished_sessions(context, answers.keys().copied()).await;
         let result = |(holder, lease): (&Option<u64>, &Range)| {
             let settled = holder
                 .and_then(|holder| answers.get(&holder))
@@ -136,7 +136,7 @@ impl Service {
     }
 
     /// The consumers that hold a transaction's leases, as far as this node knows.
-    pub(crate) fn holders(
+    pub(crate) fn lease_holders(
         &self,
         context: &Context,
         leases: &[(String, String, Range)],
@@ -156,7 +156,7 @@ impl Service {
 
     /// Ends one-shot sessions that no longer hold leases. The session timer would end them a second
     /// later, but with order `total` the next receiver would have to wait until then.
-    pub(crate) async fn end_finished(
+    pub(crate) async fn end_finished_sessions(
         &self,
         context: &Context,
         consumers: impl IntoIterator<Item = u64>,
@@ -191,7 +191,7 @@ impl Service {
 
 /// Checks the number of leases, and rejects duplicates, because results are matched to leases by
 /// position.
-fn check(leases: &[Range]) -> Result<(), Refusal> {
+fn check_leases(leases: &[Range]) -> Result<(), Refusal> {
     at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();
     match leases

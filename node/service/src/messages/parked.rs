@@ -38,7 +38,7 @@ pub struct Groups {
     pub next: u64,
 }
 
-fn parked(search: Search) -> Search {
+fn only_parked(search: Search) -> Search {
     Search {
         states: vec![State::Parked],
         ..search
@@ -81,7 +81,7 @@ impl Service {
                 .max(peeked.failures.last().map_or(0, |it| it.time_ms));
             found.by_reason.len() < GROUPS_MAX
         };
-        let next = self.scan(context, &parked(search), PAGE_MAX, count).await?;
+        let next = self.scan(context, &only_parked(search), PAGE_MAX, count).await?;
         Ok(Groups { next, ..found })
     }
 
@@ -108,7 +108,7 @@ impl Service {
             found += u64::from(takes_keys || !peeked.with_key);
             true
         };
-        let next = self.scan(context, &parked(search), PAGE_MAX, count).await?;
+        let next = self.scan(context, &only_parked(search), PAGE_MAX, count).await?;
         Ok((found, next))
     }
 
@@ -123,7 +123,7 @@ impl Service {
         search: Search,
         action: Action,
     ) -> Result<(u64, u64), CommandError> {
-        let search = parked(search);
+        let search = only_parked(search);
         context.permit(Need::To(Permission::Redrive, Subject::Queue(&search.queue)))?;
         // Only adjacent positions share a range: a gap may hold a message that is parked after the
         // scan.

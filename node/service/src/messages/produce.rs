@@ -221,7 +221,7 @@ impl Session {
             .find_traced(&batch.queue, &batch.messages);
         let outcome = match self.sequence.refusal(first_seq) {
             Some(refusal) if !batch.close => BatchOutcome::Refused(refusal.into()),
-            _ => self.offer(batch).await,
+            _ => self.check_and_submit(batch).await,
         };
         QueuedBatch {
             first_seq,
@@ -232,7 +232,7 @@ impl Session {
         }
     }
 
-    async fn offer<E>(&mut self, batch: Batch) -> BatchOutcome<E> {
+    async fn check_and_submit<E>(&mut self, batch: Batch) -> BatchOutcome<E> {
         let first_seq = batch.first_seq;
         let count = batch.messages.len() as u64;
         self.service.enforce_rate_limit(&self.context, count).await;
@@ -256,7 +256,7 @@ impl Session {
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
-        let command = match self.op(batch).and_then(|op| check(&self.context, op)) {
+        let command = match self.build_command(batch).and_then(|op| check(&self.context, op)) {
             Ok(command) => command,
             Err(e) => return BatchOutcome::Refused(e),
         };
@@ -305,7 +305,7 @@ impl Session {
         Ok(self.shard.precheck(command).await?)
     }
 
-    fn op(&self, mut batch: Batch) -> Result<Op, CommandError> {
+    fn build_command(&self, mut batch: Batch) -> Result<Op, CommandError> {
         let producer = self.opened.producer;
         let epoch = self.opened.epoch;
         if batch.close && batch.messages.is_empty() {
@@ -448,7 +448,7 @@ async fn answer_in_order<E>(
             Ok(_) => service.0.meters.published(count, since.elapsed()),
             Err(e) => service.0.meters.refused(e.describe().reason),
         }
-        service.0.tracer.stored(
+        service.0.tracer.report_stored(
             context,
             traced,
             outcome.as_deref().unwrap_or_default(),

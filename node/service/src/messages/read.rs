@@ -91,7 +91,7 @@ impl Service {
         let send_budget = self.send_budget().clone();
         // Reserve budget before spawning the task: many tasks can be waiting to start, and each
         // would hold a page in memory.
-        let first = match send_budget.try_acquire(context.namespace(), bytes(&first)) {
+        let first = match send_budget.try_acquire(context.namespace(), page_bytes(&first)) {
             Ok(permit) => First::Read(first, permit),
             Err(_) => First::At(first.from),
         };
@@ -129,7 +129,7 @@ impl Reader {
     async fn run(mut self, first: First) -> Result<(), QueryError> {
         let (mut page, mut permit) = match first {
             First::Read(page, permit) => (page, Some(permit)),
-            First::At(from) => self.page(from).await?,
+            First::At(from) => self.next_page(from).await?,
         };
         loop {
             let Page {
@@ -152,7 +152,7 @@ impl Reader {
             if self.parts.reserve().await.is_err() {
                 return Ok(());
             }
-            (page, permit) = self.page(next).await?;
+            (page, permit) = self.next_page(next).await?;
         }
     }
 
@@ -192,19 +192,19 @@ impl Reader {
     }
 
     /// The next page, once the send budget has space for it.
-    async fn page(&self, from: u64) -> Result<(Page, Option<Permit>), QueryError> {
+    async fn next_page(&self, from: u64) -> Result<(Page, Option<Permit>), QueryError> {
         let page = || {
             let page = self.read(from, self.left)?;
-            let bytes = bytes(&page);
+            let bytes = page_bytes(&page);
             Ok((page, bytes))
         };
         self.send_budget
-            .make(quorate_terms::partitions::split(&self.namespace).0, page)
+            .build_response(quorate_terms::partitions::split(&self.namespace).0, page)
             .await
     }
 }
 
-fn bytes(page: &Page) -> usize {
+fn page_bytes(page: &Page) -> usize {
     page.messages
         .iter()
         .map(|stored| stored.message.len())

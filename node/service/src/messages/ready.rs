@@ -13,15 +13,15 @@ use crate::access::Need;
 use crate::error::{Overload, QueryError, Unavailable};
 use crate::{Context, Service};
 
-/// Bounds the reads for a busy queue whose messages go to other consumers.
+/// The minimum interval between reads, for a busy queue whose messages go to other consumers.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(25);
 /// When to retry with unchanged counts, since a message can become deliverable without changing
 /// them.
 const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 
-/// A digest of a subscription's counts. Messages that wait behind their key count as ready, so a
-/// receive may return nothing. Since a receive writes to the log, it is not repeated until the
-/// counts change.
+/// A digest of a subscription's counts. Messages that wait for an earlier one with the same key
+/// count as ready, so a receive may return nothing. Since a receive writes to the log, it is not
+/// repeated until the counts change.
 pub type CountsDigest = u64;
 
 fn digest(stat: &Stat) -> CountsDigest {

@@ -24,7 +24,7 @@ use crate::budgets::send_budget::Permit;
 use crate::error::{CommandError, Unavailable};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
-use crate::{Context, Service, bounded, check, cost, or_default};
+use crate::{Context, Service, checked_count, check, memory_cost, or_default};
 
 /// The maximum number of messages per call, chosen so that they fit in one settle.
 pub const COUNT_MAX: u32 = SETTLE_MESSAGES_MAX as u32;
@@ -91,7 +91,7 @@ impl Service {
         wanted: Receive,
         encode: Encode,
     ) -> Result<Encoded, CommandError> {
-        let credit = bounded("count", wanted.count, 1, COUNT_MAX)?;
+        let credit = checked_count("count", wanted.count, 1, COUNT_MAX)?;
         Refusal::unless_at_most("wait_ms", wanted.wait_ms, WAIT_MS_MAX, "ms")?;
         if !matches!(wanted.lease_ms, 0 | LEASE_MS_MIN..=LEASE_MS_MAX) {
             let problem = Problem::NotWithin {
@@ -137,7 +137,7 @@ impl Service {
         let permit = self
             .0
             .admission
-            .command_permit(context.owner(), cost(&command))
+            .command_permit(context.owner(), memory_cost(&command))
             .await?;
         let service = self.clone();
         let context = context.clone();
@@ -224,7 +224,7 @@ impl Call {
             settings,
             ..
         } = self.attached;
-        if self.held()?.is_empty()
+        if self.held_leases()?.is_empty()
             && tokio::time::timeout_at(deadline, notifications.recv())
                 .await
                 .is_err()
@@ -249,16 +249,16 @@ impl Call {
             }
         }
         if lease_ms != 0 && !settings.auto_ack {
-            self.settle(&self.held()?, Outcome::Extend, lease_ms)
+            self.settle(&self.held_leases()?, Outcome::Extend, lease_ms)
                 .await?;
         }
-        let leases = self.held()?;
+        let leases = self.held_leases()?;
         let ((mut received, mut bytes), permit) = if self.has_memory {
             (self.load(&leases)?.0, None)
         } else {
             self.service
                 .send_budget()
-                .make(self.context.owner(), || self.load(&leases))
+                .build_response(self.context.owner(), || self.load(&leases))
                 .await?
         };
         if settings.auto_ack {
@@ -270,11 +270,11 @@ impl Call {
                 bytes = (self.encode)(&received)?;
             }
         }
-        self.record(&received.deliveries);
+        self.record_deliveries(&received.deliveries);
         Ok((received, (bytes, permit)))
     }
 
-    fn held(&self) -> Result<Vec<Lease>, CommandError> {
+    fn held_leases(&self) -> Result<Vec<Lease>, CommandError> {
         Ok(read::held(&self.shard.state().read(), self.attached.consumer)?.leases)
     }
 
@@ -339,7 +339,7 @@ impl Call {
         Ok(((received, bytes), length))
     }
 
-    fn record(&self, deliveries: &[Delivery]) {
+    fn record_deliveries(&self, deliveries: &[Delivery]) {
         let now_ms = self.shard.time.now_ms();
         let waited_ms = |one: &Delivery| now_ms.saturating_sub(one.published_at_ms);
         for first in deliveries.iter().filter(|one| one.attempt == 1) {
@@ -356,6 +356,6 @@ impl Call {
         self.service
             .0
             .tracer
-            .delivered(&self.context, &self.source, is_leased, traced);
+            .report_delivered(&self.context, &self.source, is_leased, traced);
     }
 }

@@ -13,7 +13,7 @@ use quorate_terms::failure::kind_of;
 use crate::access::{Need, Subject};
 use crate::budgets::send_budget::LEAST_BYTES;
 use crate::error::QueryError;
-use crate::{Context, Service, bounded};
+use crate::{Context, Service, checked_count};
 
 /// The maximum number of pages that one call reads, each of at most 1000 messages and 4 MiB. Log
 /// entries are applied between reads.
@@ -154,7 +154,7 @@ impl Service {
         count: u32,
         mut shorten: impl FnMut(&mut Message),
     ) -> Result<Found, QueryError> {
-        let count = bounded("count", count, COUNT_DEFAULT, PAGE_MAX)?;
+        let count = checked_count("count", count, COUNT_DEFAULT, PAGE_MAX)?;
         let mut messages = Vec::new();
         let mut bytes = 0;
         let mut permit = Ok(None);
@@ -218,7 +218,7 @@ impl Service {
         };
         let mut from = search.selector.from_position.max(search.resume);
         for _ in 0..PAGES_MAX {
-            let (page, next) = self.page(context, search, from, page_size).await?;
+            let (page, next) = self.read_search_page(context, search, from, page_size).await?;
             let mut page = page.into_iter().take_while(|one| one.position <= last);
             let next = if next > last { 0 } else { next };
             while let Some(peeked) = page.next() {
@@ -271,7 +271,7 @@ impl Service {
             }
             let from = last.saturating_sub(window - 1).max(first);
             let (page, next) = self
-                .page(
+                .read_search_page(
                     context,
                     search,
                     from,
@@ -294,7 +294,7 @@ impl Service {
         Ok(if last < first { 0 } else { last })
     }
 
-    async fn page(
+    async fn read_search_page(
         &self,
         context: &Context,
         search: &Search,

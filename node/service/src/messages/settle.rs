@@ -67,13 +67,13 @@ pub(crate) fn split(mut ranges: Vec<Range>) -> Result<Vec<Vec<Range>>, Refusal> 
     let (kept, returned) = ranges
         .into_iter()
         .partition(|range| matches!(range.outcome, Outcome::Ack | Outcome::Extend));
-    Ok(parts(kept)
+    Ok(split_by_size(kept)
         .into_iter()
-        .chain(parts(returned).into_iter().rev())
+        .chain(split_by_size(returned).into_iter().rev())
         .collect())
 }
 
-fn parts(ranges: Vec<Range>) -> Vec<Vec<Range>> {
+fn split_by_size(ranges: Vec<Range>) -> Vec<Vec<Range>> {
     let mut parts = Vec::new();
     let mut part = Vec::new();
     let mut remaining = SETTLE_MESSAGES_MAX as u32;
@@ -128,7 +128,7 @@ pub(crate) fn to_command_range(range: Range, reasons: &mut Reasons) -> command::
         is_failure: _,
     } = range;
     let outcome = outcome.into();
-    let reason = reasons.number(reason);
+    let reason = reasons.number_of(reason);
     command::SettleRange {
         first_position,
         count,
@@ -158,7 +158,7 @@ impl Reasons {
     }
 
     /// The number of a reason, counted from 1; 0 if there is none.
-    fn number(&mut self, mut reason: String) -> u32 {
+    fn number_of(&mut self, mut reason: String) -> u32 {
         let length = failure::split(&reason).0.len();
         if length > REASON_BYTES_MAX {
             return command::SettleRange::REASON_TOO_LONG;

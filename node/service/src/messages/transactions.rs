@@ -106,7 +106,7 @@ pub struct Counts {
     pub settle: usize,
     /// Messages that are cancelled.
     pub cancel: usize,
-    /// Parked messages that are taken.
+    /// Parked messages that are taken out of their subscriptions.
     pub take_parked: usize,
     /// Batches of messages.
     pub publish: usize,
@@ -116,7 +116,7 @@ pub struct Counts {
     pub put: usize,
     /// Steps of fan-ins and events.
     pub joins: usize,
-    /// A record and its journal entries.
+    /// The workflow record, if any, and its journal entries.
     pub record: usize,
 }
 
@@ -174,7 +174,7 @@ impl Transaction {
 
     /// Builds a command with only the parts that the permission check needs. Messages are included
     /// only if they are routed by subject or through exchanges.
-    pub(crate) fn outline(&self, namespace: &str) -> Transact {
+    pub(crate) fn permission_outline(&self, namespace: &str) -> Transact {
         let lease = |(queue, ..): &(String, _, _)| SettleLease {
             queue: queue.clone(),
             ..SettleLease::default()
@@ -210,7 +210,7 @@ impl Transaction {
     }
 
     /// The transaction's memory use while in flight, in bytes.
-    fn cost(&self) -> usize {
+    fn memory_cost(&self) -> usize {
         self.bytes + self.counts().sum() * PART_BYTES
     }
 
@@ -400,7 +400,7 @@ impl Service {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
-        let cost = transaction.cost();
+        let cost = transaction.memory_cost();
         let permit = context
             .served()?
             .admission
@@ -431,10 +431,10 @@ impl Service {
                 } else {
                     subscription
                 };
-                tracer.settling(context, queue, subscription, [range])
+                tracer.find_settling(context, queue, subscription, [range])
             });
         let settled: Vec<Traced> = settled.collect();
-        let reasons = self.reasons(shard, transaction.settle.iter().map(|(_, _, range)| range));
+        let reasons = self.reason_set(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
         let command = check(
             context,
@@ -469,12 +469,12 @@ impl Service {
             self.0.meters.add_unroutable(done.unroutable.len() as u64);
         }
         for traced in settled {
-            tracer.settled(context, traced, since);
+            tracer.report_settled(context, traced, since);
         }
         for (nth, traced) in (0..).zip(stored) {
             let placed = done.published.iter().find(|placed| placed.nth == nth);
             let positions = placed.map_or(&[][..], |placed| &placed.positions);
-            tracer.stored(context, traced, positions, since);
+            tracer.report_stored(context, traced, positions, since);
         }
         done.transit = self.await_arrival(context, done.transit, arrival).await?;
         if buggify("node/transactions/lose_answer") {

@@ -1,4 +1,4 @@
-//! Reads workflow runs, and waits for their progress. Transactions change them.
+//! Reads workflow runs, and waits for their progress. Runs are changed through transactions.
 
 use std::time::Duration;
 
@@ -24,13 +24,13 @@ pub struct RunQuery {
     pub workflow: String,
     /// The run's id.
     pub id: String,
-    /// The number of the first entry.
+    /// The number of the first journal entry to return.
     pub from: u64,
     /// The maximum number of entries.
     pub limit: u32,
     /// How long to wait until the run has ended or is parked.
     pub wait_ms: u64,
-    /// Whether the entry `from` also ends the wait.
+    /// Whether the wait also ends once the journal has the entry numbered `from`.
     pub until_entry: bool,
     /// Selects the run by the position of its message; 0: by its id.
     pub position: u64,
@@ -150,8 +150,8 @@ impl Service {
         Ok(self.query(context, [need], list).await?.0)
     }
 
-    /// Succeeds if the context's partition has the run, and if `is_unfinished` holds for it when
-    /// set. An empty id checks only the workflow.
+    /// Succeeds if the context's partition has the run, and, if `is_unfinished` is set, the run has
+    /// not finished. An empty id checks only the workflow.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -121,7 +121,7 @@ impl Meters {
     }
 
     /// The start time of the latest scheduled backup, and the number of failed ones.
-    pub(super) fn backups(&self) -> (u64, u64) {
+    pub(super) fn backup_stats(&self) -> (u64, u64) {
         (
             self.backup_ms.load(Ordering::Relaxed),
             self.failed_backups.load(Ordering::Relaxed),
@@ -129,11 +129,11 @@ impl Meters {
     }
 
     /// The number of messages that schedules have published.
-    pub(super) fn schedules(&self) -> u64 {
+    pub(super) fn scheduled_messages(&self) -> u64 {
         self.scheduled.load(Ordering::Relaxed)
     }
 
-    pub(super) fn messages(&self) -> u64 {
+    pub(super) fn published_messages(&self) -> u64 {
         self.messages.load(Ordering::Relaxed)
     }
 

@@ -38,17 +38,17 @@ impl Service {
         let (took, waited) = meters.latency_histograms();
         samples.push(&m::PUBLISH, &[], Value::Histogram(took));
         samples.push(&m::DELIVERY, &[], Value::Histogram(waited));
-        samples.add(&m::PUBLISHED, &[], meters.messages());
+        samples.add(&m::PUBLISHED, &[], meters.published_messages());
         samples.add(&m::UNROUTABLE, &[], meters.unroutable());
         samples.add(&m::FAILED_LOGINS, &[], meters.failed_logins());
         samples.add(&m::FORWARDED_CALLS, &[], meters.forwarded_calls());
         let all = self.all_served();
-        samples.add(&m::SCHEDULED, &[], meters.schedules());
+        samples.add(&m::SCHEDULED, &[], meters.scheduled_messages());
         let late = all
             .iter()
             .map(|served| served.schedules.late.load(Ordering::Relaxed) as u64);
         samples.add(&m::SCHEDULES_LATE, &[], late.sum());
-        let (backup_ms, failed_backups) = meters.backups();
+        let (backup_ms, failed_backups) = meters.backup_stats();
         samples.add(&m::BACKUP, &[], backup_ms / 1000);
         samples.add(&m::BACKUP_INTERVAL, &[], meters.backup_interval().as_secs());
         samples.add(&m::FAILED_BACKUPS, &[], failed_backups);

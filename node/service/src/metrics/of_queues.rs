@@ -172,7 +172,9 @@ impl Service {
             let ((queues, more), _) = self.queues(context, &after, 0).await?;
             for queue in &queues {
                 // The queue may have been deleted meanwhile.
-                for (subscription, stat) in stats(shard, &bound, &queue.name).unwrap_or_default() {
+                for (subscription, stat) in
+                    subscription_stats(shard, &bound, &queue.name).unwrap_or_default()
+                {
                     let partition = if queue.partitions > 0 {
                         own.to_string()
                     } else {
@@ -314,7 +316,11 @@ fn add_run_samples(labels: [&str; 4], runs: &RunCounts, samples: &mut Samples) {
     samples.add(&m::WORKFLOW_UNREAD, &labels, runs.unread_signals);
 }
 
-fn stats(shard: &Shard, namespace: &str, queue: &str) -> Result<Vec<(String, Stat)>, ReadError> {
+fn subscription_stats(
+    shard: &Shard,
+    namespace: &str,
+    queue: &str,
+) -> Result<Vec<(String, Stat)>, ReadError> {
     let state = shard.replica.state().read();
     let subscriptions = read::subs(&state, namespace, queue)?.into_iter();
     // Unlike in a client's read, the time since the last entry is not capped here: an alert on

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::{Context, Service, bounded, check, or_default};
+use super::{Context, Service, checked_count, check, or_default};
 use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};
@@ -257,8 +257,8 @@ impl Service {
         let name = or_default(name.into());
         let deadline = Instant::now() + ADD_TIME_LIMIT;
         quorate_machine::check_name("name", &name)?;
-        let wanted = bounded("partitions", partitions, 1, PARTITIONS_MAX)? as usize;
-        let distinct = bounded("shards", shards, SHARDS_MAX, SHARDS_MAX)? as usize;
+        let wanted = checked_count("partitions", partitions, 1, PARTITIONS_MAX)? as usize;
+        let distinct = checked_count("shards", shards, SHARDS_MAX, SHARDS_MAX)? as usize;
         let lookup = |state: &StateReader<'_>| {
             let (first, quotas) = match read::placement(state, &name)? {
                 Some(placed) if placed.is_closing => {

@@ -96,7 +96,7 @@ impl Service {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (known, version) = self.schedule(context, &name, Some(&queue)).await?;
+            let (known, version) = self.read_schedule(context, &name, Some(&queue)).await?;
             let paused = known.as_ref().is_some_and(|known| known.paused);
             let same =
                 known.filter(|known| !paused && known.cron == cron && known.time_zone == time_zone);
@@ -170,7 +170,7 @@ impl Service {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (row, version) = match self.schedule(context, name, None).await? {
+            let (row, version) = match self.read_schedule(context, name, None).await? {
                 (Some(row), version) if row.paused != paused => (row, version),
                 (known, _) => return Ok(known.is_some()),
             };
@@ -205,7 +205,7 @@ impl Service {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let (known, version) = self.schedule(context, name, None).await?;
+            let (known, version) = self.read_schedule(context, name, None).await?;
             if known.is_none() {
                 return Ok(());
             }
@@ -313,7 +313,7 @@ impl Service {
 
     /// Reads a schedule and its version. The caller must be allowed to publish to its current
     /// queue, and to `queue` if given.
-    async fn schedule(
+    async fn read_schedule(
         &self,
         context: &Context,
         name: &str,

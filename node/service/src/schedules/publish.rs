@@ -211,7 +211,7 @@ async fn publish(
     // The timetable was valid when the schedule was stored, but another release may not know its
     // time zone.
     let timetable = Timetable::parse(&row.cron, &row.time_zone).ok();
-    let due_ms = occurrence(timetable.as_ref(), &row, now_ms);
+    let due_ms = due_occurrence(timetable.as_ref(), &row, now_ms);
     let next_ms = timetable
         .and_then(|timetable| timetable.after(now_ms))
         .unwrap_or_default();
@@ -284,7 +284,7 @@ async fn publish(
 
 /// The occurrence to publish for. A schedule that skips missed occurrences uses the latest one if
 /// it is recent, and otherwise none.
-fn occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
+fn due_occurrence(timetable: Option<&Timetable>, row: &Row, now_ms: u64) -> Option<u64> {
     if !row.skip_missed || now_ms - row.next_ms <= MISSED_AFTER_MS {
         return Some(row.next_ms);
     }
@@ -322,7 +322,7 @@ mod tests {
             next_ms: 8 * HOUR_MS,
             ..Row::default()
         };
-        let at = |row: &Row, now_ms| occurrence(Some(&hourly), row, now_ms);
+        let at = |row: &Row, now_ms| due_occurrence(Some(&hourly), row, now_ms);
         assert_eq!(at(&row, 8 * HOUR_MS + 60_000), Some(8 * HOUR_MS));
         assert_eq!(at(&row, 10 * HOUR_MS + 5_000), Some(10 * HOUR_MS));
         assert_eq!(at(&row, 10 * HOUR_MS + 61_000), None);

@@ -36,10 +36,10 @@ impl KeyUse {
             return;
         };
         let mut all = self.0.lock();
-        let queues = entry(&mut all, namespace, BTreeMap::new);
+        let queues = get_or_insert(&mut all, namespace, BTreeMap::new);
         let now = Instant::now();
         for SettleLease { queue, .. } in &transaction.settle {
-            *entry(queues, queue, || now) = now;
+            *get_or_insert(queues, queue, || now) = now;
         }
     }
 
@@ -68,7 +68,7 @@ impl KeyUse {
             }))
         };
         if before == 0 {
-            let consumers = consumers(state, &first, queue)?;
+            let consumers = queue_consumers(state, &first, queue)?;
             let uses = if noted.contains_key(queue) && !consumers.is_empty() {
                 "use"
             } else if consumers.iter().any(|it| is_inherited(it, shard))
@@ -89,7 +89,7 @@ impl KeyUse {
                 continue;
             };
             let loses_keys = count != partitions && (before == count || before == partitions);
-            if loses_keys && !consumers(state, &first, other)?.is_empty() {
+            if loses_keys && !queue_consumers(state, &first, other)?.is_empty() {
                 return refuse(format!(
                     "only queues with {partitions} partitions could then use local keys, but the running workers \
                      of {other:?}, which has {count}, use them too. Stop those first, and raise both queues"
@@ -124,7 +124,7 @@ fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }
 
-fn consumers(
+fn queue_consumers(
     state: &impl Read,
     namespace: &str,
     queue: &str,
@@ -138,7 +138,7 @@ fn consumers(
 
 /// Returns the map's value for `name`, inserting one if needed; a full map evicts its first entry.
 /// Allocates a key only for a new name.
-fn entry<'a, V>(
+fn get_or_insert<'a, V>(
     map: &'a mut BTreeMap<String, V>,
     name: &str,
     new: impl FnOnce() -> V,

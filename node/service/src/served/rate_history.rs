@@ -34,9 +34,9 @@ impl Span {
 /// Messages per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Rates {
-    /// Published to the queue.
+    /// Messages published to the queue.
     pub published: f64,
-    /// Acknowledged.
+    /// Messages acknowledged.
     pub acknowledged: f64,
     /// Failed attempts.
     pub failed: f64,
@@ -222,7 +222,7 @@ struct Ring {
 #[derive(Default)]
 pub(crate) struct History {
     latest: Arc<Sample>,
-    /// One for each [`Span`].
+    /// One ring buffer of steps for each [`Span`].
     rings: [Ring; 2],
 }
 

@@ -42,7 +42,7 @@ pub(crate) struct Relays {
     pub(crate) gate: RwLock<()>,
 }
 
-/// The progress of the parcels that overtake others in an outbox.
+/// The progress of relaying an outbox's parcels out of order, past those that the target refuses.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Overtaking {
     /// The last parcel that was trimmed out of order.

@@ -47,11 +47,11 @@ impl SilentShards {
             .is_some_and(|it| it.silence == Silence::Down && it.last.elapsed() < SKIPPED_FOR)
     }
 
-    pub(crate) fn answered(&self, shard: ShardId) {
+    pub(crate) fn record_answer(&self, shard: ShardId) {
         self.0.lock().remove(&shard);
     }
 
-    pub(crate) fn failed(&self, shard: ShardId, has_majority: bool) -> Silence {
+    pub(crate) fn record_failure(&self, shard: ShardId, has_majority: bool) -> Silence {
         let last = Instant::now();
         let mut all = self.0.lock();
         let first = all
@@ -82,13 +82,13 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn shard_is_skipped_at_once_without_a_majority_and_otherwise_only_after_a_while() {
         let shards = SilentShards::default();
-        assert_eq!(shards.failed(1, false), Silence::Down);
+        assert_eq!(shards.record_failure(1, false), Silence::Down);
         for expected in [Silence::Transient, Silence::Transient, Silence::Down] {
-            assert_eq!(shards.failed(2, true), expected);
+            assert_eq!(shards.record_failure(2, true), expected);
             assert_eq!(shards.is_skipped(2), expected == Silence::Down);
             tokio::time::advance(TRANSIENT_MAX / 2).await;
         }
-        shards.answered(2);
-        assert_eq!(shards.failed(2, true), Silence::Transient);
+        shards.record_answer(2);
+        assert_eq!(shards.record_failure(2, true), Silence::Transient);
     }
 }

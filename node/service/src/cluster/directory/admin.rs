@@ -8,7 +8,7 @@ use quorate_raft::directory::ReplicaReport;
 use tokio::time::timeout;
 
 use super::{CatalogueError, Directory};
-use crate::cluster::planner::{Blocked, View, replace};
+use crate::cluster::planner::{Blocked, View, replace_node};
 use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
@@ -26,7 +26,7 @@ impl Directory {
         to: &str,
     ) -> Result<(), CatalogueError> {
         let change = |layout: &mut Layout| {
-            let view = View::reported(self, layout, None);
+            let view = View::from_reports(self, layout, None);
             let entry = layout
                 .shard(id)
                 .filter(|it| it.is_active)
@@ -35,7 +35,7 @@ impl Directory {
                 return Ok(()); // a repeated request
             }
             if !entry.wants(from) {
-                node(layout, from)?;
+                find_node(layout, from)?;
                 return Err(CatalogueError::unfit(
                     from,
                     format!("has no replica of shard {id}"),
@@ -63,7 +63,7 @@ impl Directory {
             layout
                 .shard_mut(id)
                 .into_iter()
-                .for_each(|entry| replace(entry, from, to));
+                .for_each(|entry| replace_node(entry, from, to));
             Ok(())
         };
         self.edit(change).await
@@ -100,7 +100,7 @@ impl Directory {
     /// node.
     pub async fn set_leaving(&self, name: &str, is_leaving: bool) -> Result<usize, CatalogueError> {
         let change = |layout: &mut Layout| {
-            let mut entry = node(layout, name)?.clone();
+            let mut entry = find_node(layout, name)?.clone();
             entry.is_leaving = is_leaving;
             entry.changes_role &= !is_leaving;
             layout.put_node(entry);
@@ -116,7 +116,7 @@ impl Directory {
             }
             // Check the node's report too: the layout names only one source of a move, but a repair
             // during the move can replace more voters.
-            let view = View::reported(self, layout, None);
+            let view = View::from_reports(self, layout, None);
             let may_need = |entry: &&ShardEntry| {
                 entry.uses(name)
                     || entry.is_moving() && view.leader(entry.id).is_none()
@@ -141,7 +141,7 @@ impl Directory {
             if layout.shards.iter().any(|entry| entry.uses(name)) {
                 return Err(CatalogueError::Busy(format!("{name} still has replicas")));
             }
-            let is_data_node = node(layout, name)?.is_data_node;
+            let is_data_node = find_node(layout, name)?.is_data_node;
             layout
                 .nodes
                 .retain(|node| node.name != name || !is_data_node);
@@ -150,7 +150,7 @@ impl Directory {
         self.edit(change).await
     }
 
-    /// Lets a node found a new Raft group for a shard that has lost all its replicas.
+    /// Lets a node bootstrap a new Raft group for a shard that has lost all its replicas.
     pub async fn refound(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
         // Ask the nodes directly, because a new leader has no reports yet.
         let alive = match self.replica(id).filter(|_| self.is_wanted(id)) {
@@ -159,7 +159,7 @@ impl Directory {
         };
         let is_unrecovered = alive.is_none() && self.has_unrecovered_replica(name, id).await;
         let change = |layout: &mut Layout| {
-            check_target(layout, &View::reported(self, layout, None), name)?;
+            check_target(layout, &View::from_reports(self, layout, None), name)?;
             let names: Vec<String> = layout.nodes.iter().map(|node| node.name.clone()).collect();
             let entry = layout
                 .shard_mut(id)
@@ -242,14 +242,14 @@ impl Directory {
     }
 }
 
-fn node<'a>(layout: &'a Layout, name: &str) -> Result<&'a NodeEntry, CatalogueError> {
+fn find_node<'a>(layout: &'a Layout, name: &str) -> Result<&'a NodeEntry, CatalogueError> {
     layout
         .node(name)
         .ok_or_else(|| CatalogueError::UnknownNode(name.into()))
 }
 
 fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), CatalogueError> {
-    let problem = if node(layout, name)?.is_leaving {
+    let problem = if find_node(layout, name)?.is_leaving {
         "is leaving the cluster"
     } else if !view.nodes.get(name).is_some_and(|node| node.is_up) {
         "is unreachable"

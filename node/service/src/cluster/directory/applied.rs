@@ -40,7 +40,7 @@ impl Directory {
             drop(
                 timeout(
                     VERSION_TIMEOUT,
-                    reports.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                    reports.wait_for(|all| find_lagging(&catalogue, all).is_empty()),
                 )
                 .await,
             );
@@ -65,14 +65,14 @@ impl Directory {
             drop(
                 timeout_at(
                     deadline,
-                    reports.wait_for(|all| lagging(&catalogue, all).is_empty()),
+                    reports.wait_for(|all| find_lagging(&catalogue, all).is_empty()),
                 )
                 .await,
             )
         };
         futures::join!(applied, self.await_spread(first));
         let all = reports.borrow().clone();
-        let lagging = lagging(&catalogue, &all);
+        let lagging = find_lagging(&catalogue, &all);
         if !lagging.is_empty() {
             return Err(CatalogueError::Lagging(lagging));
         }
@@ -89,7 +89,7 @@ impl Directory {
     /// On the leader of shard 0: the data shards that have not confirmed the current catalogue.
     pub fn lagging_shards(&self) -> Vec<ShardId> {
         let all = self.reports().borrow().clone();
-        let lagging = lagging(&self.catalogue(), &all);
+        let lagging = find_lagging(&self.catalogue(), &all);
         if lagging.is_empty() {
             *self.0.revoking_since.lock() = None;
         }
@@ -99,7 +99,7 @@ impl Directory {
 
 /// The active shards in which no replica has applied the current catalogue. One replica is enough:
 /// an applied catalogue is committed, so every later command of that shard sees it.
-fn lagging(catalogue: &Catalogue, reports: &BTreeMap<String, LastReport>) -> Vec<ShardId> {
+fn find_lagging(catalogue: &Catalogue, reports: &BTreeMap<String, LastReport>) -> Vec<ShardId> {
     let current = reports
         .values()
         .flat_map(|one| &one.report.replicas)

@@ -26,7 +26,7 @@ impl Directory {
         &self,
         change: impl FnOnce(&mut Layout) -> Result<T, CatalogueError>,
     ) -> Result<T, CatalogueError> {
-        let first = self.first().await?;
+        let first = self.shard_zero().await?;
         let _editing = self.0.editing.lock().await;
         let ((progress, before), _) = first
             .read(|state| (read::catalogue_progress(state), read::layout(state)))
@@ -180,7 +180,7 @@ impl Directory {
     }
 
     /// The local replica of shard 0, or an error that redirects the client to a node that has one.
-    pub(super) async fn first(&self) -> Result<Shard, CatalogueError> {
+    pub(super) async fn shard_zero(&self) -> Result<Shard, CatalogueError> {
         match self.replica(FIRST) {
             Some(first) => Ok(first),
             None => Err(self.redirect(FIRST).await.into()),

@@ -156,7 +156,7 @@ impl Directory {
         let leads = self
             .0
             .links
-            .leads(&node.peer_addr, self.request(id, Vec::new()))
+            .leads(&node.peer_addr, self.shard_request(id, Vec::new()))
             .await
             .ok()?;
         let NodeEntry {
@@ -188,7 +188,7 @@ impl Directory {
             .collect()
     }
 
-    /// Whether the catalogue wants a replica of this data shard here.
+    /// Whether the catalogue assigns a replica of this data shard to this node.
     pub fn is_wanted(&self, id: ShardId) -> bool {
         self.me().is_ok_and(|me| {
             self.catalogue()
@@ -227,7 +227,7 @@ impl Directory {
             && let Err(why) = self
                 .0
                 .links
-                .hand_over(&node.peer_addr, self.request(id, vec![to.into()]))
+                .hand_over(&node.peer_addr, self.shard_request(id, vec![to.into()]))
                 .await
         {
             tracing::info!(

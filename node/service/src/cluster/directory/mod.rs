@@ -96,7 +96,7 @@ struct Inner {
     leaders: leaders::Cache,
     /// Held while the layout is changed.
     editing: tokio::sync::Mutex<()>,
-    /// Held while a namespace is placed.
+    /// Held while a new namespace is assigned to a shard.
     placing: tokio::sync::Mutex<()>,
     /// When the pending revocation began to wait for a shard.
     revoking_since: Mutex<Option<Instant>>,
@@ -303,7 +303,7 @@ impl Directory {
             .unwrap_or_default()
     }
 
-    fn request(&self, shard: ShardId, names: Vec<String>) -> ShardRequest {
+    fn shard_request(&self, shard: ShardId, names: Vec<String>) -> ShardRequest {
         ShardRequest {
             cluster_id: self.cluster_id(),
             shard,

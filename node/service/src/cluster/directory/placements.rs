@@ -60,7 +60,7 @@ impl Directory {
 
     fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
         let catalogue = self.refresh();
-        let view = View::reported(self, layout, None);
+        let view = View::from_reports(self, layout, None);
         let namespaces = |id: ShardId| {
             catalogue
                 .placements
@@ -106,7 +106,7 @@ impl Directory {
         let leader = self.find_host(id).await?;
         self.0
             .links
-            .usage(&leader.peer_addr, self.request(id, names))
+            .usage(&leader.peer_addr, self.shard_request(id, names))
             .await
             .ok()
     }
@@ -166,8 +166,8 @@ impl Directory {
             .await
             .filter(|host| host.leads)
             .ok_or("it has no leader")?;
-        let step = self.request(id, Vec::new());
-        let keepalive = self.request(id, vec![String::new()]);
+        let step = self.shard_request(id, Vec::new());
+        let keepalive = self.shard_request(id, vec![String::new()]);
         let request = move |is_step| {
             if is_step {
                 step.clone()

@@ -58,7 +58,7 @@ impl Directory {
                 let _ = timeout(PAUSE, report_changed.changed()).await;
                 continue;
             }
-            if self.leading().is_some() {
+            if self.led_shard_zero().is_some() {
                 self.store_report(self.own_report(me));
                 self.0.confirmed.send_replace(Some(Instant::now()));
                 let _ = timeout(REPORT_INTERVAL, report_changed.changed()).await;
@@ -148,7 +148,7 @@ impl Directory {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
             ..Default::default()
         };
-        let Some(first) = self.leading() else {
+        let Some(first) = self.led_shard_zero() else {
             return redirect();
         };
         let node = report.node.clone().unwrap_or_default();
@@ -188,7 +188,7 @@ impl Directory {
                 .await,
             );
         }
-        match self.leading() {
+        match self.led_shard_zero() {
             Some(first) => {
                 let Sizes {
                     free_bytes,
@@ -221,8 +221,8 @@ impl Directory {
         }
     }
 
-    /// Shard 0, if this node leads it and hears from a majority.
-    pub(in crate::cluster) fn leading(&self) -> Option<Shard> {
+    /// The local replica of shard 0, if it leads and is in contact with a majority.
+    pub(in crate::cluster) fn led_shard_zero(&self) -> Option<Shard> {
         self.replica(FIRST)
             .filter(|first| first.leads() && first.replica.is_in_touch())
     }

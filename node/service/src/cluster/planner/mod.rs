@@ -120,7 +120,7 @@ impl View {
             layout
                 .shards
                 .iter_mut()
-                .for_each(|entry| self.complete(entry));
+                .for_each(|entry| self.complete_move(entry));
             let mut next = self.start_moves(&mut layout);
             if next.is_empty() {
                 next = self.hand_overs(&layout);
@@ -140,7 +140,7 @@ impl View {
     }
 
     /// Simulates the completion of a shard's move.
-    fn complete(&mut self, entry: &mut ShardEntry) {
+    fn complete_move(&mut self, entry: &mut ShardEntry) {
         (entry.from, entry.to) = Default::default();
         if let Some(shard) = self
             .shards
@@ -161,7 +161,7 @@ impl View {
 
 /// Replaces `from` with `to` among the nodes assigned to a shard, and records the move. Either name
 /// may be empty.
-pub(super) fn replace(entry: &mut ShardEntry, from: &str, to: &str) {
+pub(super) fn replace_node(entry: &mut ShardEntry, from: &str, to: &str) {
     entry.nodes.retain(|name| name != from);
     entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));
     if !entry.is_moving() {

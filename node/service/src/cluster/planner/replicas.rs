@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 use quorate_simpoint::{Bug, planted};
 
-use super::{Move, View, WEIGHT, replace};
+use super::{Move, View, WEIGHT, replace_node};
 use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
 
@@ -27,15 +27,15 @@ struct Round<'a> {
 }
 
 impl View {
-    /// Chooses the nodes of a new shard, with its founder first. Returns `None` if too few nodes
-    /// are available to form a majority.
+    /// Chooses the nodes of a new shard, starting with the one that bootstraps it. Returns `None`
+    /// if too few nodes are available to form a majority.
     pub fn place(&self, layout: &Layout) -> Option<Vec<String>> {
         let mut round = Round::new(self, layout);
         round.busy.clear();
         let size = self.replicas.min(round.staying.len());
         let mut entry = ShardEntry::default();
         while entry.nodes.len() < size
-            && let Some(next) = round.targets(&entry, "").into_iter().next()
+            && let Some(next) = round.ranked_targets(&entry, "").into_iter().next()
         {
             entry.nodes.push(next);
         }
@@ -115,7 +115,8 @@ impl<'a> Round<'a> {
         for name in layout.shards.iter().flat_map(|entry| &entry.nodes) {
             *loads.entry(name.clone()).or_default() += WEIGHT;
         }
-        // A move that cannot advance must not hold up its nodes.
+        // The nodes of a blocked move do not count as busy, so that they can take part in other
+        // moves.
         let advancing = layout.shards.iter().filter(|entry| {
             view.leader(entry.id).is_some() && (entry.to.is_empty() || view.node(&entry.to).is_up)
         });
@@ -142,7 +143,7 @@ impl<'a> Round<'a> {
             && entry.nodes.len() < self.view.replicas
         {
             let name = std::mem::take(&mut entry.from);
-            self.start(entry, "", &name);
+            self.start_move(entry, "", &name);
         }
     }
 
@@ -167,7 +168,7 @@ impl<'a> Round<'a> {
             .iter()
             .any(|node| node.name == from && node.is_leaving);
         if let Some(to) = self.best_target(entry, &from) {
-            self.start(entry, &from, &to);
+            self.start_move(entry, &from, &to);
         } else if (is_leaving || entry.to == from && entry.from.is_empty())
             && self.staying.keys().all(|name| entry.wants(name))
             && entry
@@ -175,7 +176,7 @@ impl<'a> Round<'a> {
                 .iter()
                 .any(|name| self.staying.contains_key(name))
         {
-            self.start(entry, &from, "");
+            self.start_move(entry, &from, "");
         }
     }
 
@@ -184,7 +185,7 @@ impl<'a> Round<'a> {
             && !entry.is_moving()
             && let Some(to) = self.best_target(entry, "")
         {
-            self.start(entry, "", &to);
+            self.start_move(entry, "", &to);
         }
     }
 
@@ -197,7 +198,7 @@ impl<'a> Round<'a> {
         let moves = sources.filter_map(|from| Some((from.clone(), self.best_target(entry, from)?)));
         let better = moves.filter(|(from, to)| self.zone_excess(entry, from, to) < zone_excess);
         if let Some((from, to)) = better.max_by_key(|(from, _)| self.load(from)) {
-            self.start(entry, &from, &to);
+            self.start_move(entry, &from, &to);
         }
     }
 
@@ -241,7 +242,7 @@ impl<'a> Round<'a> {
                 break;
             }
             let entry = &*shards[at];
-            let Some(to) = self.targets(entry, &from).into_iter().next() else {
+            let Some(to) = self.ranked_targets(entry, &from).into_iter().next() else {
                 continue;
             };
             let gap = load.saturating_sub(self.load(&to));
@@ -263,20 +264,20 @@ impl<'a> Round<'a> {
         let Some((_, true, _, at, from, to)) = best else {
             return false;
         };
-        self.start(shards[at], &from, &to);
+        self.start_move(shards[at], &from, &to);
         true
     }
 
     /// The best node to take the place of `from`, unless it is busy.
     fn best_target(&self, entry: &ShardEntry, from: &str) -> Option<String> {
-        self.targets(entry, from)
+        self.ranked_targets(entry, from)
             .into_iter()
             .next()
             .filter(|to| !self.busy.contains(to))
     }
 
     /// The nodes that could take the place of `from`, best first.
-    fn targets(&self, entry: &ShardEntry, from: &str) -> Vec<String> {
+    fn ranked_targets(&self, entry: &ShardEntry, from: &str) -> Vec<String> {
         let fits = |name: &&String| {
             self.view.node(name).is_up
                 && !entry.wants(name)
@@ -329,8 +330,8 @@ impl<'a> Round<'a> {
         self.loads.get(name).copied().unwrap_or(0)
     }
 
-    fn start(&mut self, entry: &mut ShardEntry, from: &str, to: &str) {
-        replace(entry, from, to);
+    fn start_move(&mut self, entry: &mut ShardEntry, from: &str, to: &str) {
+        replace_node(entry, from, to);
         self.loads
             .entry(from.into())
             .and_modify(|load| *load -= WEIGHT);

@@ -1,6 +1,6 @@
-//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report:
-//! founded and formed shards, and finished moves. All progress is in the layout, so a new leader
-//! simply goes on.
+//! Runs the planner on the leader of shard 0, and records in the layout what the nodes report: new
+//! shards whose Raft groups were bootstrapped or have formed, and finished moves. All progress is
+//! in the layout, so a new leader simply goes on.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,7 +69,7 @@ impl Planner {
     async fn run(mut self) {
         let mut reports = self.directory.reports();
         loop {
-            if let Err(e) = self.round().await {
+            if let Err(e) = self.run_round().await {
                 tracing::debug!("failed to update the layout, will retry: {e:?}");
             }
             sleep(PAUSE).await;
@@ -77,7 +77,7 @@ impl Planner {
         }
     }
 
-    async fn round(&mut self) -> Result<(), CatalogueError> {
+    async fn run_round(&mut self) -> Result<(), CatalogueError> {
         let directory = self.directory.clone();
         let first = self.first.clone();
         if read::catalogue_progress(&first.state().read())?.is_recovering {
@@ -112,7 +112,7 @@ impl Planner {
             self.changed_at = Instant::now();
         } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE_DELAY {
             let steps =
-                View::reported(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
+                View::from_reports(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
             join_all(
                 steps
                     .iter()
@@ -179,7 +179,7 @@ impl Planner {
         if !self.is_warm() {
             return Vec::new();
         }
-        let view = View::reported(&self.directory, layout, Some(self.leads_since));
+        let view = View::from_reports(&self.directory, layout, Some(self.leads_since));
         let mut moves = view.start_moves(layout);
         moves.extend(view.start_role_change(layout));
         moves
@@ -190,13 +190,13 @@ impl View {
     /// Builds a view from the nodes' reports. Returns `None` unless this node leads shard 0.
     pub fn of_leader(directory: &Directory, layout: &Layout) -> Option<Self> {
         directory
-            .leading()
-            .map(|_| Self::reported(directory, layout, None))
+            .led_shard_zero()
+            .map(|_| Self::from_reports(directory, layout, None))
     }
 
     /// Builds a view from the nodes' reports. A node's silence is measured from `since` at the
     /// earliest; without `since`, no node counts as lost.
-    pub(in crate::cluster) fn reported(
+    pub(in crate::cluster) fn from_reports(
         directory: &Directory,
         layout: &Layout,
         since: Option<Instant>,
@@ -278,8 +278,8 @@ fn leader_of<'a>(
         })
 }
 
-/// The founder's report of its replica of a new shard, if there is one. `revision` is the current
-/// catalogue revision.
+/// The replica report of the node that bootstraps a new shard, if there is one. `revision` is the
+/// current catalogue revision.
 fn founded_replica<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,

@@ -92,7 +92,7 @@ impl Cluster {
             self.layout
                 .shards
                 .iter_mut()
-                .for_each(|entry| self.view.complete(entry));
+                .for_each(|entry| self.view.complete_move(entry));
             let steps = self.view.hand_overs(&self.layout);
             for step in &steps {
                 assert!(self.layout.shard(step.shard).unwrap().wants(&step.to));

@@ -1,6 +1,7 @@
 //! Keeps the number of voters in shard 0, by having data nodes and members change their roles.
 //!
-//! A member that is marked stays marked, because the membership task may already be removing it.
+//! A member that is marked for demotion stays marked, because the membership task may already be
+//! removing it.
 
 use quorate_machine::command::{Layout, NodeEntry};
 
@@ -8,7 +9,7 @@ use super::{Move, View};
 use crate::shards::FIRST;
 
 impl View {
-    /// Marks the next nodes that change their roles.
+    /// Marks the next data node to promote and the next member to demote, as needed.
     pub fn start_role_change(&self, layout: &mut Layout) -> Option<Move> {
         let wanted = Some(layout.voters as usize).filter(|count| *count > 0)?;
         for node in layout.nodes.iter_mut().filter(|node| node.is_data_node) {
@@ -20,14 +21,14 @@ impl View {
             .copied()
             .partition(|node| self.node(&node.name).is_lost);
         let to = match present.len() < wanted {
-            true => Some(self.candidate(layout, &present)?),
+            true => Some(self.node_to_promote(layout, &present)?),
             false => None,
         };
         let is_surplus = staying.len() + usize::from(to.is_some()) > wanted;
         let from = match lost.first() {
             _ if !is_surplus => None,
             Some(node) => Some(*node),
-            None => self.surplus(layout, &present),
+            None => self.node_to_demote(layout, &present),
         };
         let [from, to] = [from, to].map(|node| node.map(|node| node.name.clone()));
         for node in &mut layout.nodes {
@@ -42,7 +43,11 @@ impl View {
     }
 
     /// The data node to promote, unless a promotion is under way.
-    fn candidate<'a>(&self, layout: &'a Layout, present: &[&NodeEntry]) -> Option<&'a NodeEntry> {
+    fn node_to_promote<'a>(
+        &self,
+        layout: &'a Layout,
+        present: &[&NodeEntry],
+    ) -> Option<&'a NodeEntry> {
         if present.iter().any(|node| node.is_data_node) {
             return None;
         }
@@ -57,20 +62,24 @@ impl View {
         };
         let rank = |node: &&NodeEntry| {
             let replicas = layout.shards.iter().filter(|it| it.wants(&node.name));
-            (in_zone_of(node, present), replicas.count(), node.id)
+            (count_in_zone(node, present), replicas.count(), node.id)
         };
         layout.nodes.iter().filter(fits).min_by_key(rank)
     }
 
-    /// The working member to demote. That restarts it, so all nodes must be ready and in their
-    /// roles.
-    fn surplus<'a>(&self, layout: &Layout, present: &[&'a NodeEntry]) -> Option<&'a NodeEntry> {
+    /// The live member to demote. A demotion restarts the node, so every node that is not lost must
+    /// be ready, with no role change pending.
+    fn node_to_demote<'a>(
+        &self,
+        layout: &Layout,
+        present: &[&'a NodeEntry],
+    ) -> Option<&'a NodeEntry> {
         let is_settled = |node: &NodeEntry| {
             let view = self.node(&node.name);
             view.is_lost
                 || view.can_lead && !node.changes_role && view.is_member != node.is_data_node
         };
-        let rank = |node: &&NodeEntry| (in_zone_of(node, present), node.id);
+        let rank = |node: &&NodeEntry| (count_in_zone(node, present), node.id);
         let last = present.iter().copied().max_by_key(rank);
         last.filter(|_| layout.nodes.iter().all(is_settled))
     }
@@ -93,13 +102,13 @@ impl View {
     }
 }
 
-/// Whether the node is a member that stays one, or a data node that becomes one.
+/// Whether the node will be a member of shard 0 once its pending role change, if any, is done.
 fn will_vote(node: &NodeEntry) -> bool {
     node.is_data_node == node.changes_role && !node.is_leaving
 }
 
 /// How many of `members` are in the node's zone.
-fn in_zone_of(node: &NodeEntry, members: &[&NodeEntry]) -> usize {
+fn count_in_zone(node: &NodeEntry, members: &[&NodeEntry]) -> usize {
     let shares = |other: &&&NodeEntry| !node.zone.is_empty() && other.zone == node.zone;
     members.iter().filter(shares).count()
 }

@@ -68,7 +68,7 @@ impl Service {
                 .flatten()
                 .collect();
             if recorded.as_ref() != Some(&down) {
-                recorded = record(served, remote, &down).await.then_some(down);
+                recorded = store_down_lists(served, remote, &down).await.then_some(down);
             }
         }
     }
@@ -94,7 +94,7 @@ impl Service {
 
 /// Stores each namespace's list of partitions that are down. Returns whether all lists are now up
 /// to date.
-async fn record(served: &Served, remote: &Remote, down: &BTreeSet<ShardId>) -> bool {
+async fn store_down_lists(served: &Served, remote: &Remote, down: &BTreeSet<ShardId>) -> bool {
     let shard = &served.shard;
     // Wait for a read barrier, because a new leader may not have applied its predecessor's lists
     // yet.

@@ -41,14 +41,15 @@ impl Served {
                 && !self.relays.at_quota.lock().contains(&outbox.key)
         });
         let oldest = |outbox: Outbound| {
-            let number = read::first_parcel(&state, &outbox.key, self.taken(&outbox)).ok()??;
+            let number =
+                read::first_parcel(&state, &outbox.key, self.accepted_below(&outbox)).ok()??;
             Some((outbox, number))
         };
         outboxes.into_iter().filter_map(oldest).collect()
     }
 
     /// Marks the steps whose messages could overtake earlier ones for the same queue.
-    pub(super) fn mark_behind(&self, joins: &Outbound, steps: &mut [Parcel]) {
+    pub(super) fn mark_overtaking(&self, joins: &Outbound, steps: &mut [Parcel]) {
         let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
         if unsent.is_empty() {
             return;
@@ -137,10 +138,10 @@ impl Service {
         let asked = self.deliver_with_detour(served, question, Purpose::Probe, true);
         let sources = &served.relays.silent_sources;
         if let Ok(Ok(answer)) = timeout(ASK_TIMEOUT, asked).await {
-            sources.answered(shard);
+            sources.record_answer(shard);
             return answer.next;
         }
-        match sources.failed(shard, directory.has_majority(shard).await) {
+        match sources.record_failure(shard, directory.has_majority(shard).await) {
             Silence::Transient => 0,
             Silence::Down => u64::MAX,
         }

@@ -40,7 +40,7 @@ impl Service {
         let served = context.served()?;
         let shard = &served.shard;
         // The responses must not reveal to an unauthorized caller what exists.
-        context.permit_command(&all.outline(context.namespace()).into())?;
+        context.permit_command(&all.permission_outline(context.namespace()).into())?;
         for join in all
             .joins
             .iter_mut()
@@ -232,9 +232,9 @@ impl Service {
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
         let Ok(Ok(answer)) = answer else {
             let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;
-            return Err(served.relays.silent.failed(shard, has_majority == Ok(true)));
+            return Err(served.relays.silent.record_failure(shard, has_majority == Ok(true)));
         };
-        served.relays.silent.answered(shard);
+        served.relays.silent.record_answer(shard);
         Ok(answer)
     }
 }
@@ -270,7 +270,7 @@ pub(super) async fn answer(
         .map(|parcel| parcel.messages.clone())
         .unwrap_or_default();
     let join = Join::decode(encoded).map_err(|e| CommandError::Internal(e.to_string()))?;
-    if removals::is_question(&join) {
+    if removals::is_probe(&join) {
         return removals::answer(served, &command.namespace, &join).await;
     }
     let has_first = split(&command.namespace).1 == Some(0);
@@ -301,6 +301,6 @@ pub(super) async fn answer(
     let (home, checked) = found?;
     Ok(RelayResponse {
         home,
-        ..probe::respond(checked)?
+        ..probe::encode_refusal(checked)?
     })
 }

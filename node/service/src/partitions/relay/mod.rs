@@ -43,7 +43,7 @@ const WARNINGS_MAX: usize = 16;
 
 impl Served {
     /// Waits up to `patience` for this shard's messages in `span` to reach their partitions.
-    async fn arrived(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
+    async fn await_relayed(&self, span: Span, patience: Duration) -> Result<(), CommandError> {
         let mut changes = self.shard.hub.transit_changes();
         let deadline = Instant::now() + patience;
         loop {
@@ -111,7 +111,7 @@ impl Service {
         patience: Duration,
     ) -> Result<(), CommandError> {
         match span.filter(|_| !planted(Bug::ConfirmedBeforeRelay)) {
-            Some(span) => Box::pin(context.served()?.arrived(span, patience))
+            Some(span) => Box::pin(context.served()?.await_relayed(span, patience))
                 .await
                 .map_err(|e| context.to_client_error(e)),
             None => Ok(()),

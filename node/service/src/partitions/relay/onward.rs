@@ -25,7 +25,7 @@ const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
     /// Returns the number below which the outbox's target has accepted every parcel.
-    pub(super) fn taken(&self, outbox: &Outbound) -> u64 {
+    pub(super) fn accepted_below(&self, outbox: &Outbound) -> u64 {
         self.relays
             .taken
             .lock()
@@ -79,7 +79,7 @@ impl Service {
         tokio::select! {
             biased;
             () = self.send_new(served, outbox) => {}
-            () = self.follow_taken(served, outbox) => {}
+            () = self.follow_accepted(served, outbox) => {}
         }
     }
 
@@ -90,7 +90,7 @@ impl Service {
         };
         loop {
             changes.mark_unchanged();
-            let new = from(served.taken(outbox));
+            let new = from(served.accepted_below(outbox));
             if new.is_empty() {
                 if served.is_empty(outbox) || changes.changed().await.is_err() {
                     return;
@@ -99,7 +99,7 @@ impl Service {
             }
             if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
                 served
-                    .await_earlier(outbox, served.taken(outbox)..last.numbers.start)
+                    .await_earlier(outbox, served.accepted_below(outbox)..last.numbers.start)
                     .await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
@@ -121,13 +121,13 @@ impl Service {
 
     /// Asks the target about its accepted parcels page by page, and trims the parcels that have
     /// reached their final partitions. Never returns.
-    async fn follow_taken(&self, served: &Served, outbox: &Outbound) {
+    async fn follow_accepted(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;
         let mut changed_at = Instant::now();
         loop {
             sleep(changed_at.elapsed().clamp(FOLLOW_PAUSE_MIN, RETRY_MAX)).await;
-            if std::mem::replace(&mut end, served.taken(outbox)) != end {
+            if std::mem::replace(&mut end, served.accepted_below(outbox)) != end {
                 changed_at = Instant::now();
             }
             let page =

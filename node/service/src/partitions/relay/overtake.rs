@@ -1,5 +1,5 @@
-//! Sends children, signals and commands ahead of the parcels that a workflow refuses. The state
-//! machine's `ops/partitioned/overtake.rs` receives them.
+//! Lets child runs, signals and commands overtake the earlier parcels in an outbox that the target
+//! workflow refuses. The state machine's `ops/partitioned/overtake.rs` receives them.
 
 use std::collections::BTreeSet;
 
@@ -63,8 +63,9 @@ impl Service {
         all.lock().entry(outbox.key.clone()).or_default().due = Some(due);
     }
 
-    /// Relays what it can of a page, and leaves the rest in it. `held` has the sequences of earlier
-    /// pages' parcels. Returns false if the fate of some is unknown.
+    /// Relays the parcels in `page` that may overtake, and leaves the rest in `page`. `held` has
+    /// the sequences of parcels still waiting in earlier pages. Returns false if the outcome of a
+    /// relay is unknown.
     async fn offer(
         &self,
         served: &Served,
@@ -74,7 +75,7 @@ impl Service {
     ) -> bool {
         loop {
             let numbers = first_of_sequences(page, held);
-            let turns = self.turns(served, outbox, outbox.target).await;
+            let turns = self.await_relay_limit(served, outbox, outbox.target).await;
             let turn = turns.acquire().await;
             let command = Relay {
                 overtakes: true,

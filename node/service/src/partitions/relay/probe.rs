@@ -85,7 +85,7 @@ impl Service {
             .iter()
             .filter(|(queue, _)| queue != EXCHANGES && !is_local(queue))
         {
-            let each = messages.iter().map(|encoded| outline(queue, encoded));
+            let each = messages.iter().map(|encoded| probe_fields(queue, encoded));
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
@@ -106,7 +106,7 @@ impl Service {
             return Ok(Routes::default());
         }
         // The response must not reveal to an unauthorized caller what exists.
-        context.permit_command(&all.outline(context.namespace()).into())?;
+        context.permit_command(&all.permission_outline(context.namespace()).into())?;
         let each: Vec<_> = outlines
             .into_iter()
             .map(|((queue, messages), message)| self.probe_one(context, queue, messages, message))
@@ -250,7 +250,7 @@ pub(super) fn decode(encoded: &Bytes) -> Message {
 }
 
 /// Reduces a message to the fields that decide whether a target accepts it.
-fn outline(queue: &str, encoded: &Bytes) -> Message {
+fn probe_fields(queue: &str, encoded: &Bytes) -> Message {
     let whole = decode(encoded);
     if queue.is_empty() {
         return Message {
@@ -368,11 +368,11 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
                 .map(|()| none()),
         })
         .await?;
-    respond(found)
+    encode_refusal(found)
 }
 
 /// Encodes a refusal in a response, for [`check`] to decode.
-pub(super) fn respond(
+pub(super) fn encode_refusal(
     found: Result<RelayResponse, ReadError>,
 ) -> Result<RelayResponse, CommandError> {
     let refusal = match found {

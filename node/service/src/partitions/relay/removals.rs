@@ -58,7 +58,7 @@ impl Service {
         context: &Context,
         all: &Transaction,
     ) -> Result<(), CommandError> {
-        context.permit_command(&all.outline(context.namespace()).into())?;
+        context.permit_command(&all.permission_outline(context.namespace()).into())?;
         let each = all
             .removed_names()
             .map(|key| self.check_no_step(context, key, all.discards(key)))
@@ -82,7 +82,7 @@ impl Service {
             kind: WITH_STEPS.into(),
             home,
             keeps_open: !discards,
-            ..question(key)
+            ..build_probe(key)
         };
         self.check_outboxes(context.served()?, context.namespace(), &question)
             .await
@@ -96,7 +96,7 @@ impl Service {
         namespace: &str,
         step: &Join,
     ) -> Result<(), CommandError> {
-        let mut question = question(&step.key);
+        let mut question = build_probe(&step.key);
         let first = self.0.directory.catalogue().shard_of(&bind(namespace, 0));
         let is_down = served.relays.silent.is_down(first);
         if is_down {
@@ -180,7 +180,7 @@ fn check_answers(
 
 /// Builds a probe about the fan-in or event `key`. The answer ignores the outbox of the probe's
 /// `home` partition, because a single outbox is already ordered.
-fn question(key: &str) -> Join {
+fn build_probe(key: &str) -> Join {
     Join {
         key: key.into(),
         removes: true,
@@ -189,8 +189,8 @@ fn question(key: &str) -> Join {
     }
 }
 
-/// Whether `join` is a probe built by [`question`]. No valid step has this form.
-pub(super) fn is_question(join: &Join) -> bool {
+/// Whether `join` is a probe built by [`build_probe`]. No valid step has this form.
+pub(super) fn is_probe(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
@@ -210,7 +210,7 @@ pub(super) async fn answer(
     let deadline = Instant::now() + ARRIVAL_WAIT;
     for outbox in &outboxes {
         let mut end = u64::MAX;
-        while let Some(last) = last_untaken(served, outbox, question, end)? {
+        while let Some(last) = last_unaccepted(served, outbox, question, end)? {
             if Instant::now() >= deadline {
                 return Ok(RelayResponse {
                     next: probe::IN_TRANSIT,
@@ -232,7 +232,7 @@ pub(super) async fn answer(
 /// Finds the last step below `end` that matches the probe and that the target has not accepted.
 /// Accepted steps are skipped, because they stay in the outbox for as long as their messages wait
 /// for a full queue.
-fn last_untaken(
+fn last_unaccepted(
     served: &Served,
     outbox: &Outbound,
     question: &Join,
@@ -243,7 +243,7 @@ fn last_untaken(
         WITH_SIGNALS => Earlier::Signals,
         _ => Earlier::Removals,
     };
-    let numbers = served.taken(outbox)..end;
+    let numbers = served.accepted_below(outbox)..end;
     read::last_of_name(
         &served.shard.state().read(),
         &outbox.key,

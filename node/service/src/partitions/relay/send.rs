@@ -113,7 +113,7 @@ impl Service {
             if waiting.is_empty() {
                 return;
             }
-            let (arrived, lacking) = sort(&waiting, &next);
+            let (arrived, lacking) = split_by_arrival(&waiting, &next);
             if !arrived.is_empty() {
                 served.trim(&arrived).await;
                 continue;
@@ -146,7 +146,7 @@ impl Service {
     }
 
     /// Waits until this shard may relay, and returns the limit on its relays to the target's shard.
-    pub(super) async fn turns(
+    pub(super) async fn await_relay_limit(
         &self,
         served: &Served,
         outbox: &Outbound,
@@ -172,7 +172,7 @@ impl Service {
         target: u32,
         numbers: Vec<u64>,
     ) -> Sent {
-        let turns = self.turns(served, outbox, target).await;
+        let turns = self.await_relay_limit(served, outbox, target).await;
         let mut turn = turns.acquire().await;
         if buggify("node/send/late") {
             sleep(10 * RETRY_MIN).await;
@@ -180,7 +180,7 @@ impl Service {
         let mut command = served.relay_of(outbox, target, &numbers);
         let mut ready = Ok(());
         if outbox.cargo == Cargo::Joins {
-            served.mark_behind(outbox, &mut command.parcels);
+            served.mark_overtaking(outbox, &mut command.parcels);
         } else if command.parcels.iter().any(|parcel| parcel.is_behind) {
             drop(turn);
             ready = self.hold_back(served, outbox, &mut command.parcels).await;
@@ -262,7 +262,10 @@ impl Service {
 
 /// Sorts the waiting parcels into those that have reached all their targets and, for each target,
 /// those that it still lacks.
-fn sort(waiting: &[Waiting], next: &BTreeMap<u32, u64>) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
+fn split_by_arrival(
+    waiting: &[Waiting],
+    next: &BTreeMap<u32, u64>,
+) -> (Vec<u64>, BTreeMap<u32, Vec<u64>>) {
     let mut arrived = Vec::new();
     let mut lacking = BTreeMap::<u32, Vec<u64>>::new();
     for Waiting {

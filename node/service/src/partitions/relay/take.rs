@@ -152,7 +152,7 @@ impl Service {
         if let Some(span) = onward.filter(|_| outbox.queue.is_empty()) {
             // Waiting for a blocked outbox would hold up the source's other relays.
             served
-                .arrived(
+                .await_relayed(
                     span,
                     if served.is_blocked(span)? {
                         Duration::ZERO

@@ -50,7 +50,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
             // proposal fails, the session still expires later.
             let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
             let muted = absent
-                .filter(|one| one_shot(&replica, one.consumer).is_none())
+                .filter(|one| find_one_shot(&replica, one.consumer).is_none())
                 .map(|one| {
                     let away = if one.was_here {
                         Away::Lost
@@ -77,7 +77,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 was_here,
             } in hub.overdue(Instant::now())
             {
-                let died = match one_shot(&replica, consumer) {
+                let died = match find_one_shot(&replica, consumer) {
                     Some(session) if is_working(&session) => continue,
                     Some(_) => false,
                     None => was_here,
@@ -115,7 +115,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     }
 }
 
-fn one_shot(replica: &Replica, consumer: u64) -> Option<ConsumerInfo> {
+fn find_one_shot(replica: &Replica, consumer: u64) -> Option<ConsumerInfo> {
     read::consumer(&replica.state().read(), consumer)
         .ok()
         .flatten()

@@ -13,7 +13,7 @@ pub(super) struct LimitedReads<'a, R> {
 }
 
 impl<R> LimitedReads<'_, R> {
-    fn spend(&self) -> Result<&R, StoreError> {
+    fn charge_read(&self) -> Result<&R, StoreError> {
         let left = self
             .left
             .get()
@@ -26,15 +26,15 @@ impl<R> LimitedReads<'_, R> {
 
 impl<R: Read> Read for LimitedReads<'_, R> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.spend()?.get(key)
+        self.charge_read()?.get(key)
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        self.spend()?.first(from, to)
+        self.charge_read()?.first(from, to)
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
-        self.spend()?.last(from, to)
+        self.charge_read()?.last(from, to)
     }
 }
 

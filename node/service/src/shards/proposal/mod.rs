@@ -198,7 +198,7 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
 
 impl Packer {
     /// Gives a new shard its version, and a new cluster its number of voters.
-    fn first_raise(&self, to: u32) -> RaiseVersion {
+    fn initial_version_raise(&self, to: u32) -> RaiseVersion {
         let founders = self.replica.membership().members.len();
         let voters = self.sharding.first_voters(founders).filter(|_| to >= JOINS);
         RaiseVersion {
@@ -251,7 +251,9 @@ impl Packer {
             // A new cluster's version raise goes last, since no caller waits for its reply. It fits
             // in the space reserved for the entry's header.
             commands.extend(
-                first.and_then(|to| Measured::of(Op::RaiseVersion(self.first_raise(to))).ok()),
+                first.and_then(|to| {
+                    Measured::of(Op::RaiseVersion(self.initial_version_raise(to))).ok()
+                }),
             );
             let version = first.unwrap_or_else(|| self.replica.written_version());
             let bytes: usize = commands.iter().map(Measured::bytes).sum();
