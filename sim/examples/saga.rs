@@ -125,14 +125,14 @@ async fn work_on(client: &Client, step: usize, broken: bool) {
     retry_until_ok(|| async {
         let worker = queue.worker().concurrency(2).prefetch(0);
         worker
-            .run_until(closed(client), |job| handle_step(job, step, broken))
+            .run_until(await_shop_closed(client), |job| handle_step(job, step, broken))
             .await
     })
     .await;
 }
 
 /// Returns when the shop is closed.
-async fn closed(client: &Client) {
+async fn await_shop_closed(client: &Client) {
     while !matches!(client.kv().get("closed").await, Ok(Some(_))) {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }

@@ -196,7 +196,7 @@ pub enum Call {
         /// Its name.
         queue: String,
     },
-    /// Receives messages from such a queue, and may reject them.
+    /// Receives messages from a queue that is bound to exchanges, and may reject them.
     ConsumeRouted {
         /// The queue.
         queue: String,
@@ -372,7 +372,7 @@ impl fmt::Display for Event {
 pub(crate) struct Backup {
     pub(crate) began: Duration,
     pub(crate) ended: Duration,
-    /// One for each shard.
+    /// The header of each shard's section.
     pub(crate) sections: Vec<quorate_storage::backup::Head>,
 }
 

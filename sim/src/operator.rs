@@ -21,13 +21,14 @@ use crate::workload::flows::{self, Book, LEDGER};
 use crate::workload::runs;
 use crate::world::World;
 
-/// Some calls wait for other shards.
+/// The timeout of the operator's calls, some of which wait for other shards.
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The namespace that is created during the faults.
 const ADDED: &str = "added";
-/// The fault number of the stall during a raise. No real fault uses it.
+/// The fault number under which consumers are stalled while the partition count is raised. No real
+/// fault uses it.
 const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, ()>>;
@@ -48,7 +49,7 @@ pub(crate) struct Operator {
     waiting: Rc<RefCell<Vec<Job>>>,
     /// Each job holds a clone until it is done.
     jobs: Rc<()>,
-    /// Likewise for the jobs that change the ledger queue.
+    /// Each job that changes the ledger queue holds a clone until it is done.
     ledger_jobs: Rc<()>,
 }
 
@@ -144,9 +145,9 @@ impl Operator {
                 let busy = Rc::clone(&self.ledger_jobs);
                 self.add(async move |context| {
                     if action == Action::Raise {
-                        context.raise().await
+                        context.raise_ledger_partitions().await
                     } else {
-                        context.recreate(&mut rng).await
+                        context.recreate_ledger(&mut rng).await
                     }
                     drop(busy);
                 });
@@ -255,8 +256,8 @@ impl Operator {
     /// Realigns each queue's partitions after a data loss, as the manual describes.
     pub(crate) fn reunite_queues(&self) {
         self.add_retried("realign the queues' partitions", async |context| {
-            let queues = context.home().queues();
-            for details in context.home().partition(0).queues().list_details().await? {
+            let queues = context.home_namespace_client().queues();
+            for details in context.home_namespace_client().partition(0).queues().list_details().await? {
                 if details.partitions > 0 {
                     let done = queues
                         .repartition(&details.queue.name, details.partitions, 0, false)
@@ -315,7 +316,7 @@ fn ignore_reason<T>(reason: Reason, result: Result<T, Error>) -> Result<(), Erro
 }
 
 impl JobContext {
-    fn home(&self) -> Client {
+    fn home_namespace_client(&self) -> Client {
         self.client.in_namespace(self.layout.home())
     }
 
@@ -351,13 +352,13 @@ impl JobContext {
         }
         if layout.has_flows {
             self.retry_until_ok("create the queues", async || {
-                flows::create_queues(&self.home(), layout).await
+                flows::create_queues(&self.home_namespace_client(), layout).await
             })
             .await;
             self.create_ledger(rng).await;
         }
         if self.book.open().has_runs {
-            let create = async || runs::create_queues(&self.home(), layout).await;
+            let create = async || runs::create_queues(&self.home_namespace_client(), layout).await;
             self.retry_until_ok("create the workflow", create).await;
         }
         if let Some(tight) = layout.tight {
@@ -400,15 +401,15 @@ impl JobContext {
         };
         let length = rng.between(2, 4);
         self.retry_until_ok("create the ledger", async || {
-            flows::create_ledger(&self.home(), partitions, length).await
+            flows::create_ledger(&self.home_namespace_client(), partitions, length).await
         })
         .await;
         self.book.open().ledger_partitions = partitions;
     }
 
-    async fn recreate(&self, rng: &mut Rng) {
+    async fn recreate_ledger(&self, rng: &mut Rng) {
         self.book.open().ledger_since = Duration::MAX;
-        let queues = self.home().queues();
+        let queues = self.home_namespace_client().queues();
         self.retry_until_ok("delete the ledger", async || {
             ignore_reason(Reason::UnknownQueue, queues.delete(LEDGER).await)
         })
@@ -418,13 +419,13 @@ impl JobContext {
         self.book.open().ledger_since = interpose::elapsed();
     }
 
-    async fn raise(&self) {
+    async fn raise_ledger_partitions(&self) {
         let count = self.book.open().ledger_partitions + 1;
         if count > self.layout.partitions {
             return;
         }
         self.book.open().raise_ledger(count);
-        let queues = self.home().queues();
+        let queues = self.home_namespace_client().queues();
         // Once the count is already raised, remapping again would give the ledger the local keys.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;

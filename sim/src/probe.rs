@@ -57,7 +57,7 @@ struct Costs {
 }
 
 impl Costs {
-    fn here(&self) -> Option<usize> {
+    fn calling_host(&self) -> Option<usize> {
         self.here.borrow().as_ref().and_then(|here| here())
     }
 }
@@ -213,7 +213,7 @@ impl Probe for Points {
     }
 
     fn applied(&self, what: Applied<'_>) {
-        if let Some(origin) = origin(what.data_dir) {
+        if let Some(origin) = parse_origin(what.data_dir) {
             (self.on_applied)(origin, &what);
         }
     }
@@ -230,7 +230,7 @@ impl Probe for Points {
     fn spend(&self) -> Duration {
         let rows = self.costs.rows.take();
         let bytes = self.costs.bytes.take();
-        let Some(here) = self.costs.here() else {
+        let Some(here) = self.costs.calling_host() else {
             return Duration::ZERO;
         };
         let cost = ROW_COST * u32::try_from(rows).unwrap_or(u32::MAX)
@@ -245,7 +245,7 @@ impl Probe for Points {
     }
 
     fn holds(&self, component: Component, bytes: u64) -> u64 {
-        let Some(here) = self.costs.here() else {
+        let Some(here) = self.costs.calling_host() else {
             return u64::MAX;
         };
         let mut all = self.costs.held.borrow_mut();
@@ -266,7 +266,7 @@ impl Probe for Points {
 
 /// Parses a data directory's path. `…/n2/3` is the second node's third process, and
 /// `…/n2/3/shards/1` one of its data shards.
-fn origin(dir: &std::path::Path) -> Option<Origin> {
+fn parse_origin(dir: &std::path::Path) -> Option<Origin> {
     let data_dir = dir
         .parent()
         .filter(|it| it.ends_with("shards"))
@@ -291,7 +291,7 @@ mod tests {
 
     #[test]
     fn node_is_identified_from_its_data_path() {
-        let read = |path: &str| origin(std::path::Path::new(path));
+        let read = |path: &str| parse_origin(std::path::Path::new(path));
         assert_eq!(read("/x/n2/3"), Some(Origin { node: 1, life: 3 }));
         assert_eq!(read("/x/n2/3/shards/7"), Some(Origin { node: 1, life: 3 }));
         assert_eq!(read("/x/n0/3"), None);

@@ -1,5 +1,6 @@
 //! Checks that each backup is readable and fresh, that each shard in it has the state hash that its
-//! replicas had at that log index, and that it cuts through no relay.
+//! replicas had at that log index, and that restoring it would neither lose nor repeat a relayed
+//! message.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

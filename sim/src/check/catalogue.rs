@@ -30,7 +30,7 @@ pub(crate) struct Invariants {
     may_shrink: bool,
     checked_at: Duration,
     catalogues: BTreeMap<u64, Catalogue>,
-    /// The group that the catalogue first named for each shard.
+    /// The id of the Raft group that the catalogue first listed for each shard.
     founded: BTreeMap<u32, Bytes>,
     groups: BTreeMap<Group, GroupState>,
     /// Keyed by node and process generation.
@@ -47,7 +47,8 @@ struct GroupState {
     /// The index and the voter count of the newest committed membership.
     voters: (u64, usize),
     applied: u64,
-    /// The copy's revision and number of steps, by the log index at which they were seen.
+    /// The revision and number of steps of the shard's copy of the catalogue, by the log index at
+    /// which they were seen.
     copies: BTreeMap<u64, (u64, u64)>,
 }
 

@@ -53,7 +53,7 @@ pub(crate) struct Judged {
     pub(crate) reads: u64,
     /// Deliveries checked against the log.
     pub(crate) deliveries: u64,
-    /// Scans of a whole state.
+    /// Full scans of a replica's state.
     pub(crate) scans: u64,
     /// Node rows compared at the end of the run.
     pub(crate) rows: u64,
@@ -125,7 +125,7 @@ mod tests {
 
     const MINUTE: Duration = Duration::from_secs(60);
 
-    fn judged() -> Judged {
+    fn sufficient_coverage() -> Judged {
         let whole = Judged {
             finished: true,
             entries: 90,
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn simulation_with_enough_checked_operations_meets_minimum_coverage() {
-        assert_eq!(judged().shortfall(MINUTE), None);
+        assert_eq!(sufficient_coverage().shortfall(MINUTE), None);
     }
 
     #[test]
@@ -164,7 +164,7 @@ mod tests {
             (|judged| judged.deliveries = 4, "4 deliveries"),
         ];
         for (take, expected) in ways {
-            let mut judged = judged();
+            let mut judged = sufficient_coverage();
             take(&mut judged);
             let told = judged.shortfall(MINUTE).expect(expected);
             assert!(told.contains(expected), "{told}");
@@ -177,7 +177,7 @@ mod tests {
             writes: 0,
             deliveries: 0,
             reads: 1,
-            ..judged()
+            ..sufficient_coverage()
         };
         assert_eq!(little.shortfall(Duration::from_secs(5)), None);
     }

@@ -41,7 +41,7 @@ struct Lead {
 
 impl ConditionTimer {
     /// Returns how long the condition has held continuously under this leader.
-    fn lasts(&mut self, holds: bool, lead: Lead, now: Duration) -> Duration {
+    fn duration_held(&mut self, holds: bool, lead: Lead, now: Duration) -> Duration {
         match self.0 {
             Some((of, since)) if holds && of == lead => now - since,
             _ => {
@@ -94,7 +94,7 @@ impl Disks {
         let holds = calm
             && should_step_down(leader)
             && replicas.iter().any(|other| could_lead(other, leader));
-        let lasts = self.not_handed_over.lasts(holds, lead, now);
+        let lasts = self.not_handed_over.duration_held(holds, lead, now);
         let patience = HAND_OVER_MAX
             + if is_low_on_space(leader) {
                 Duration::ZERO
@@ -116,7 +116,7 @@ impl Disks {
         let holds = calm && full > voters / 2 && shard.replica.refusal().borrow().is_none();
         let lasts = self
             .not_rejecting
-            .lasts(holds && !should_step_down(leader), lead, now);
+            .duration_held(holds && !should_step_down(leader), lead, now);
         if lasts > REFUSE_MAX {
             let what = format!(
                 "{} still accepts writes although {full} disks have been full for {lasts:?}",
@@ -158,7 +158,7 @@ impl Disks {
             .min(state.flushed().map_or(0, |id| id.index));
         let holds =
             calm && host.is_healthy() && stands && over > 0 && useless > 0 && useless < needed;
-        let lasts = self.held.lasts(holds, lead, now);
+        let lasts = self.held.duration_held(holds, lead, now);
         if lasts > PURGE_MAX {
             let what = format!(
                 "the log of {} has {} bytes, including {over} unneeded bytes over the limit, and \
@@ -217,7 +217,7 @@ mod tests {
             life: 1,
         };
         let mut since = ConditionTimer::default();
-        let mut look = |holds, term, at| since.lasts(holds, Lead { term, ..lead }, s(at));
+        let mut look = |holds, term, at| since.duration_held(holds, Lead { term, ..lead }, s(at));
         assert_eq!(
             [look(true, 1, 1), look(true, 1, 3), look(true, 1, 4)],
             [s(0), s(2), s(3)]

@@ -35,7 +35,7 @@ impl Group {
 struct Replica {
     life: u32,
     applied: u64,
-    /// Its cluster id, member id and incarnation.
+    /// The replica's cluster id, member id and incarnation.
     identity: [u8; 40],
 }
 

@@ -8,7 +8,7 @@ use quorate_client::{MessageState, QueueStat};
 
 use crate::history::{Acked, Answer, Call, Event, How, OpId, Sent, What, Who, is_keyed};
 
-/// An operation.
+/// A client call, paired with its response.
 #[derive(Debug, Clone)]
 pub(super) struct Op<'a> {
     pub(super) id: OpId,
@@ -21,7 +21,7 @@ pub(super) struct Op<'a> {
     pub(super) returned: Option<(usize, Duration, &'a Answer)>,
 }
 
-/// A delivery.
+/// A message delivery that a consumer recorded.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Delivery<'a> {
     pub(super) event: usize,
@@ -46,7 +46,7 @@ pub(super) enum Fate {
     Unknown,
 }
 
-/// A publish.
+/// One attempt to publish a message.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Send<'a> {
     pub(super) op: OpId,
@@ -58,12 +58,12 @@ pub(super) struct Send<'a> {
     pub(super) returned: Option<usize>,
     /// When it returned, or when it started if it never returned.
     pub(super) at: Duration,
-    /// From the receipt.
+    /// The message's position, from the receipt.
     pub(super) position: Option<u64>,
     pub(super) fate: Fate,
 }
 
-/// A settle.
+/// A request to end or extend one lease.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Settle {
     pub(super) op: OpId,
@@ -100,7 +100,7 @@ pub(super) struct QueueHistory<'a> {
     pub(super) sends: Vec<Send<'a>>,
     pub(super) settles: Vec<Settle>,
     pub(super) deliveries: Vec<Delivery<'a>>,
-    /// Stats that were answered.
+    /// The requests for queue statistics that got a response, each with that response.
     pub(super) stats: Vec<(Op<'a>, &'a QueueStat)>,
     /// The event index and consumer of each clean detach.
     pub(super) detached: Vec<(usize, Who)>,
@@ -135,7 +135,7 @@ impl QueueHistory<'_> {
 /// The client history, indexed by operation and by queue.
 pub(super) struct HistoryIndex<'a> {
     pub(super) events: &'a [Event],
-    /// In the order of their invocations.
+    /// All operations, in the order of their invocations.
     pub(super) ops: BTreeMap<OpId, Op<'a>>,
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// The queue names that any client tried to delete.
@@ -155,12 +155,12 @@ impl<'a> HistoryIndex<'a> {
             parked_at_end: Vec::new(),
         };
         for (place, event) in events.iter().enumerate() {
-            past.take(place, event);
+            past.add_event(place, event);
         }
         past
     }
 
-    fn take(&mut self, place: usize, event: &'a Event) {
+    fn add_event(&mut self, place: usize, event: &'a Event) {
         let Some(who) = event.who else { return };
         match &event.what {
             What::Invoke(id, call) => {

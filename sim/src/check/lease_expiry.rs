@@ -81,7 +81,7 @@ mod tests {
     const LEASE_MS: u64 = 900;
 
     /// Runs the check on a message that is leased at 3 ms and last delivered `after_ms` later.
-    fn found(after_ms: u64, times: usize) -> (u64, Vec<String>) {
+    fn run_check(after_ms: u64, times: usize) -> (u64, Vec<String>) {
         let mut written = LogBuilder::default();
         let at = Duration::from_millis;
         let settings = Settings {
@@ -150,8 +150,8 @@ mod tests {
 
     #[test]
     fn detects_delivery_after_lease_expiry() {
-        assert_eq!(found(LEASE_MS, 1), (1, Vec::new()));
-        let (judged, found) = found(LEASE_MS * 10 / 9 + 301, 1);
+        assert_eq!(run_check(LEASE_MS, 1), (1, Vec::new()));
+        let (judged, found) = run_check(LEASE_MS * 10 / 9 + 301, 1);
         assert!(
             judged == 1 && found[0].contains("had expired at"),
             "{found:?}"
@@ -160,6 +160,6 @@ mod tests {
 
     #[test]
     fn lease_expiry_check_ignores_repeat_deliveries_of_the_same_lease() {
-        assert_eq!(found(LEASE_MS * 9, 2), (1, Vec::new()));
+        assert_eq!(run_check(LEASE_MS * 9, 2), (1, Vec::new()));
     }
 }

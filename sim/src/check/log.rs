@@ -16,7 +16,7 @@ const STATE: &str = "same-state";
 #[derive(Debug, Clone)]
 pub(super) struct Entry {
     pub(super) term: u64,
-    /// The commands; `None` for an entry that is Raft's own.
+    /// The encoded commands; `None` for Raft's internal entries.
     pub(super) bytes: Option<Bytes>,
     /// When the first node applied it.
     pub(super) at: Duration,
@@ -37,7 +37,7 @@ impl std::fmt::Display for Node {
     }
 }
 
-/// What was applied, by index.
+/// The entries that nodes have applied, by log index.
 #[derive(Debug, Default)]
 pub(super) struct CommittedLog {
     /// The entries from `first` on.

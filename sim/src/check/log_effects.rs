@@ -97,22 +97,22 @@ pub(super) type Listing = BTreeMap<String, (Option<Settings>, u64)>;
 /// Effects of committed entries, indexed by the identifiers that clients know.
 #[derive(Debug, Default)]
 pub(super) struct LogEffects {
-    /// The namespace or partition that they are about.
+    /// The namespace or partition that these effects belong to.
     pub(super) namespace: String,
-    /// By the number in the body.
+    /// Published messages, by the unique number in their body.
     pub(super) publishes: BTreeMap<u64, Vec<Published>>,
-    /// By the number in the key that it writes.
+    /// Transactions, by the number in the marker key that each writes.
     pub(super) transacts: BTreeMap<u64, Vec<Transacted>>,
-    /// By queue, position and token.
+    /// Settle results, by queue, position and lease token.
     pub(super) settles: BTreeMap<(String, u64, u64), Vec<Settled>>,
-    /// By queue and token.
+    /// Granted leases, by queue and token.
     pub(super) leases: BTreeMap<(String, u64), Vec<Leased>>,
     pub(super) creates: BTreeMap<String, Vec<Done<CreateQueue>>>,
     pub(super) deletes: BTreeMap<String, Vec<Done<()>>>,
-    /// By session.
+    /// Results of opening producer sessions, by session name.
     pub(super) opens: BTreeMap<String, Vec<Done<()>>>,
     pub(super) closes: BTreeMap<String, Vec<Done<()>>>,
-    /// By queue.
+    /// Results of attaching consumers, by queue.
     pub(super) attaches: BTreeMap<String, Vec<Done<()>>>,
     /// Every change of the list of queues, with the index that made it.
     pub(super) listings: Vec<(u64, Listing)>,
@@ -154,7 +154,7 @@ impl LogEffects {
                 .filter(|op| self.concerns(op))
                 .filter(|_| !matches!(outcome, Err(Refusal::AccessChanged | Refusal::Postponed)))
             {
-                self.command(index, op, outcome, naive);
+                self.add_command(index, op, outcome, naive);
             }
         }
         let namespace = self.namespace.clone();
@@ -167,7 +167,7 @@ impl LogEffects {
                 .entry(queue.id)
                 .or_insert_with(|| parts(path).1.to_owned());
         }
-        self.leased(index, naive);
+        self.add_leases(index, naive);
         let changes = |op: &Op| match op {
             Op::Relay(relay) => relay.cargo() == Cargo::Definitions,
             other => other.defines().is_some(),
@@ -190,7 +190,7 @@ impl LogEffects {
         }
     }
 
-    fn command(&mut self, index: u64, op: &Op, outcome: &Outcome, naive: &Naive) {
+    fn add_command(&mut self, index: u64, op: &Op, outcome: &Outcome, naive: &Naive) {
         let done = || Done {
             index,
             command: (),
@@ -230,7 +230,7 @@ impl LogEffects {
                 }
             }
             Op::Publish(command) if is_followed(&command.queue) => {
-                self.publish(index, command, outcome, naive)
+                self.add_publish(index, command, outcome, naive)
             }
             Op::Attach(command) => {
                 if let Ok(Reply::Attached(attached)) = outcome {
@@ -242,8 +242,8 @@ impl LogEffects {
                     .or_default()
                     .push(done());
             }
-            Op::Settle(command) => self.settle(index, command, outcome),
-            Op::Transact(command) => self.transact(index, command, outcome),
+            Op::Settle(command) => self.add_settle(index, command, outcome),
+            Op::Transact(command) => self.add_transaction(index, command, outcome),
             Op::Credit(_)
             | Op::Detach(_)
             | Op::Tick(_)
@@ -282,7 +282,7 @@ impl LogEffects {
         }
     }
 
-    fn transact(&mut self, index: u64, command: &Transact, outcome: &Outcome) {
+    fn add_transaction(&mut self, index: u64, command: &Transact, outcome: &Outcome) {
         self.scheduled.add(index, command, outcome);
         self.copied.add(command, outcome);
         let number = |key: &str| {
@@ -312,7 +312,7 @@ impl LogEffects {
             .push(Transacted { index, outcome });
     }
 
-    fn publish(&mut self, index: u64, command: &Publish, outcome: &Outcome, naive: &Naive) {
+    fn add_publish(&mut self, index: u64, command: &Publish, outcome: &Outcome, naive: &Naive) {
         let session = self.producers.get(&command.producer).cloned();
         let stored = naive.queues.get(&path(&self.namespace, &command.queue));
         let mut positions = match outcome {
@@ -341,7 +341,7 @@ impl LogEffects {
                             let there = stored.and_then(|queue| queue.find(position));
                             // If the same entry deleted the queue, there is nothing to compare
                             // with.
-                            let is_there = there.is_none_or(|row| is_same(row, &bytes, duplicate));
+                            let is_there = there.is_none_or(|row| is_same_message(row, &bytes, duplicate));
                             Stored {
                                 position,
                                 duplicate,
@@ -368,7 +368,7 @@ impl LogEffects {
         }
     }
 
-    fn settle(&mut self, index: u64, command: &Settle, outcome: &Outcome) {
+    fn add_settle(&mut self, index: u64, command: &Settle, outcome: &Outcome) {
         let Some(queue) = self.consumers.get(&command.consumer).cloned() else {
             return;
         };
@@ -416,7 +416,7 @@ impl LogEffects {
         }
     }
 
-    fn leased(&mut self, index: u64, naive: &Naive) {
+    fn add_leases(&mut self, index: u64, naive: &Naive) {
         for effect in &naive.effects {
             let Effect::Assigned { consumer, lease } = effect else {
                 continue;
@@ -526,7 +526,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
 
 /// Whether `stored` is the message with these bytes or, for a duplicate, another message with the
 /// same id.
-fn is_same(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
+fn is_same_message(stored: &naive::Message, bytes: &Bytes, duplicate: bool) -> bool {
     let id = || {
         Message::decode(bytes.clone())
             .map(|message| message.id)

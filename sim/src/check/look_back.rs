@@ -33,9 +33,9 @@ impl Checker {
         for group in self.groups.values().filter(|group| group.lost_at.is_some()) {
             pasts
                 .iter_mut()
-                .for_each(|(site, past)| past.parked_at_end.extend(group.parked(site)));
+                .for_each(|(site, past)| past.parked_at_end.extend(group.parked_positions(site)));
         }
-        self.witness(&pasts);
+        self.check_responses_against_log(&pasts);
         for past in pasts.values() {
             blackbox::check(past, &mut self.report);
             coverage::by_check(past)
@@ -46,7 +46,7 @@ impl Checker {
     }
 
     /// Checks every response against its shard's log.
-    fn witness(&mut self, pasts: &BTreeMap<&str, HistoryIndex<'_>>) {
+    fn check_responses_against_log(&mut self, pasts: &BTreeMap<&str, HistoryIndex<'_>>) {
         let mut handed = 0;
         for group in self
             .groups
@@ -93,8 +93,9 @@ impl Checker {
 }
 
 impl GroupLog {
-    /// The queues and positions that the model has parked in the default subscriptions of a site.
-    fn parked(&self, site: &str) -> Vec<(String, u64)> {
+    /// The queues and positions that the model has parked in the default subscriptions of a
+    /// namespace or partition.
+    fn parked_positions(&self, site: &str) -> Vec<(String, u64)> {
         let mut found = Vec::new();
         for (path, queue) in &self.replay.naive.queues {
             let (namespace, name) = parts(path);

@@ -51,8 +51,8 @@ pub(super) fn check(log: &CommittedLog, report: &mut Report) -> u64 {
                 }
             }
             match op {
-                Op::PutUser(command) => users.put(command),
-                Op::SyncCatalogue(command) => users.copy(command.users),
+                Op::PutUser(command) => users.apply_put_user(command),
+                Op::SyncCatalogue(command) => users.add_user_copies(command.users),
                 _ => {}
             }
         }
@@ -89,14 +89,14 @@ impl Users {
         }
     }
 
-    fn copy(&mut self, users: Vec<UserCopy>) {
+    fn add_user_copies(&mut self, users: Vec<UserCopy>) {
         let copies = users
             .into_iter()
             .filter_map(|it| Some(((it.id, it.revision), (it.name, it.user?))));
         self.copies.extend(copies);
     }
 
-    fn put(&mut self, command: PutUser) {
+    fn apply_put_user(&mut self, command: PutUser) {
         let PutUser {
             name,
             revision,

@@ -59,7 +59,7 @@ mod tests {
 
     use super::*;
 
-    fn published(queue: &str, body: &'static str) -> Transact {
+    fn publish_transaction(queue: &str, body: &'static str) -> Transact {
         let message = Message {
             body: body.into(),
             ..Message::default()
@@ -78,17 +78,17 @@ mod tests {
         }
     }
 
-    fn found(copies: &[&'static str]) -> u64 {
+    fn count_violations(copies: &[&'static str]) -> u64 {
         let done = Ok(Reply::Transacted(Transacted::default()));
         let mut report = Report::default();
         let mut copied = Copied::default();
         ["1", "2", "3"]
             .iter()
-            .for_each(|body| copied.add(&published(COPIED, body), &done));
+            .for_each(|body| copied.add(&publish_transaction(COPIED, body), &done));
         copies
             .iter()
-            .for_each(|body| copied.add(&published(COPIES, body), &done));
-        copied.add(&published(COPIES, "1"), &Err(Refusal::StaleLease));
+            .for_each(|body| copied.add(&publish_transaction(COPIES, body), &done));
+        copied.add(&publish_transaction(COPIES, "1"), &Err(Refusal::StaleLease));
         assert_eq!(
             copied.check(Duration::ZERO, &mut report),
             copies.len() as u64
@@ -99,13 +99,13 @@ mod tests {
     #[test]
     fn detects_skipped_or_duplicated_messages_in_a_queue_copy() {
         assert_eq!(
-            [found(&[]), found(&["1", "2"]), found(&["1", "2", "3"])],
+            [count_violations(&[]), count_violations(&["1", "2"]), count_violations(&["1", "2", "3"])],
             [0; 3]
         );
         assert_eq!(
-            [found(&["1", "1"]), found(&["2"]), found(&["1", "3"])],
+            [count_violations(&["1", "1"]), count_violations(&["2"]), count_violations(&["1", "3"])],
             [1; 3]
         );
-        assert_eq!(found(&["1", "2", "3", "3"]), 1);
+        assert_eq!(count_violations(&["1", "2", "3", "3"]), 1);
     }
 }

@@ -260,7 +260,7 @@ mod tests {
         }
     }
 
-    fn sent() -> (Place, Movement) {
+    fn sent_movement() -> (Place, Movement) {
         (
             Place {
                 shard: 2,
@@ -273,7 +273,7 @@ mod tests {
         )
     }
 
-    fn taken(message: &'static str) -> (Place, Movement) {
+    fn taken_movement(message: &'static str) -> (Place, Movement) {
         let target = "shop@1".into();
         let movement = Movement::Taken {
             target,
@@ -291,7 +291,7 @@ mod tests {
         )
     }
 
-    fn trimmed() -> (Place, Movement) {
+    fn trimmed_movement() -> (Place, Movement) {
         (
             Place {
                 shard: 2,
@@ -313,15 +313,15 @@ mod tests {
 
     #[test]
     fn detects_a_relayed_message_that_is_lost_repeated_or_changed() {
-        assert_eq!(follow(vec![trimmed(), taken("a"), sent()]).1, 0);
-        assert_eq!(follow(vec![sent(), trimmed()]).1, 1);
-        assert_eq!(follow(vec![sent(), taken("a"), taken("a")]).1, 1);
-        assert_eq!(follow(vec![sent(), taken("b")]).1, 1);
+        assert_eq!(follow(vec![trimmed_movement(), taken_movement("a"), sent_movement()]).1, 0);
+        assert_eq!(follow(vec![sent_movement(), trimmed_movement()]).1, 1);
+        assert_eq!(follow(vec![sent_movement(), taken_movement("a"), taken_movement("a")]).1, 1);
+        assert_eq!(follow(vec![sent_movement(), taken_movement("b")]).1, 1);
     }
 
     #[test]
     fn detects_a_backup_that_cuts_through_a_relay() {
-        let (relays, _) = follow(vec![sent(), taken("a"), trimmed()]);
+        let (relays, _) = follow(vec![sent_movement(), taken_movement("a"), trimmed_movement()]);
         let is_torn = |source, target| relays.torn_by(&[(2, source), (1, target)].into()).is_some();
         assert_eq!(
             [

@@ -48,7 +48,7 @@ pub(super) struct Replay {
     /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond
     /// what is modelled.
     diverged: bool,
-    /// The last index that the model followed before that.
+    /// The last index that the model followed before it diverged.
     followed: u64,
     pub(super) entries: u64,
     pub(super) scans: u64,
@@ -224,7 +224,7 @@ mod tests {
         })
     }
 
-    fn written() -> LogBuilder {
+    fn sample_log() -> LogBuilder {
         let mut written = LogBuilder::default();
         written.apply(Duration::ZERO, 0, None, [0; 16]);
         written.entry(Duration::from_millis(1), vec![create("q"), create("-")]);
@@ -236,16 +236,16 @@ mod tests {
         written
     }
 
-    fn found(written: &mut LogBuilder, replay: &mut Replay) -> Vec<&'static str> {
+    fn failed_checks(written: &mut LogBuilder, replay: &mut Replay) -> Vec<&'static str> {
         replay.advance(&written.log, &mut written.report);
         written.report.checks()
     }
 
     #[test]
     fn accepts_states_that_match_the_log() {
-        let mut written = written();
+        let mut written = sample_log();
         let mut replay = Replay::default();
-        assert_eq!(found(&mut written, &mut replay), Vec::<&str>::new());
+        assert_eq!(failed_checks(&mut written, &mut replay), Vec::<&str>::new());
         assert!(replay.is_complete(&written.log) && *replay.store() == written.store);
         assert_eq!(
             (
@@ -259,22 +259,22 @@ mod tests {
 
     #[test]
     fn detects_a_node_state_that_differs_from_replaying_the_log() {
-        let mut written = written();
+        let mut written = sample_log();
         let mut replay = Replay::default();
         let entry = quorate_machine::command::Batch::new(1, vec![create("r").into()]).encode();
         written.apply(Duration::from_millis(3), 3, Some(&entry), [9; 16]);
-        assert_eq!(found(&mut written, &mut replay), [REFERENCE]);
+        assert_eq!(failed_checks(&mut written, &mut replay), [REFERENCE]);
     }
 
     #[test]
     fn detects_a_state_machine_that_differs_from_the_model() {
-        let mut written = written();
+        let mut written = sample_log();
         let mut replay = Replay::default();
-        found(&mut written, &mut replay);
+        failed_checks(&mut written, &mut replay);
         // The machine has forgotten a queue that the model knows.
         replay.store = MemoryStore::new();
         written.entry(Duration::from_millis(3), vec![create("p")]);
-        let found = found(&mut written, &mut replay);
+        let found = failed_checks(&mut written, &mut replay);
         assert!(
             found.contains(&MODEL) && !replay.is_complete(&written.log),
             "{found:?}"
@@ -284,9 +284,9 @@ mod tests {
 
     #[test]
     fn detects_an_invalid_state_and_an_unreadable_entry() {
-        let mut written = written();
+        let mut written = sample_log();
         let mut replay = Replay::default();
-        found(&mut written, &mut replay);
+        failed_checks(&mut written, &mut replay);
         let rows = replay
             .store
             .rows()
@@ -295,7 +295,7 @@ mod tests {
         replay.store = rows.collect();
         let digest = read::digest(&written.store).expect("the in-memory store cannot fail");
         written.apply(Duration::from_millis(3), 3, Some(b"\xff"), digest);
-        let found = found(&mut written, &mut replay);
+        let found = failed_checks(&mut written, &mut replay);
         assert!(
             found.contains(&INVARIANT) && found.contains(&REFERENCE),
             "{found:?}"

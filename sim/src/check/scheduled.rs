@@ -28,7 +28,7 @@ impl Scheduled {
             .publish
             .iter()
             .flat_map(messages)
-            .filter_map(|message| firing(&message))
+            .filter_map(|message| schedule_and_due_time(&message))
         {
             self.0.entry(time).or_default().push(index);
         }
@@ -59,7 +59,7 @@ pub(super) fn messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
 }
 
 /// The schedule name and due time in a message's headers.
-fn firing(message: &Message) -> Option<(String, String)> {
+fn schedule_and_due_time(message: &Message) -> Option<(String, String)> {
     let header = |name: &str| {
         let found = message.headers.iter().find(|header| header.name == name)?;
         Some(String::from_utf8_lossy(&found.value).into_owned())
@@ -77,7 +77,7 @@ mod tests {
 
     use super::*;
 
-    fn published(due_ms: u64) -> Transact {
+    fn scheduled_transaction(due_ms: u64) -> Transact {
         let header = |name: &str, value: String| Header {
             name: name.into(),
             value: value.into(),
@@ -107,14 +107,14 @@ mod tests {
         let done = Ok(Reply::Transacted(Transacted::default()));
         let mut report = Report::default();
         let mut scheduled = Scheduled::default();
-        scheduled.add(1, &published(1000), &done);
-        scheduled.add(2, &published(2000), &done);
-        scheduled.add(3, &published(1000), &Err(Refusal::StaleLease));
+        scheduled.add(1, &scheduled_transaction(1000), &done);
+        scheduled.add(2, &scheduled_transaction(2000), &done);
+        scheduled.add(3, &scheduled_transaction(1000), &Err(Refusal::StaleLease));
         assert_eq!(
             (scheduled.check(Duration::ZERO, &mut report), report.found()),
             (2, 0)
         );
-        scheduled.add(4, &published(1000), &done);
+        scheduled.add(4, &scheduled_transaction(1000), &done);
         assert_eq!(
             (scheduled.check(Duration::ZERO, &mut report), report.found()),
             (2, 1)

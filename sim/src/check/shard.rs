@@ -11,7 +11,7 @@ use super::report::Report;
 use super::{disks, members, stalled_leader, state};
 use crate::world::{Hosted, World};
 
-/// What a group has applied.
+/// The entries that a Raft group has applied, and their replay.
 #[derive(Default)]
 pub(super) struct GroupLog {
     pub(super) log: CommittedLog,

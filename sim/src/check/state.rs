@@ -25,7 +25,7 @@ const SCAN_EVERY_MS: u128 = 250;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 struct Observation {
     term: u64,
-    /// The leader that it knows for this term.
+    /// The leader that the node knows for this term.
     leader: Option<u64>,
     purged: Option<u64>,
     flushed: Option<u64>,
@@ -73,7 +73,7 @@ impl Watch {
         } in replicas
         {
             self.set_generation(node, host.lives());
-            self.observe(node, seen(shard), at, report);
+            self.observe(node, observation_of(shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()
             {
@@ -193,7 +193,7 @@ impl Watch {
     }
 }
 
-fn seen(shard: &Shard) -> Observation {
+fn observation_of(shard: &Shard) -> Observation {
     let leadership = shard.leadership.borrow().clone();
     let log = shard.replica.log();
     let state = shard.state();
@@ -229,7 +229,7 @@ mod tests {
 
     const AT: Duration = Duration::from_secs(1);
 
-    fn good() -> Observation {
+    fn valid_observation() -> Observation {
         let purged = Some(3);
         let flushed = Some(5);
         let applied = Some(9);
@@ -243,11 +243,11 @@ mod tests {
         }
     }
 
-    fn found(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
+    fn failed_checks(act: impl FnOnce(&mut Watch, &mut Report)) -> Vec<&'static str> {
         let mut watch = Watch::default();
         let mut report = Report::default();
         watch.set_generation(0, 1);
-        watch.observe(0, good(), AT, &mut report);
+        watch.observe(0, valid_observation(), AT, &mut report);
         act(&mut watch, &mut report);
         report.checks()
     }
@@ -256,30 +256,30 @@ mod tests {
     fn accepts_unchanged_or_advancing_node_state() {
         let none: Vec<&str> = Vec::new();
         assert_eq!(
-            found(|watch, report| watch.observe(0, good(), AT, report)),
+            failed_checks(|watch, report| watch.observe(0, valid_observation(), AT, report)),
             none
         );
         let later = Observation {
             term: 5,
             leader: None,
             purged: Some(5),
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(0, later, AT, report)),
+            failed_checks(|watch, report| watch.observe(0, later, AT, report)),
             none
         );
         assert_eq!(
-            found(|watch, report| watch.observe(1, good(), AT, report)),
+            failed_checks(|watch, report| watch.observe(1, valid_observation(), AT, report)),
             none
         );
         let stopped = Observation {
             term: 0,
             leader: None,
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(0, stopped, AT, report)),
+            failed_checks(|watch, report| watch.observe(0, stopped, AT, report)),
             none
         );
     }
@@ -289,40 +289,40 @@ mod tests {
         let less = Observation {
             flushed: Some(4),
             applied: Some(4),
-            ..good()
+            ..valid_observation()
         };
         let less_in = |life| {
-            found(|watch, report| {
+            failed_checks(|watch, report| {
                 watch.set_generation(0, life);
                 watch.observe(0, less, AT, report);
             })
         };
         assert_eq!(less_in(1), [BACK]);
         assert_eq!(less_in(2), Vec::<&str>::new());
-        let lower = Observation { term: 3, ..good() };
+        let lower = Observation { term: 3, ..valid_observation() };
         assert_eq!(
-            found(|watch, report| watch.observe(0, lower, AT, report)),
+            failed_checks(|watch, report| watch.observe(0, lower, AT, report)),
             [BACK]
         );
     }
 
     #[test]
     fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
-        let leader = good().leader.expect("the fixture has a leader");
+        let leader = valid_observation().leader.expect("the fixture has a leader");
         let higher = Observation {
             leader: Some(leader + 1),
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(0, higher, AT, report)),
+            failed_checks(|watch, report| watch.observe(0, higher, AT, report)),
             Vec::<&str>::new()
         );
         let lower = Observation {
             leader: Some(leader - 1),
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(0, lower, AT, report)),
+            failed_checks(|watch, report| watch.observe(0, lower, AT, report)),
             [LEADER]
         );
     }
@@ -331,22 +331,22 @@ mod tests {
     fn detects_inconsistent_log_indexes() {
         let purged = Observation {
             purged: Some(6),
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(1, purged, AT, report)),
+            failed_checks(|watch, report| watch.observe(1, purged, AT, report)),
             [MARKS]
         );
         let flushed = Observation {
             flushed: Some(10),
-            ..good()
+            ..valid_observation()
         };
         assert_eq!(
-            found(|watch, report| watch.observe(1, flushed, AT, report)),
+            failed_checks(|watch, report| watch.observe(1, flushed, AT, report)),
             [MARKS]
         );
         let marks = |applied, committed, last| {
-            found(|_, report| {
+            failed_checks(|_, report| {
                 check_index_order(
                     0,
                     RaftIndexes {
@@ -367,7 +367,7 @@ mod tests {
     #[test]
     fn detects_time_moving_backwards() {
         let times = |first, second| {
-            found(|watch, report| {
+            failed_checks(|watch, report| {
                 watch.check_time(0, first, AT, report);
                 watch.check_time(0, second, AT, report);
             })

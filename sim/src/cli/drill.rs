@@ -15,7 +15,7 @@ use crate::{interpose, trace};
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The drill to run
-    #[arg(value_parser = names())]
+    #[arg(value_parser = drill_name_parser())]
     drill: String,
     /// The seed
     #[arg(long)]
@@ -32,7 +32,7 @@ pub(super) struct Args {
 }
 
 /// The drills, and two deprecated names that stand for a run on a layout.
-fn names() -> PossibleValuesParser {
+fn drill_name_parser() -> PossibleValuesParser {
     let drills = Drill::value_variants()
         .iter()
         .filter_map(Drill::to_possible_value);

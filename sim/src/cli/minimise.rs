@@ -79,7 +79,7 @@ fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
     };
     let kept = shrink((0..faults).collect(), |fewer| {
         search
-            .fails(&Task {
+            .run_for_same_failure(&Task {
                 without: others(fewer),
                 ..search.base.clone()
             })
@@ -87,7 +87,7 @@ fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
     })?;
     search.base.without = others(&kept);
     if search
-        .fails(&Task {
+        .run_for_same_failure(&Task {
             calm: true,
             ..search.base.clone()
         })?
@@ -107,8 +107,8 @@ fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
 }
 
 impl Search {
-    /// Whether a run fails in the same way.
-    fn fails(&mut self, task: &Task) -> std::io::Result<Option<TaskResult>> {
+    /// Runs a task, and returns its result if it fails in the same way as the original run.
+    fn run_for_same_failure(&mut self, task: &Task) -> std::io::Result<Option<TaskResult>> {
         self.runs += 1;
         let concluded = process::one(task.clone())?;
         let same =

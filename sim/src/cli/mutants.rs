@@ -52,7 +52,7 @@ struct Recipe {
 }
 
 impl Recipe {
-    /// `None` for the bugs of drills and directed scenarios.
+    /// The bug's recipe in `mutants.txt`; `None` for bugs that drills or scripted tests cover.
     fn recorded(bug: Bug) -> Option<Self> {
         include_str!("../../mutants.txt").lines().find_map(|line| {
             let mut words = line.split_whitespace();
@@ -131,7 +131,7 @@ pub(super) fn run(args: Args) -> ExitCode {
                 if row.caught == 0 {
                     escaped.push(bug.name());
                 }
-                println!("{}", row.line(bug));
+                println!("{}", row.format_line(bug));
             }
             Err(e) => return fail(e),
         }
@@ -186,7 +186,7 @@ fn test_bug(args: &Args, bug: Bug) -> std::io::Result<Row> {
 }
 
 impl Row {
-    fn line(&self, bug: Bug) -> String {
+    fn format_line(&self, bug: Bug) -> String {
         let by: Vec<String> = self
             .by
             .iter()

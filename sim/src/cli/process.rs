@@ -121,7 +121,7 @@ impl Running {
             .lines()
             .rev()
             .find_map(|line| serde_json::from_str::<Summary>(line).ok());
-        let summary = printed.unwrap_or_else(|| crashed(&self.task, status, &output));
+        let summary = printed.unwrap_or_else(|| crash_summary(&self.task, status, &output));
         TaskResult {
             task: self.task,
             summary,
@@ -137,7 +137,7 @@ pub(super) struct TaskResult {
     pub(super) output: String,
 }
 
-fn crashed(task: &Task, status: ExitStatus, output: &str) -> Summary {
+fn crash_summary(task: &Task, status: ExitStatus, output: &str) -> Summary {
     let panic = output.lines().find(|line| line.contains("panicked at"));
     let last = panic
         .or_else(|| output.lines().last())

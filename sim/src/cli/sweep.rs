@@ -109,13 +109,13 @@ pub(super) fn run(args: Args) -> ExitCode {
             report_failure(&args, &concluded, verdict);
         }
         totals.real_s = (real_now() - started).as_secs();
-        progress(&args, &totals);
+        print_progress(&args, &totals);
         verdict == Verdict::Clean || !args.first
     });
     if let Err(e) = ended {
         return fail(e);
     }
-    totals.idle = idle(&totals);
+    totals.idle = idle_checks(&totals);
     if !totals.idle.is_empty() {
         worst = worst.max(Verdict::Unjudged);
     }
@@ -124,7 +124,7 @@ pub(super) fn run(args: Args) -> ExitCode {
 }
 
 /// The checks that examined nothing. Always empty for small sweeps.
-fn idle(totals: &Totals) -> Vec<String> {
+fn idle_checks(totals: &Totals) -> Vec<String> {
     let by_check = totals
         .figures
         .by_check
@@ -194,7 +194,7 @@ fn report_failure(args: &Args, concluded: &TaskResult, verdict: Verdict) {
     }
 }
 
-fn progress(args: &Args, totals: &Totals) {
+fn print_progress(args: &Args, totals: &Totals) {
     if std::io::stderr().is_terminal() {
         let all = args.seeds.end - args.seeds.start;
         eprint!(

@@ -17,7 +17,7 @@ pub(super) enum Change {
 /// A file's contents: `bytes`, padded with zeros up to `len`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Bytes {
-    /// Up to the last byte that was ever written.
+    /// The data, up to the last byte that was ever written.
     pub(crate) bytes: Vec<u8>,
     /// Length of the file.
     pub(crate) len: u64,
@@ -39,7 +39,7 @@ impl Bytes {
         self.len = len;
     }
 
-    fn take(&mut self, change: &Change) {
+    fn apply_change(&mut self, change: &Change) {
         match change {
             Change::Put(offset, bytes) => self.put(*offset, bytes),
             Change::Resize(len) => self.resize(*len),
@@ -69,7 +69,7 @@ impl Content {
     /// Makes the pending changes durable, as a successful sync does.
     pub(super) fn settle(&mut self) {
         for change in std::mem::take(&mut self.pending) {
-            self.durable.take(&change);
+            self.durable.apply_change(&change);
         }
     }
 
@@ -87,7 +87,7 @@ impl Content {
                         }
                     }
                 }
-                (_, change) => file.take(change),
+                (_, change) => file.apply_change(change),
             }
         }
         file

@@ -33,7 +33,7 @@ pub(super) fn image(
         rng,
         image: &mut image,
     }
-    .dir(fs::metadata(root)?.ino(), root, Path::new(""))?;
+    .add_directory(fs::metadata(root)?.ino(), root, Path::new(""))?;
     Ok(image)
 }
 
@@ -45,9 +45,9 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    fn dir(&mut self, inode: Inode, live: &Path, below: &Path) -> io::Result<()> {
+    fn add_directory(&mut self, inode: Inode, live: &Path, below: &Path) -> io::Result<()> {
         let now = list(live).unwrap_or_default();
-        for (name, inode) in self.names(inode, now) {
+        for (name, inode) in self.surviving_entries(inode, now) {
             // Skip lock files: no process has the files open after a crash.
             if name == "lock.mdb" || name == "LOCK" {
                 continue;
@@ -58,9 +58,9 @@ impl Walk<'_> {
                 || live.is_dir() && ino(&live) == Some(inode);
             if is_dir {
                 self.image.dirs.push(path.clone());
-                self.dir(inode, &live, &path)?;
+                self.add_directory(inode, &live, &path)?;
             } else {
-                let saved = self.content(inode, &live)?;
+                let saved = self.surviving_content(inode, &live)?;
                 self.image.files.insert(path, saved);
             }
         }
@@ -69,7 +69,7 @@ impl Walk<'_> {
 
     /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because
     /// a journal preserves their order.
-    fn names(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
+    fn surviving_entries(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
         let synced = self.medium.names.get(&dir).cloned().unwrap_or_default();
         let keep = match self.loss {
             _ if synced == now => true,
@@ -80,7 +80,7 @@ impl Walk<'_> {
         if keep { now } else { synced }
     }
 
-    fn content(&mut self, inode: Inode, live: &Path) -> io::Result<Saved> {
+    fn surviving_content(&mut self, inode: Inode, live: &Path) -> io::Result<Saved> {
         let Some(content) = self.medium.files.get(&inode) else {
             return Ok(Saved::default()); // the file was never written
         };

@@ -22,7 +22,7 @@ pub(crate) struct Medium {
     pub(super) files: BTreeMap<Inode, Content>,
     /// How many files were renumbered because another file reused their inode number.
     renumbered: u64,
-    /// Names as of the last sync of their directory.
+    /// Each directory's entries as of its last sync.
     pub(super) names: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
     pub(crate) trouble: DiskFaults,
     pub(crate) work: Work,
@@ -134,11 +134,11 @@ impl Medium {
         if !self.is_dead() {
             self.lost = Some(loss);
             self.dead.store(true, Ordering::Relaxed);
-            self.take(loss);
+            self.capture_crash_image(loss);
         }
     }
 
-    fn take(&mut self, loss: Loss) {
+    fn capture_crash_image(&mut self, loss: Loss) {
         if let Some((inode, Change::Put(offset, bytes))) = self.withheld.take() {
             self.files
                 .entry(inode)
@@ -162,7 +162,7 @@ impl Medium {
     /// Takes the files that survived the power failure.
     pub(crate) fn take_image(&mut self) -> Option<Image> {
         if let (Some(loss), None) = (self.lost, &self.image) {
-            self.take(loss);
+            self.capture_crash_image(loss);
         }
         self.image.take()
     }
@@ -269,7 +269,7 @@ impl Medium {
                 self.withheld = None;
                 vec![Change::Put(offset, bytes.to_vec())]
             }
-            (true, true) if bytes.starts_with(BATCH) => self.withhold(&stat, bytes, offset),
+            (true, true) if bytes.starts_with(BATCH) => self.withhold_log_batch(&stat, bytes, offset),
             (true, false) => self.corrupt_write(&stat, bytes, offset),
             _ => vec![Change::Put(offset, bytes.to_vec())],
         };
@@ -357,7 +357,7 @@ impl Medium {
 
     /// The changes that result from a lost or misdirected log batch. The last batch is written
     /// after all when the power fails, because a node could not detect its loss.
-    fn withhold(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
+    fn withhold_log_batch(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));
         if self.trouble.lose_writes > 0 {

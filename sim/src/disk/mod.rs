@@ -73,7 +73,7 @@ impl Disks {
         self.by_root.borrow_mut().remove(root);
     }
 
-    fn of(&self, fd: c_int) -> Option<Rc<RefCell<Medium>>> {
+    fn medium_of(&self, fd: c_int) -> Option<Rc<RefCell<Medium>>> {
         let path = path_of(fd)?;
         let disks = self.by_root.try_borrow().ok()?;
         path.ancestors().find_map(|above| disks.get(above)).cloned()
@@ -82,7 +82,7 @@ impl Disks {
 
 impl Hook for Disks {
     fn write(&self, fd: c_int, bytes: &[u8], offset: u64) -> Result<usize, c_int> {
-        let Some(medium) = self.of(fd) else {
+        let Some(medium) = self.medium_of(fd) else {
             return Ok(bytes.len());
         };
         medium
@@ -93,7 +93,7 @@ impl Hook for Disks {
     }
 
     fn allocate(&self, fd: c_int, to: u64) -> Result<bool, c_int> {
-        let Some(medium) = self.of(fd) else {
+        let Some(medium) = self.medium_of(fd) else {
             return Ok(false);
         };
         medium.try_borrow_mut().map_or(Ok(false), |mut medium| {
@@ -102,7 +102,7 @@ impl Hook for Disks {
     }
 
     fn resize(&self, fd: c_int, len: u64) -> Result<(), c_int> {
-        let Some(medium) = self.of(fd) else {
+        let Some(medium) = self.medium_of(fd) else {
             return Ok(());
         };
         medium
@@ -111,7 +111,7 @@ impl Hook for Disks {
     }
 
     fn sync(&self, fd: c_int) -> Result<bool, c_int> {
-        let Some(medium) = self.of(fd) else {
+        let Some(medium) = self.medium_of(fd) else {
             return Ok(false);
         };
         medium

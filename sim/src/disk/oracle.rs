@@ -32,7 +32,7 @@ struct FileHistory {
     steps: Vec<Step>,
     /// The synchronous write that was in progress when the power failed.
     torn: Option<Step>,
-    /// Its name now.
+    /// The file's current name.
     name: String,
     /// Its name when the directory was synced last, if it had one.
     synced_name: Option<String>,
@@ -92,7 +92,7 @@ impl FileHistory {
     }
 
     /// Every content that a sector ever had, zeros included.
-    fn sectors(&self, number: usize) -> Vec<Vec<u8>> {
+    fn sector_history(&self, number: usize) -> Vec<Vec<u8>> {
         let mut had = vec![vec![0; SECTOR]];
         for step in self.steps.iter().chain(&self.torn) {
             let Step::Put { at, bytes, .. } = step else {
@@ -197,7 +197,7 @@ impl Bench {
         let files: BTreeMap<&Path, Vec<u8>> = image
             .files
             .iter()
-            .map(|(p, s)| (p.as_path(), whole(s)))
+            .map(|(p, s)| (p.as_path(), padded_bytes(s)))
             .collect();
         let names = |of: &dyn Fn(&FileHistory) -> Option<String>| -> Vec<String> {
             let mut names: Vec<String> = self.histories.iter().filter_map(of).collect();
@@ -232,7 +232,7 @@ impl Bench {
                 Loss::Torn => file
                     .chunks(SECTOR)
                     .enumerate()
-                    .all(|(i, s)| history.sectors(i).iter().any(|had| had == s)),
+                    .all(|(i, s)| history.sector_history(i).iter().any(|had| had == s)),
             };
             if !fits {
                 return Err(format!(
@@ -246,7 +246,7 @@ impl Bench {
 }
 
 /// A saved file, with the zeros at its end.
-fn whole(saved: &super::image::Saved) -> Vec<u8> {
+fn padded_bytes(saved: &super::image::Saved) -> Vec<u8> {
     let mut bytes = saved.visible.bytes.clone();
     bytes.resize(saved.visible.len as usize, 0);
     bytes
@@ -321,7 +321,7 @@ fn check_restart(disks: &Rc<Disks>, image: &Image, root: &Path) -> Result<(), St
     let medium = disks.mount(root, Some(image)).map_err(|e| e.to_string())?;
     for (path, saved) in &image.files {
         let read = fs::read(root.join(path)).map_err(|e| e.to_string())?;
-        if read != whole(saved) {
+        if read != padded_bytes(saved) {
             return Err(format!("{} was not restored", path.display()));
         }
     }

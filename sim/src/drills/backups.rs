@@ -19,7 +19,7 @@ use crate::disk::Loss;
 
 const EVERY: Duration = Duration::from_secs(5);
 const KEEP: usize = 2;
-/// The backup of another cluster, which must stay.
+/// The name of another cluster's backup, which must not be deleted.
 const FOREIGN: &str = "00-2001-01-01T00_00_00.000Z.backup";
 
 /// A folder that all nodes share.

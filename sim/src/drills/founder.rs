@@ -9,14 +9,14 @@ use crate::disk::Loss;
 pub(super) const SLOW_START: &str = "node/node/asked_while_starting";
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
-    lose_the_first(stage)?;
+    lose_founding_node(stage)?;
     // Restoring the backup would create a separate one-node cluster that serves stale data.
     let backup = back_up(stage)?;
     stage.world.nodes[0].backup.replace(Some(backup.pieces));
-    lose_the_first(stage)
+    lose_founding_node(stage)
 }
 
-fn lose_the_first(stage: &mut Stage) -> Outcome {
+fn lose_founding_node(stage: &mut Stage) -> Outcome {
     stage.heal()?;
     stage.kept_down = NODES.skip(1).collect();
     NODES

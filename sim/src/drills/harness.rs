@@ -67,7 +67,7 @@ pub(super) struct Stage {
     pub world: World,
     pub books: Rc<OrderLedger>,
     pub rng: Rng,
-    /// All other nodes are started again when they are down.
+    /// The nodes that must stay down. All others are restarted automatically.
     pub kept_down: BTreeSet<usize>,
     /// How many power failures have occurred.
     pub power_failures: u64,

@@ -8,7 +8,7 @@ use crate::disk::Loss;
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for round in 0..2 {
         let node = (stage.leader()? + 1) % 3;
-        let before = states(stage, node);
+        let before = state_directories(stage, node);
         stage.kept_down.insert(node);
         stage.world.crash(node, Loss::Nothing);
         stage.work(150)?;
@@ -17,7 +17,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         let is_new =
             |name: &String| !before.contains(name) && (round % 2 == 1 || !name.ends_with(".new"));
         stage.until("a snapshot arrives", |stage| {
-            states(stage, node).iter().any(is_new)
+            state_directories(stage, node).iter().any(is_new)
         })?;
         if round % 2 == 1 {
             stage.fail_power_within(node, 16);
@@ -32,7 +32,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             .shard()
             .expect("the node has restarted");
         if quorate_machine::read::now_ms(&shard.state().read()).is_ok_and(|now_ms| now_ms == 0)
-            && states(stage, node).is_disjoint(&before)
+            && state_directories(stage, node).is_disjoint(&before)
         {
             return Err("the node restarted with a snapshot that has no rows".into());
         }
@@ -43,7 +43,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 }
 
 /// The names of a node's state directories. A snapshot's ends in `.new` until it is activated.
-fn states(stage: &Stage, node: usize) -> BTreeSet<String> {
+fn state_directories(stage: &Stage, node: usize) -> BTreeSet<String> {
     let entries = std::fs::read_dir(stage.world.nodes[node].root())
         .into_iter()
         .flatten()

@@ -229,7 +229,7 @@ impl History {
     }
 }
 
-/// Errors are expected while leaders change.
+/// Repeats `step` forever. Errors are expected while leaders change.
 async fn repeat(step: impl AsyncFn() -> Result<(), Error>) {
     loop {
         drop(Box::pin(step()).await);

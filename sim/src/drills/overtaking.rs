@@ -1,5 +1,5 @@
-//! Tests that relayed signals pass a start that waits at the byte quota, once and in order,
-//! although responses are lost and leaders crash.
+//! Tests that relayed signals overtake a workflow start that is blocked by the byte quota, once and
+//! in order, although responses are lost and leaders crash.
 
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ fn workflow(client: &Client) -> Workflow<String, ()> {
 }
 
 /// A transaction in partition 1, which has to relay its messages.
-fn relaying(client: &Client) -> Transaction {
+fn relaying_transaction(client: &Client) -> Transaction {
     let client = client.in_namespace(NAMESPACE).with_timeout(TIMEOUT);
     let all = client.partition(1).transaction().put("pin", "1");
     all.without_waiting_for_arrival()
@@ -54,12 +54,12 @@ async fn set_up(client: Client) -> Result<(), Error> {
     flow.start(Message::new("x".repeat(40_000)).id("a")).await?;
     set_quota(client.clone(), 50_000).await?;
     let start = Message::new("x".repeat(20_000)).id("b");
-    let all = relaying(&client).publish(&own.queue::<String>("flow"), start);
+    let all = relaying_transaction(&client).publish(&own.queue::<String>("flow"), start);
     all.commit().await.map(drop)
 }
 
 /// The values of the signals in the journal of `a`, once there are enough.
-async fn received(client: Client) -> Result<Vec<String>, Error> {
+async fn received_signals(client: Client) -> Result<Vec<String>, Error> {
     let timeline = workflow(&client).show("a").await?.timeline;
     let signals = timeline.into_iter().filter(|entry| entry.is_unread);
     let text = |value: bytes::Bytes| String::from_utf8_lossy(&value).into_owned();
@@ -74,7 +74,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.operator_call("fill the quota", set_up)?;
     for number in 0..SIGNALS {
         stage.operator_call("signal", move |client| async move {
-            let all = relaying(&client).signal_run(&workflow(&client), "a", "go", &number);
+            let all = relaying_transaction(&client).signal_run(&workflow(&client), "a", "go", &number);
             all.commit().await
         })?;
         if number % 16 == 15 {
@@ -83,7 +83,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.heal()?;
         }
     }
-    stage.operator_call("the signals arrive", received)?;
+    stage.operator_call("the signals arrive", received_signals)?;
     let show = async |client: Client| workflow(&client).show("b").await;
     let has_arrived = async |client: Client| Ok(workflow(&client).show("b").await.is_ok());
     if stage.operator_call("look for the start", has_arrived)? {
@@ -91,7 +91,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     stage.operator_call("lift the quota", |client| set_quota(client, 0))?;
     stage.operator_call("the start arrives", show)?;
-    let found = stage.operator_call("read the signals", received)?;
+    let found = stage.operator_call("read the signals", received_signals)?;
     match found
         .iter()
         .cloned()

@@ -8,7 +8,7 @@ use super::harness::{NODES, Outcome, Stage};
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     let own = Versions::OWN.writes;
     for version in [own + 1, own] {
-        { NODES }.try_for_each(|node| install(stage, node, version))?;
+        { NODES }.try_for_each(|node| install_version(stage, node, version))?;
     }
     to(stage, own + 1)
 }
@@ -17,7 +17,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
 pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
     let mut is_active = false;
     for node in NODES {
-        install(stage, node, version)?;
+        install_version(stage, node, version)?;
         let leader = stage.leader()?;
         stage.fail_power_within(leader, 4);
         let is_early = node + 1 < NODES.end;
@@ -38,7 +38,7 @@ pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
     }
 }
 
-fn install(stage: &mut Stage, node: usize, version: u32) -> Outcome {
+fn install_version(stage: &mut Stage, node: usize, version: u32) -> Outcome {
     stage.stop(node)?;
     stage.world.nodes[node].install(Versions {
         reads_to: version,

@@ -19,7 +19,7 @@ use crate::world::{ClientHost, World};
 const MIB: u64 = 1 << 20;
 /// Length of a body.
 const BYTES: usize = 64 << 10;
-/// The log's bound.
+/// The log's size limit.
 const LOG_BYTES_MAX: u64 = MIB;
 /// How long a log write may block before the log counts as stalled. If the log also accepts no more
 /// entries, another node must lead within `BLOCKED_MAX`: a tenth of this, plus the time for a
@@ -62,7 +62,7 @@ impl Ill {
 
     /// How many messages the queue keeps. Where the log must not grow, it keeps so few that entries
     /// can soon be purged.
-    fn kept(self) -> Option<u64> {
+    fn retained_messages(self) -> Option<u64> {
         matches!(
             self,
             Ill::LeaderHangs | Ill::LeaderBlocked | Ill::FollowerHangs
@@ -116,9 +116,9 @@ impl Ill {
 struct Observations {
     /// The leader when the fault began.
     led: usize,
-    /// How long it went on leading.
+    /// How long that node remained the leader.
     led_for: Option<Duration>,
-    /// The peak size of its log, in bytes.
+    /// The peak size of that node's log, in bytes.
     most: u64,
     /// The follower's free bytes.
     left: u64,
@@ -173,7 +173,7 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     let points = Points::with_bugs(1, false, bugs, || 1, |_, _| {});
     let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);
     let client = Rc::clone(&world.clients[0]);
-    world.clients[0].assign(move || publish(Rc::clone(&client), ill.kept()));
+    world.clients[0].assign(move || publish(Rc::clone(&client), ill.retained_messages()));
     (0..3).for_each(|node| world.start(node));
     world.start_client(0);
     until(&mut world, "a leader", |world| leader(world).is_some())?;

@@ -183,7 +183,7 @@ struct Active {
 pub(crate) struct Faults {
     plan: Plan,
     began: Option<Duration>,
-    /// The next fault of the plan.
+    /// Index of the next fault in the plan.
     next: usize,
     active: Vec<Active>,
     ledger: Outages,
@@ -363,7 +363,7 @@ impl Faults {
         std::mem::take(&mut self.requests)
     }
 
-    /// For outages that the plan does not schedule.
+    /// The record of outages, for callers that cause ones outside the plan.
     pub(crate) fn ledger(&mut self) -> &mut Outages {
         &mut self.ledger
     }

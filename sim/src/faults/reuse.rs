@@ -68,7 +68,7 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
     world.start(0);
     world.start_client(0);
     until(&mut world, "segments are reused", |world| {
-        durable(world) >= ENTRIES_BEFORE
+        last_durable_index(world) >= ENTRIES_BEFORE
     })?;
 
     let disk = world.nodes[0].medium();
@@ -77,9 +77,9 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
         disk.borrow().trouble.lose_at_turn.is_empty()
     })?;
     // Write more batches, because a node cannot detect the loss of its last one.
-    let acknowledged = durable(&world) + 2;
+    let acknowledged = last_durable_index(&world) + 2;
     until(&mut world, "later batches", |world| {
-        durable(world) >= acknowledged
+        last_durable_index(world) >= acknowledged
     })?;
     world.kill_client(0);
     world.crash(0, Loss::Unsynced);
@@ -93,14 +93,14 @@ pub fn run(lost: Lost, unseen: bool, dir: &Path) -> Result<Start, String> {
             cause: Cause::Damaged,
             ..
         }) => Ok(Start::Refused),
-        Phase::Running if durable(&world) < acknowledged => Ok(Start::Shorter),
+        Phase::Running if last_durable_index(&world) < acknowledged => Ok(Start::Shorter),
         Phase::Running => Ok(Start::Whole),
         other => Err(format!("the node is {other:?}")),
     }
 }
 
 /// The index of the last record that the node considers durable.
-fn durable(world: &World) -> u64 {
+fn last_durable_index(world: &World) -> u64 {
     world.nodes[0]
         .shard()
         .and_then(|shard| shard.replica.log().durable())

@@ -22,13 +22,13 @@ const MIB: u64 = 1 << 20;
 /// What happens to the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spared {
-    /// It was down, and lacks more data than fits on its disk. All of it could arrive between two
-    /// heartbeats.
+    /// The follower was down, and lacks more data than fits on its disk. All that data could arrive
+    /// between two heartbeats.
     Behind,
     /// It lags as in `Behind`, and the leader needs either it or the other follower, which is
     /// nearly full.
     Needed,
-    /// Leadership moves to a node that never sends it an entry.
+    /// Leadership moves to a node that never sends the follower an entry.
     NewLeader,
 }
 

@@ -13,7 +13,7 @@ thread_local! {
     static ELAPSED_NS: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Called at every tick.
+/// Sets the simulated time. Called at every tick.
 pub(crate) fn set_elapsed(elapsed: Duration) {
     ELAPSED_NS.set(u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX));
 }

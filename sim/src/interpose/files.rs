@@ -139,7 +139,7 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
         .map(|hook| hook.allocate(fd, to))
     {
         None | Some(Ok(false)) => raw::fallocate(fd, mode, offset, len),
-        Some(Ok(true)) => lengthen(fd, to),
+        Some(Ok(true)) => extend_sparse(fd, to),
         Some(Err(errno)) => {
             raw::fail(errno);
             -1
@@ -149,7 +149,7 @@ pub unsafe fn fallocate64(fd: c_int, mode: c_int, offset: i64, len: i64) -> c_in
 
 /// Extends a file without allocating space, so that the real files use only what was written to
 /// them.
-fn lengthen(fd: c_int, to: u64) -> c_int {
+fn extend_sparse(fd: c_int, to: u64) -> c_int {
     let mut stat = std::mem::MaybeUninit::<libc::stat>::uninit();
     // Safety: the pointer is to a `stat`, which is initialized if the call succeeded.
     let size = unsafe {

@@ -7,9 +7,9 @@ use super::Layout;
 pub(crate) enum Action {
     /// Deletes a queue that workflows publish to, and creates it again.
     Recreate,
-    /// Raises that queue's partition count.
+    /// Raises the partition count of the queue that workflows publish to.
     Raise,
-    /// Stops consuming one partition of that queue, which then fills up.
+    /// Stops consuming one partition of the same queue, which then fills up.
     Stall,
     /// Moves a replica to another node.
     MoveReplica,
@@ -40,7 +40,7 @@ impl Action {
         }
     }
 
-    /// Whether a layout has what it acts on.
+    /// Whether this action is possible in the layout.
     pub(super) fn fits(self, layout: &Layout) -> bool {
         match self {
             Self::Recreate | Self::Stall => layout.has_flows,

@@ -22,7 +22,7 @@ fn target_or_random(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Targ
     target.unwrap_or_else(|| whom(rng, nodes))
 }
 
-fn loss(rng: &mut Rng) -> Loss {
+fn draw_crash_loss(rng: &mut Rng) -> Loss {
     *rng.pick(&[Loss::Nothing, Loss::Unsynced, Loss::Torn])
 }
 
@@ -39,7 +39,7 @@ fn random_subset(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     all
 }
 
-fn shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Shape {
+fn draw_partition_shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Shape {
     if let Some(whom) = target {
         return Shape::One {
             whom,
@@ -76,7 +76,7 @@ fn shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Shape {
     }
 }
 
-fn clock(rng: &mut Rng) -> ClockFault {
+fn draw_clock_fault(rng: &mut Rng) -> ClockFault {
     let sign = if rng.percent(50) { 1 } else { -1 };
     let by_ms = sign * rng.magnitude(1, super::CLOCK_OFF_MS_MAX) as i64;
     match rng.below(3) {
@@ -89,7 +89,7 @@ fn clock(rng: &mut Rng) -> ClockFault {
     }
 }
 
-fn at_rest(rng: &mut Rng, node: usize) -> Fault {
+fn draw_damage_at_rest(rng: &mut Rng, node: usize) -> Fault {
     let data = [Victim::Log, Victim::Log, Victim::State];
     let any = [
         Victim::Log,
@@ -106,7 +106,7 @@ fn at_rest(rng: &mut Rng, node: usize) -> Fault {
         node,
         victim,
         damage,
-        loss: loss(rng),
+        loss: draw_crash_loss(rng),
     }
 }
 
@@ -127,9 +127,9 @@ pub(super) fn fault(
         Kind::UnevenLatency => Fault::Spread {
             greatest: ms(rng, 5, 500),
         },
-        Kind::Partition => Fault::Partition(shape(rng, nodes, target)),
+        Kind::Partition => Fault::Partition(draw_partition_shape(rng, nodes, target)),
         Kind::Flap => Fault::Flap {
-            shape: shape(rng, nodes, target),
+            shape: draw_partition_shape(rng, nodes, target),
             every: ms(rng, 20, 2000),
         },
         Kind::Hold => Fault::Hold(rng.percent(70).then(|| whom(rng, nodes))),
@@ -141,7 +141,7 @@ pub(super) fn fault(
         Kind::CrashAtStart => Fault::CrashAtStart {
             whom: whom(rng, nodes),
             ops_max: rng.magnitude(1, 60),
-            loss: loss(rng),
+            loss: draw_crash_loss(rng),
         },
         Kind::Rolling => Fault::Rolling {
             apart: ms(rng, 50, 3000),
@@ -149,7 +149,7 @@ pub(super) fn fault(
         Kind::Pause => Fault::Pause(whom(rng, nodes)),
         Kind::Clock => Fault::Clock {
             node: rng.below(nodes as u64) as usize,
-            what: clock(rng),
+            what: draw_clock_fault(rng),
         },
         Kind::HandOver => Fault::HandOver {
             every: ms(rng, 100, 4000),
@@ -160,7 +160,7 @@ pub(super) fn fault(
         Kind::FailSync => Fault::FailSync(whom(rng, nodes)),
         Kind::FullDisk => Fault::Full(whom(rng, nodes)),
         Kind::SlowDisk => slow_disk(rng, nodes, target),
-        Kind::DamageAtRest => at_rest(rng, *rng.clone().pick(damageable)),
+        Kind::DamageAtRest => draw_damage_at_rest(rng, *rng.clone().pick(damageable)),
         Kind::BitRot => bit_rot(rng, damageable),
         Kind::LostWrites => lost_writes(rng, damageable),
         Kind::LogStalls => Fault::LogStalls {
@@ -169,7 +169,7 @@ pub(super) fn fault(
         },
         Kind::Remove => Fault::Remove {
             whom: whom(rng, nodes),
-            dead: rng.percent(50).then(|| loss(rng)),
+            dead: rng.percent(50).then(|| draw_crash_loss(rng)),
         },
         Kind::Upgrade => Fault::Upgrade {
             apart: ms(rng, 50, 2000),
@@ -180,7 +180,7 @@ pub(super) fn fault(
             node: *rng.pick(damageable),
         },
         Kind::CrashInstalling => crash_installing(rng, nodes, target),
-        Kind::Depose => Fault::Depose { loss: loss(rng) },
+        Kind::Depose => Fault::Depose { loss: draw_crash_loss(rng) },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
         Kind::ChangeAddress => Fault::Move {
             whom: rng.percent(50).then(|| whom(rng, nodes)),
@@ -189,7 +189,7 @@ pub(super) fn fault(
         Kind::LostDisk => Fault::LostDisk {
             node: *rng.pick(damageable),
             behind: ms(rng, 50, 3000),
-            loss: loss(rng),
+            loss: draw_crash_loss(rng),
         },
     }
 }
@@ -212,7 +212,7 @@ fn crash(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Fault {
         whom: target_or_random(rng, nodes, target),
         ops,
         after: rng.percent(50),
-        loss: loss(rng),
+        loss: draw_crash_loss(rng),
     }
 }
 
@@ -221,7 +221,7 @@ fn crash_installing(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Faul
         whom: target_or_random(rng, nodes, target),
         away: ms(rng, 200, 5000),
         ops_max: rng.magnitude(2, 80),
-        loss: loss(rng),
+        loss: draw_crash_loss(rng),
     }
 }
 

@@ -29,8 +29,8 @@ pub(crate) enum Shape {
     Ring,
     /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
-    /// All nodes reach only this one. Only it could be elected, and the old leader's heartbeats
-    /// keep it from trying.
+    /// All nodes reach only this one. Only that node could be elected, and the old leader's
+    /// heartbeats keep it from starting an election.
     Star(Target),
     /// Drops everything that one node sends.
     Mute(Target),
@@ -58,9 +58,9 @@ pub(crate) enum Victim {
     Log,
     /// The state's database file.
     State,
-    /// One copy of the identity.
+    /// One copy of the node's identity file.
     OneIdentity,
-    /// Both copies.
+    /// Both copies of the node's identity file.
     BothIdentities,
 }
 
@@ -367,7 +367,7 @@ impl Fault {
         self.kind().map_or_else(Action::name, Kind::name)
     }
 
-    /// Its kind, or else the operator's action.
+    /// The fault's kind, or `Err` with the action if it is an operator action.
     pub(crate) fn kind(&self) -> Result<Kind, Action> {
         Ok(match self {
             Fault::Loss { .. } => Kind::Loss,
@@ -405,7 +405,7 @@ impl Fault {
         })
     }
 
-    /// The node that it damages.
+    /// The node that this fault damages.
     #[cfg(test)]
     pub(crate) fn damaged(&self) -> Option<usize> {
         match self {

@@ -55,7 +55,7 @@ pub(crate) struct Layout {
     pub(crate) shards: u32,
     /// Whether the nodes beyond the third are data nodes.
     pub(crate) has_data_nodes: bool,
-    /// In force until the faults are healed.
+    /// The low quotas that apply until the faults are healed.
     pub(crate) tight: Option<Tight>,
     /// Whether clients run [workflows](crate::workload::flows) in the first namespace.
     pub(crate) has_flows: bool,
@@ -98,9 +98,9 @@ impl Layout {
         let rng = &mut Rng::new(seed, "layout/quotas");
         let drawn = rng.percent(30) && draws;
         let is_tight = profile.quotas.unwrap_or(drawn);
-        layout.tight = is_tight.then(|| tight(rng));
+        layout.tight = is_tight.then(|| draw_tight_quotas(rng));
         let rng = &mut Rng::new(seed, "layout/ending");
-        let ending = layout.any_ending(rng);
+        let ending = layout.draw_ending(rng);
         layout.ending = profile
             .ending
             .unwrap_or(if draws { ending } else { Ending::Calm });
@@ -147,7 +147,7 @@ impl Layout {
         }
     }
 
-    fn any_ending(&self, rng: &mut Rng) -> Ending {
+    fn draw_ending(&self, rng: &mut Rng) -> Ending {
         use Ending::{Calm, Down, Full, Recover, Restore};
         *rng.pick(match self.spread {
             Spread::OneShard => &[Calm],
@@ -186,7 +186,7 @@ impl Layout {
 }
 
 /// Draws quotas, each of which is set with a probability of one half.
-fn tight(rng: &mut Rng) -> Tight {
+fn draw_tight_quotas(rng: &mut Rng) -> Tight {
     let mut limit = |low, high| {
         if rng.percent(50) {
             rng.magnitude(low, high)

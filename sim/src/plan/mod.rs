@@ -43,7 +43,7 @@ const LONGEST_HANG_MS: u64 = 120_000;
 const WORKFLOWS_VERSION: u32 = 7;
 /// The first format version with data shards and all quotas.
 const SHARDS_VERSION: u32 = 6;
-/// The first with fan-ins and events that span partitions.
+/// The first format version with fan-ins and events that span partitions.
 const JOINS_VERSION: u32 = 7;
 const MIB: u64 = 1 << 20;
 
@@ -82,7 +82,7 @@ impl Plan {
     /// The plan of a seed, with the choices that a profile fixes.
     pub(crate) fn new(seed: u64, seconds: u64, profile: &Profile) -> Plan {
         let layout = Layout::new(seed, profile);
-        let mut plan = Plan::drawn(seed, seconds, layout.clone());
+        let mut plan = Plan::draw_plan(seed, seconds, layout.clone());
         if profile.plain {
             plan = Plan::of_kinds(
                 seed,
@@ -111,14 +111,14 @@ impl Plan {
 
     /// The plan of a seed, on one shard.
     pub(crate) fn from_seed(seed: u64, seconds: u64) -> Plan {
-        Plan::drawn(seed, seconds, Layout::default())
+        Plan::draw_plan(seed, seconds, Layout::default())
     }
 
-    fn drawn(seed: u64, seconds: u64, layout: Layout) -> Plan {
+    fn draw_plan(seed: u64, seconds: u64, layout: Layout) -> Plan {
         let duration = Duration::from_secs(seconds);
         let nodes = nodes(&mut Rng::new(seed, "plan/nodes")).max(layout.nodes_min());
         let mut rng = Rng::new(seed, "plan/clocks");
-        let clocks_off_ms = (0..nodes).map(|_| off_ms(&mut rng)).collect();
+        let clocks_off_ms = (0..nodes).map(|_| draw_clock_offset_ms(&mut rng)).collect();
         let kinds = without_conflicts(seed, nodes, kinds(&mut Rng::new(seed, "plan/kinds")));
         let damageable = damageable(&mut Rng::new(seed, "plan/damageable"), nodes);
         let mut plan = Plan {
@@ -126,9 +126,9 @@ impl Plan {
             duration,
             nodes,
             layout: Layout::default(),
-            raft: raft(&mut Rng::new(seed, "plan/raft")),
+            raft: draw_raft_settings(&mut Rng::new(seed, "plan/raft")),
             latency: latency(&mut Rng::new(seed, "plan/latency")),
-            disk: disk(&mut Rng::new(seed, "plan/disk")),
+            disk: draw_disk_speed(&mut Rng::new(seed, "plan/disk")),
             map_bytes_max: map_bytes_max(&mut Rng::new(seed, "plan/map")),
             thin_disks: thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
             unanswered_bytes_max: unanswered_bytes_max(&mut Rng::new(seed, "plan/admission")),
@@ -193,7 +193,7 @@ impl Plan {
             layout: Layout::default(),
             raft: healthy,
             latency: latency(&mut Rng::new(seed, "plan/latency")),
-            disk: disk(&mut Rng::new(seed, "plan/disk")),
+            disk: draw_disk_speed(&mut Rng::new(seed, "plan/disk")),
             map_bytes_max: 1 << 30,
             thin_disks: thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
             unanswered_bytes_max: 256 * MIB,
@@ -254,7 +254,7 @@ impl Plan {
             }
         }
         drawn.extend(self.draw_actions(profile));
-        // Stable, and one kind's times only grow.
+        // The sort is stable, and the start times within one kind only increase.
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind()));
         let numbered = drawn.into_iter().enumerate();
         self.faults = numbered
@@ -267,7 +267,7 @@ impl Plan {
             .collect();
     }
 
-    /// Operators act in quiet times too.
+    /// Draws the operator's actions. Unlike faults, they may fall in quiet periods.
     fn draw_actions(&self, profile: &Profile) -> Vec<(Duration, Duration, Fault)> {
         let mut drawn = Vec::new();
         for action in Action::ALL
@@ -447,11 +447,11 @@ fn nodes(rng: &mut Rng) -> usize {
     }
 }
 
-fn off_ms(rng: &mut Rng) -> i64 {
+fn draw_clock_offset_ms(rng: &mut Rng) -> i64 {
     rng.between(0, 2 * CLOCK_APART_MS_MAX) as i64 - CLOCK_APART_MS_MAX as i64
 }
 
-fn raft(rng: &mut Rng) -> quorate_raft::Settings {
+fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     let heartbeat_ms = rng.between(50, 200);
     let election_ms_min = rng.between(heartbeat_ms * 3, 700).max(200);
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
@@ -481,7 +481,7 @@ fn latency(rng: &mut Rng) -> Latency {
     )
 }
 
-fn disk(rng: &mut Rng) -> DiskSpeed {
+fn draw_disk_speed(rng: &mut Rng) -> DiskSpeed {
     let least = rng.below(2000);
     let greatest = least + rng.magnitude(500, 20_000);
     DiskSpeed {
@@ -503,7 +503,7 @@ fn thin_disks(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     (0..nodes).filter(|_| rng.percent(50)).collect()
 }
 
-/// Usually low enough for a run's clients to reach.
+/// Draws the admission budget, which is usually low enough for a run's clients to reach.
 fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 256 * MIB,

@@ -21,7 +21,7 @@ pub(crate) struct Profile {
     pub(crate) plain: bool,
     #[arg(long, requires = "plain", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub(crate) nodes: Option<u8>,
-    #[arg(long, requires = "plain", value_delimiter = ',', value_parser = kind)]
+    #[arg(long, requires = "plain", value_delimiter = ',', value_parser = parse_kind)]
     pub(crate) faults: Vec<Kind>,
     /// What operators do meanwhile.
     #[arg(long, requires = "plain", value_delimiter = ',')]
@@ -39,7 +39,7 @@ pub(crate) struct Profile {
     /// The longest fault. The shortest lasts half as long.
     #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) lasts_ms: Option<u64>,
-    #[arg(long, requires = "faults", value_parser = target)]
+    #[arg(long, requires = "faults", value_parser = parse_target)]
     pub(crate) target: Option<Target>,
     #[arg(long)]
     pub(crate) rejoin: Option<bool>,
@@ -56,7 +56,7 @@ pub(crate) struct Profile {
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(crate) network_ms: Option<u64>,
     /// `buggify` hooks, each with the percentage of calls in which it fires.
-    #[arg(long, value_delimiter = ',', value_parser = hook)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_hook)]
     pub(crate) hooks: Vec<(String, u64)>,
     /// Additional clients.
     #[arg(long, value_delimiter = ',')]
@@ -118,12 +118,12 @@ impl FromStr for Profile {
     }
 }
 
-fn kind(name: &str) -> Result<Kind, String> {
+fn parse_kind(name: &str) -> Result<Kind, String> {
     let found = Kind::ALL.into_iter().find(|kind| kind.name() == name);
     found.ok_or_else(|| format!("the faults are {}", Kind::ALL.map(Kind::name).join(", ")))
 }
 
-fn target(name: &str) -> Result<Target, &'static str> {
+fn parse_target(name: &str) -> Result<Target, &'static str> {
     match name {
         "leader" => Ok(Target::Leader),
         "follower" => Ok(Target::Follower),
@@ -131,7 +131,7 @@ fn target(name: &str) -> Result<Target, &'static str> {
     }
 }
 
-fn hook(text: &str) -> Result<(String, u64), &'static str> {
+fn parse_hook(text: &str) -> Result<(String, u64), &'static str> {
     let parsed = text
         .split_once(':')
         .and_then(|(name, percent)| Some((name.into(), percent.parse().ok()?)));

@@ -15,9 +15,9 @@ use crate::plan::Ending;
 use crate::seed::Rng;
 use crate::world::NEXT;
 
-/// Work between healthy partitions finishes within this.
+/// Deadline for work between healthy partitions.
 const PROGRESS_MAX: Duration = Duration::from_secs(10);
-/// For the elections that follow when nodes stop.
+/// Time allowed for the elections that follow when nodes stop.
 const FAILOVER: Duration = Duration::from_secs(3);
 /// About this much work is lost with a shard.
 const LOST: Duration = Duration::from_secs(1);

@@ -59,7 +59,7 @@ pub struct RunOptions {
     pub whole_history: bool,
     /// A bug that is planted in the product.
     pub bug: Option<Bug>,
-    /// Where the disks are. Empty, and removed by the caller.
+    /// The directory for the simulated disks. It must be empty, and the caller removes it.
     pub dir: PathBuf,
 }
 
@@ -85,10 +85,10 @@ pub fn run(options: &RunOptions) -> Result<Finished, NotInterposed> {
 }
 
 pub(crate) fn run_with(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInterposed> {
-    interpose::on_a_fresh_thread(|| run_here(options, profile))
+    interpose::on_a_fresh_thread(|| run_on_this_thread(options, profile))
 }
 
-fn run_here(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInterposed> {
+fn run_on_this_thread(options: &RunOptions, profile: &Profile) -> Result<Finished, NotInterposed> {
     interpose::arm(options.seed)?;
     let started = interpose::real_now();
     let mut run = Run::new(options, profile);

@@ -10,7 +10,7 @@ use crate::workload::flows;
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
 /// Deadline after the drain for all nodes to have applied the same entries.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
-/// That deadline with data shards, whose replicas may have to be replaced first.
+/// Replaces `SETTLE_MAX` if there are data shards, whose replicas may have to be replaced first.
 const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
 /// Deadline for the operator's jobs when no fault is active.
 const OPERATOR_MAX: Duration = Duration::from_secs(60);
@@ -96,7 +96,7 @@ impl Run {
                 .into_iter()
                 .take(1);
             stuck
-                .map(|outbox| run.liveness("in-transit", format!("{outbox:?} is never relayed")))
+                .map(|outbox| run.liveness_violation("in-transit", format!("{outbox:?} is never relayed")))
                 .collect()
         })
     }
@@ -144,11 +144,11 @@ impl Run {
 
     fn timed_out(&mut self, check: &'static str, what: String) -> Stop {
         self.late.append(&mut self.faults.violations(&self.world));
-        self.late.push(self.liveness(check, what));
+        self.late.push(self.liveness_violation(check, what));
         Stop::Violated
     }
 
-    fn liveness(&self, check: &'static str, what: String) -> Violation {
+    fn liveness_violation(&self, check: &'static str, what: String) -> Violation {
         let what = format!("{what}; {}", settled::describe(&self.world));
         Violation {
             sort: Sort::Liveness,

@@ -36,7 +36,8 @@ pub(super) struct CrashPoints {
 }
 
 impl CrashPoints {
-    /// Each visit has its own randomness, so that leaving out one crash does not change the others.
+    /// Decides whether this visit crashes the program. Each visit has its own randomness, so that
+    /// leaving out one crash does not change the others.
     fn visit(&self, name: &str) -> Option<Duration> {
         let nth = *self
             .visits

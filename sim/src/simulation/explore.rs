@@ -57,7 +57,7 @@ struct Failed {
 }
 
 impl Explorer {
-    /// Gives each seed five minutes, and minimises.
+    /// Creates an explorer that gives each seed five minutes and minimises the first failure.
     pub fn new(seeds: Range<u64>) -> Self {
         Self {
             seeds,
@@ -99,7 +99,7 @@ impl Explorer {
     }
 
     fn search(&self) -> io::Result<ExitCode> {
-        let Some(mut failed) = self.sweep()? else {
+        let Some(mut failed) = self.find_failing_seed()? else {
             println!(
                 "{} seeds passed",
                 self.seeds.end.saturating_sub(self.seeds.start)
@@ -136,7 +136,7 @@ impl Explorer {
     }
 
     /// The lowest seed that was seen to fail.
-    fn sweep(&self) -> io::Result<Option<Failed>> {
+    fn find_failing_seed(&self) -> io::Result<Option<Failed>> {
         let jobs = std::thread::available_parallelism().map_or(1, Into::into);
         let mut seeds = self.seeds.clone();
         let mut running = Vec::new();

@@ -46,7 +46,7 @@ struct Program {
     name: String,
     work: Work,
     kills_percent: u64,
-    /// The run does not wait for a worker to finish.
+    /// Whether the program is a worker, which the run does not wait for.
     is_worker: bool,
 }
 

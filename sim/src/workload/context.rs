@@ -30,7 +30,7 @@ pub(crate) struct WorkloadState {
     pub(crate) plan: WorkloadPlan,
     pub(crate) history: Rc<History>,
     pub(crate) book: Book,
-    /// One for each actor.
+    /// Each actor's producer state that survives a crash.
     pub(crate) outboxes: Vec<Rc<RefCell<Outbox>>>,
     stopping: Cell<bool>,
     drained: Cell<bool>,
@@ -109,7 +109,7 @@ pub(crate) struct Cx {
     pub(crate) who: Who,
     pub(crate) shared: Rc<WorkloadState>,
     pub(crate) site: Site,
-    /// A client for the actor's site.
+    /// A client for the actor's site, meaning its namespace or partition.
     pub(crate) client: Client,
     /// A client for the namespace `default`.
     pub(crate) root: Client,

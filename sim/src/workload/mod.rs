@@ -62,7 +62,7 @@ struct Host {
 }
 
 impl Host {
-    fn time(&mut self, now: Duration, bounds_ms: (u64, u64)) -> Duration {
+    fn random_time_after(&mut self, now: Duration, bounds_ms: (u64, u64)) -> Duration {
         now + Duration::from_millis(self.rng.between(bounds_ms.0, bounds_ms.1))
     }
 }
@@ -105,7 +105,7 @@ impl Workload {
             host.next = host
                 .plan
                 .lives_ms
-                .map(|bounds| host.time(world.elapsed(), bounds));
+                .map(|bounds| host.random_time_after(world.elapsed(), bounds));
             self.launch(world, id);
         }
     }
@@ -176,7 +176,7 @@ impl Workload {
             return;
         }
         if host.up {
-            let back = host.time(now, host.plan.down_ms);
+            let back = host.random_time_after(now, host.plan.down_ms);
             self.shared
                 .history
                 .note(format!("{} is killed", world.clients[id].name()));
@@ -187,7 +187,7 @@ impl Workload {
                 return;
             }
         }
-        host.next = host.plan.lives_ms.map(|bounds| host.time(now, bounds));
+        host.next = host.plan.lives_ms.map(|bounds| host.random_time_after(now, bounds));
         self.launch(world, id);
     }
 
@@ -220,7 +220,7 @@ impl Workload {
         let shared = Rc::clone(&self.shared);
         world.clients[id].assign(move || {
             actors::drain::run(new_cx(
-                &alive(&host),
+                &upgrade_host(&host),
                 Rc::clone(&shared),
                 id,
                 0,
@@ -232,8 +232,8 @@ impl Workload {
     }
 }
 
-/// The upgrade cannot fail, because only the host itself calls its work.
-fn alive(host: &Weak<ClientHost>) -> Rc<ClientHost> {
+/// Upgrades the weak reference. That cannot fail, because only the host itself runs its work.
+fn upgrade_host(host: &Weak<ClientHost>) -> Rc<ClientHost> {
     host.upgrade().expect("a host outlives its work")
 }
 
@@ -243,7 +243,7 @@ fn process(
     shared: Rc<WorkloadState>,
     id: usize,
 ) -> impl Future<Output = ()> + use<> {
-    let host = alive(host);
+    let host = upgrade_host(host);
     let life = host.lives();
     let mut lives = Vec::new();
     for (n, plan) in shared

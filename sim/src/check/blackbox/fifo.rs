@@ -29,7 +29,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     let mut seen = BTreeSet::new();
     for delivery in deliveries {
         let place = positions.partition_point(|position| *position < delivery.position);
-        let earlier = delivery.position.saturating_sub(1) - leased.below(place);
+        let earlier = delivery.position.saturating_sub(1) - leased.count_below(place);
         let unseen = tokens.unseen(0, delivery.token);
         if earlier > unseen {
             let what = format!(
@@ -61,7 +61,7 @@ impl FenwickTree {
         }
     }
 
-    fn below(&self, place: usize) -> u64 {
+    fn count_below(&self, place: usize) -> u64 {
         let mut at = place;
         let mut sum = 0;
         while at > 0 {

@@ -146,7 +146,7 @@ mod tests {
     }
 
     /// Bodies 1, 4 and 7 share a key, and 2 has another. A consumer holds 1.
-    fn story() -> HistoryBuilder {
+    fn sample_history() -> HistoryBuilder {
         let mut story = HistoryBuilder::of("keyed-1");
         for (position, body) in [(1, 1), (2, 2), (3, 4), (4, 7)] {
             story.published(1, body, position);
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn accepts_interleaved_keys_that_are_each_in_order() {
-        let mut story = story();
+        let mut story = sample_history();
         story.delivered(6, 2, 2, 1, 2);
         story.acked(5, 1, 1);
         story.delivered(6, 3, 3, 1, 4);
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn detects_reordering_within_a_key() {
-        let mut story = story();
+        let mut story = sample_history();
         story.delivered(6, 3, 2, 1, 4);
         assert!(story.found(check)[0].contains("before 1 of the same key"));
         // The check skips queues that are not ordered by key.
@@ -183,12 +183,12 @@ mod tests {
     #[test]
     fn detects_a_message_overtaking_a_requeued_message_with_the_same_key() {
         for (answer, found) in [(Answer::Done, 1), (Answer::Unknown("…".into()), 0)] {
-            let mut story = story();
+            let mut story = sample_history();
             story.settled(5, 1, 1, How::Retry(None), answer);
             story.delivered(5, 3, 2, 1, 4);
             assert_eq!(story.found(check).len(), found);
         }
-        let mut story = story();
+        let mut story = sample_history();
         story.did(
             5,
             Call::Detach {
@@ -202,7 +202,7 @@ mod tests {
 
     #[test]
     fn messages_of_a_deleted_queue_are_ignored_when_checking_key_order() {
-        let mut story = story();
+        let mut story = sample_history();
         story.delete();
         story.published(1, 10, 5);
         story.published(1, 13, 6);

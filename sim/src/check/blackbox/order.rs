@@ -117,7 +117,7 @@ mod tests {
             .for_each(|queue| super::check(queue, report));
     }
 
-    fn story(total: bool) -> HistoryBuilder {
+    fn sample_history(total: bool) -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         story.create(total);
         story.delivered(5, 1, 1, 1, 1);
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn accepts_in_order_delivery_across_consumers() {
-        let mut story = story(true);
+        let mut story = sample_history(true);
         story.delivered(6, 2, 4, 1, 2);
         story.delivered(6, 4, 5, 1, 4);
         assert_eq!(story.found(check), Vec::<String>::new());
@@ -139,7 +139,7 @@ mod tests {
     #[test]
     fn detects_out_of_order_delivery() {
         for total in [true, false] {
-            let mut story = story(total);
+            let mut story = sample_history(total);
             story.delivered(6, 4, 5, 1, 4); // the other consumer still holds 2
             assert_eq!(story.found(check).len(), usize::from(total));
         }
@@ -147,7 +147,7 @@ mod tests {
 
     #[test]
     fn dead_lettered_message_may_be_overtaken_until_it_is_redriven() {
-        let mut story = story(true);
+        let mut story = sample_history(true);
         story.delivered(6, 4, 5, 1, 4);
         story.parked(2);
         story.redriven();
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn detects_reordering_even_if_the_skipped_message_is_dead_lettered_later() {
-        let mut story = story(true);
+        let mut story = sample_history(true);
         story.delivered(6, 4, 5, 1, 4);
         story.delivered(7, 2, 6, 1, 2);
         story.parked(2);
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn detects_a_reattached_consumer_skipping_its_earlier_unacked_messages() {
-        let mut story = story(true);
+        let mut story = sample_history(true);
         story.did(5, Call::Detach { queue: "q".into() }, Answer::Done);
         story.delivered(5, 4, 5, 1, 4);
         assert!(story.found(check)[0].contains("before 2"));

@@ -11,8 +11,8 @@ use std::ops::Range;
 
 use crate::check::history_index::QueueHistory;
 
-/// For each position, the token ranges during which it was parked: from its last lease before to
-/// its first lease after.
+/// For each position, the token ranges during which it was parked: from its last lease before being
+/// parked to its first lease after the redrive.
 pub(super) struct Parked(BTreeMap<u64, Vec<Range<u64>>>);
 
 impl Parked {

@@ -140,7 +140,7 @@ mod tests {
         }
     }
 
-    fn story() -> HistoryBuilder {
+    fn sample_history() -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         for body in 1..=3 {
             story.published(1, body, body);
@@ -163,7 +163,7 @@ mod tests {
             ..stat(0, 0, 3)
         };
         for good in [stat(2, 2, 3), stat(3, 2, 4), parked, behind] {
-            let mut story = story();
+            let mut story = sample_history();
             story.stat(good);
             assert_eq!(story.found(check), Vec::<String>::new());
         }
@@ -195,7 +195,7 @@ mod tests {
             delayed,
         ];
         for (nth, bad) in bad.into_iter().enumerate() {
-            let mut story = story();
+            let mut story = sample_history();
             story.stat(bad);
             assert_eq!(story.found(check).len(), 1, "case {nth}");
         }

@@ -96,7 +96,7 @@ mod tests {
         }
     }
 
-    fn confirmed(copies: &[(&str, u64)]) -> HistoryBuilder {
+    fn history_with_confirmed_copies(copies: &[(&str, u64)]) -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         for (queue, position) in copies {
             story.did(
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn last_position_in_queue_stats_must_count_messages_routed_by_exchanges() {
         assert_eq!(
-            accepted_last_positions(|| confirmed(&[("q", 1), ("q", 2)])),
+            accepted_last_positions(|| history_with_confirmed_copies(&[("q", 1), ("q", 2)])),
             [2]
         );
     }
@@ -135,13 +135,13 @@ mod tests {
     #[test]
     fn queue_stats_may_include_an_unconfirmed_publish_or_a_dead_letter() {
         let unanswered = || {
-            let mut story = confirmed(&[("q", 1)]);
+            let mut story = history_with_confirmed_copies(&[("q", 1)]);
             story.invoke(1, publish());
             story
         };
         assert_eq!(accepted_last_positions(unanswered), [1, 2]);
         assert_eq!(
-            accepted_last_positions(|| confirmed(&[("q", 1), ("other", 1)])),
+            accepted_last_positions(|| history_with_confirmed_copies(&[("q", 1), ("other", 1)])),
             [1, 2]
         );
     }
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn detects_a_repeated_or_decreasing_message_position() {
         for second in [1, 2] {
-            assert_eq!(confirmed(&[("q", 2), ("q", second)]).found(check).len(), 1);
+            assert_eq!(history_with_confirmed_copies(&[("q", 2), ("q", second)]).found(check).len(), 1);
         }
     }
 }

@@ -126,7 +126,7 @@ mod tests {
             .for_each(|queue| super::check(queue, report));
     }
 
-    fn story() -> HistoryBuilder {
+    fn sample_history() -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         story.delivered(5, 1, 1, 1, 7);
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
@@ -137,7 +137,7 @@ mod tests {
 
     #[test]
     fn accepts_a_history_in_which_each_lease_is_settled_at_most_once() {
-        let mut story = story();
+        let mut story = sample_history();
         story.settled(5, 1, 1, How::Ack, Answer::Refused("STALE_LEASE".into()));
         story.acked(6, 1, 2);
         assert_eq!(story.found(check), Vec::<String>::new());
@@ -145,7 +145,7 @@ mod tests {
 
     #[test]
     fn detects_a_double_ack() {
-        let mut story = story();
+        let mut story = sample_history();
         story.acked(6, 1, 2);
         story.acked(7, 1, 3);
         assert!(story.found(check)[0].contains("was acked by both"));
@@ -153,7 +153,7 @@ mod tests {
 
     #[test]
     fn detects_redelivery_after_ack() {
-        let mut story = story();
+        let mut story = sample_history();
         story.acked(6, 1, 2);
         story.delivered(7, 1, 3, 1, 7);
         assert!(story.found(check)[0].contains("after #2 had acked it"));
@@ -161,7 +161,7 @@ mod tests {
 
     #[test]
     fn detects_a_successful_lease_extension_with_a_stale_token() {
-        let mut story = story();
+        let mut story = sample_history();
         story.settled(5, 1, 1, How::Extend(None), Answer::Done);
         let found = story.found(check);
         assert!(found[0].contains("after token 2 was issued"), "{found:?}");

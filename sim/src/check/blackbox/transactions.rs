@@ -81,12 +81,12 @@ fn evidence_not_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -
         }
         _ => {}
     }
-    not_acknowledged(transaction, known).or_else(|| not_published(transaction, known))
+    evidence_not_acknowledged(transaction, known).or_else(|| evidence_not_published(transaction, known))
 }
 
 /// Describes a message that the transaction should have acknowledged, but that was leased again or
 /// acknowledged by another call.
-fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
+fn evidence_not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     for ack in transaction.acks {
         let Some((queue, _)) = known.get(ack.queue.as_str()) else {
             continue;
@@ -115,7 +115,7 @@ fn not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Op
 
 /// Describes a message that the transaction should have published, but that was never delivered
 /// although its queue was seen empty after another of its messages arrived.
-fn not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
+fn evidence_not_published(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
     let (first, _) = first_delivered(transaction, known)?;
     for sent in transaction.sends {
         let Some((queue, bodies)) = known.get(sent.queue.as_str()) else {
@@ -151,13 +151,13 @@ mod tests {
         super::check(past, &past.queues(), report);
     }
 
-    fn unknown() -> Answer {
+    fn unknown_answer() -> Answer {
         Answer::Unknown("…".into())
     }
 
     /// A history with one leased message, and a transaction that acknowledges it and publishes two
     /// more.
-    fn story(answer: Answer) -> HistoryBuilder {
+    fn history_with_transaction(answer: Answer) -> HistoryBuilder {
         let mut story = HistoryBuilder::default();
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
@@ -183,7 +183,7 @@ mod tests {
         story
     }
 
-    fn answered(positions: &[u64]) -> Answer {
+    fn committed_answer(positions: &[u64]) -> Answer {
         Answer::Transacted {
             version: 1,
             positions: positions.to_vec(),
@@ -192,15 +192,15 @@ mod tests {
 
     #[test]
     fn accepts_transactions_applied_entirely_or_not_at_all() {
-        for answer in [answered(&[2, 3]), unknown()] {
-            let mut story = story(answer);
+        for answer in [committed_answer(&[2, 3]), unknown_answer()] {
+            let mut story = history_with_transaction(answer);
             story.delivered(6, 2, 2, 1, 8);
             story.delivered(6, 3, 3, 1, 9);
             story.empty(3);
             assert_eq!(story.found(check), Vec::<String>::new());
         }
-        for answer in [Answer::Refused("PRECONDITION_FAILED".into()), unknown()] {
-            let mut story = story(answer);
+        for answer in [Answer::Refused("PRECONDITION_FAILED".into()), unknown_answer()] {
+            let mut story = history_with_transaction(answer);
             story.delivered(6, 1, 2, 2, 7);
             story.acked(6, 1, 2);
             story.empty(1);
@@ -213,17 +213,17 @@ mod tests {
         type Act = fn(&mut HistoryBuilder);
         let cases: [(Answer, Act, &str); 6] = [
             (
-                answered(&[2]),
+                committed_answer(&[2]),
                 |_| {},
                 "it returned the wrong number of positions: [2]",
             ),
             (
-                answered(&[2, 3]),
+                committed_answer(&[2, 3]),
                 |story| story.delivered(6, 1, 2, 1, 7),
                 "it was confirmed, but q 1 (token 1) was leased again under token 2",
             ),
             (
-                answered(&[2, 3]),
+                committed_answer(&[2, 3]),
                 |story| story.acked(6, 1, 2),
                 "q 1 (token 1) was acked by #2 under token 2",
             ),
@@ -233,7 +233,7 @@ mod tests {
                 "its body 8 was delivered from q, but it returned Refused",
             ),
             (
-                unknown(),
+                unknown_answer(),
                 |story| {
                     story.delivered(6, 2, 2, 1, 8);
                     story.delivered(6, 1, 3, 1, 7);
@@ -241,7 +241,7 @@ mod tests {
                 "its body 8 was delivered from q, but q 1 (token 1) was leased again under token 3",
             ),
             (
-                unknown(),
+                unknown_answer(),
                 |story| {
                     story.delivered(6, 3, 2, 1, 9);
                     story.empty(3);
@@ -250,7 +250,7 @@ mod tests {
             ),
         ];
         for (answer, act, says) in cases {
-            let mut story = story(answer);
+            let mut story = history_with_transaction(answer);
             act(&mut story);
             let found = story.found(check);
             assert!(

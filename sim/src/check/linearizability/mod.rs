@@ -78,7 +78,7 @@ pub(super) fn check<'a>(
         consumers: BTreeMap::new(),
         checked: Checked::default(),
     };
-    witness.sweep();
+    witness.process_events();
     witness.log_follows_history();
     (witness.asked, witness.checked)
 }
@@ -95,7 +95,7 @@ pub(super) fn compare_reads(
 
 impl<'a> Witness<'a, '_> {
     /// Processes the history's events in order.
-    fn sweep(&mut self) {
+    fn process_events(&mut self) {
         let past = self.past;
         let mut floor = 0;
         let mut deliveries = past.deliveries.iter();
@@ -104,11 +104,11 @@ impl<'a> Witness<'a, '_> {
                 What::Invoke(id, _) => drop(self.floors.insert(*id, floor)),
                 What::Return(id, _) => {
                     let Some(op) = past.ops.get(id) else { continue };
-                    floor = floor.max(self.returned(op).unwrap_or(0));
+                    floor = floor.max(self.check_completed_op(op).unwrap_or(0));
                 }
                 What::Delivered { .. } => {
                     if let Some(delivery) = deliveries.next() {
-                        self.delivered(delivery);
+                        self.check_delivery(delivery);
                     }
                 }
                 What::Note(_) => {}
@@ -121,29 +121,29 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Checks a completed operation, and returns its witness if it has one.
-    fn returned(&mut self, op: &Op<'a>) -> Option<u64> {
+    fn check_completed_op(&mut self, op: &Op<'a>) -> Option<u64> {
         let (_, at, answer) = op.returned?;
         if let Answer::Refused(reason) = answer
             && reason == "UNKNOWN_QUEUE"
             && let Some(queue) = queue_of(op.call)
         {
-            self.unknown_queue(op, queue, at);
+            self.check_unknown_queue_error(op, queue, at);
             return None;
         }
         let found = reads::applied_index(answer);
         if let Some(index) = found {
-            return self.read(op, index, at, answer);
+            return self.check_read_index(op, index, at, answer);
         }
         if let (Call::ListQueues, Answer::Listed(queues)) = (op.call, answer) {
             self.checked.reads += 1;
-            self.listed(op, queues, at);
+            self.check_queue_list(op, queues, at);
             return None;
         }
         self.write(op, at, answer)
     }
 
     /// Checks a read whose response includes the index at which it was served.
-    fn read(&mut self, op: &Op<'a>, index: u64, at: Duration, answer: &'a Answer) -> Option<u64> {
+    fn check_read_index(&mut self, op: &Op<'a>, index: u64, at: Duration, answer: &'a Answer) -> Option<u64> {
         self.checked.reads += 1;
         let floor = self.floor(op);
         if index < floor {
@@ -187,13 +187,13 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// The range of indexes at which a read may have been served.
-    fn window(&self, op: &Op<'_>, at: Duration) -> (u64, u64) {
+    fn read_index_range(&self, op: &Op<'_>, at: Duration) -> (u64, u64) {
         (self.floor(op), self.log.last_at(at).unwrap_or(0))
     }
 
-    fn unknown_queue(&mut self, op: &Op<'_>, queue: &str, at: Duration) {
+    fn check_unknown_queue_error(&mut self, op: &Op<'_>, queue: &str, at: Duration) {
         self.checked.reads += 1;
-        let (from, to) = self.window(op, at);
+        let (from, to) = self.read_index_range(op, at);
         if !self
             .facts
             .listed(from, to, |queues| !queues.contains_key(queue))
@@ -206,8 +206,8 @@ impl<'a> Witness<'a, '_> {
         }
     }
 
-    fn listed(&mut self, op: &Op<'_>, given: &[QueueInfo], at: Duration) {
-        let (from, to) = self.window(op, at);
+    fn check_queue_list(&mut self, op: &Op<'_>, given: &[QueueInfo], at: Duration) {
+        let (from, to) = self.read_index_range(op, at);
         if !self
             .facts
             .listed(from, to, |queues| reads::same_listing(given, queues))
@@ -222,7 +222,7 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Checks that a delivery matches a lease that the log granted to this consumer and no other.
-    fn delivered(&mut self, delivery: &Delivery<'_>) {
+    fn check_delivery(&mut self, delivery: &Delivery<'_>) {
         self.checked.deliveries += 1;
         let queue = delivery.queue;
         let token = delivery.token;

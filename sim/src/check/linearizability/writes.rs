@@ -40,7 +40,7 @@ impl<'a> Witness<'a, '_> {
                     })
                     .collect()
             }
-            (Call::Transact { number, .. }, _) => return self.transacted(*number, answer),
+            (Call::Transact { number, .. }, _) => return self.transaction_candidates(*number, answer),
             (
                 Call::Settle {
                     queue,
@@ -121,7 +121,7 @@ impl<'a> Witness<'a, '_> {
         })
     }
 
-    fn transacted(&self, number: u64, answer: &Answer) -> Option<Vec<Candidate>> {
+    fn transaction_candidates(&self, number: u64, answer: &Answer) -> Option<Vec<Candidate>> {
         let fits = |row: &Transacted| match answer {
             Answer::Transacted { version, .. } => {
                 Some(row.outcome.is_ok_and(|done| done.version == *version))

@@ -30,7 +30,7 @@ const DEAD: &str = "amqp dead";
 #[derive(Default)]
 struct Progress {
     sent: Cell<u64>,
-    /// Nothing is published beyond this.
+    /// The message number at which the publisher stops.
     goal: Cell<u64>,
     confirmed: RefCell<BTreeSet<u64>>,
     moved: Cell<u64>,

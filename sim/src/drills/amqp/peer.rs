@@ -12,7 +12,7 @@ use crate::drills::harness::Outcome;
 pub(super) struct Peer {
     io: DuplexStream,
     received: BytesMut,
-    /// Written before the next read.
+    /// Buffered output, which is written before the next read.
     unsent: Vec<u8>,
 }
 

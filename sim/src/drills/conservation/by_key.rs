@@ -12,7 +12,7 @@ use quorate_client::{
     Binding, DeadLetter, Grant, Message, NewQueue, NewUser, OnFull, Permission, QueueOptions,
 };
 
-use super::{check, limited};
+use super::{check, length_limited_settings};
 use crate::drills::harness::{OPERATOR, Outcome, Stage, ms};
 use crate::world::{Seeded, token_of};
 
@@ -59,7 +59,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
                 routing_key: None,
             });
             topology
-                .declare_queue(SOURCE, limited(1, OnFull::DropOldest), options)
+                .declare_queue(SOURCE, length_limited_settings(1, OnFull::DropOldest), options)
                 .await?;
             for queue in [EVEN, ODD, WATCHER] {
                 topology

@@ -3,7 +3,7 @@
 
 use quorate_client::{Forward, NewQueue, OnFull, SubscriptionSettings};
 
-use super::limited;
+use super::length_limited_settings;
 use crate::drills::harness::{Outcome, Stage};
 use crate::drills::kafka::peer::{Peer, Producer};
 use crate::drills::kafka::{describe_error, operator_call};
@@ -21,7 +21,7 @@ fn as_root(mut peer: Peer) -> Peer {
 pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
     stage.operator_call("create the queues for Kafka", async |root| {
         root.queues()
-            .create(TARGET, limited(2, OnFull::Reject))
+            .create(TARGET, length_limited_settings(2, OnFull::Reject))
             .await?;
         let forward = Forward {
             dropped: Some(TARGET.into()),
@@ -31,7 +31,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
             forward,
             ..SubscriptionSettings::default()
         };
-        let settings = limited(1, OnFull::DropOldest);
+        let settings = length_limited_settings(1, OnFull::DropOldest);
         root.queues()
             .create(
                 SOURCE,

@@ -161,7 +161,7 @@ fn prepare(stage: &mut Stage) -> Outcome<Rc<Ledger>> {
     Ok(ledger)
 }
 
-fn limited(max_length: u64, on_full: OnFull) -> QueueSettings {
+fn length_limited_settings(max_length: u64, on_full: OnFull) -> QueueSettings {
     QueueSettings {
         max_length: Some(max_length),
         on_full: Some(on_full),
@@ -169,7 +169,7 @@ fn limited(max_length: u64, on_full: OnFull) -> QueueSettings {
     }
 }
 
-fn gate() -> Binding {
+fn gate_binding() -> Binding {
     let mut binding = Binding::new(GATE, "amq.fanout", "");
     binding.to_exchange = true;
     binding
@@ -189,7 +189,7 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     }
     for queue in TARGETS {
         topology
-            .declare_queue(queue, limited(2, OnFull::Reject), QueueOptions::default())
+            .declare_queue(queue, length_limited_settings(2, OnFull::Reject), QueueOptions::default())
             .await?;
     }
     for queue in FAN_OUT {
@@ -204,7 +204,7 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
         routing_key: None,
     });
     topology
-        .declare_queue(WITH_EXCHANGE, limited(1, OnFull::DropOldest), options)
+        .declare_queue(WITH_EXCHANGE, length_limited_settings(1, OnFull::DropOldest), options)
         .await?;
     let forward = Forward {
         dropped: Some(FORWARDED.into()),
@@ -215,7 +215,7 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
         ..SubscriptionSettings::default()
     };
     let new = NewQueue {
-        settings: limited(1, OnFull::DropOldest),
+        settings: length_limited_settings(1, OnFull::DropOldest),
         default_subscription,
     };
     root.topology()
@@ -257,12 +257,12 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
 /// Creates the queue if it is missing.
 fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
     stage.operator_call("set a limit", move |client| async move {
-        let settings = limited(limit, OnFull::Reject);
+        let settings = length_limited_settings(limit, OnFull::Reject);
         client
             .topology()
             .declare_queue(
                 queue,
-                limited(limit, OnFull::Reject),
+                length_limited_settings(limit, OnFull::Reject),
                 QueueOptions::default(),
             )
             .await?;
@@ -279,9 +279,9 @@ fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
     stage.operator_call("change a binding", move |client| async move {
         let topology = client.topology();
         if is_bound {
-            topology.bind(gate()).await
+            topology.bind(gate_binding()).await
         } else {
-            topology.unbind(gate()).await
+            topology.unbind(gate_binding()).await
         }
     })
 }

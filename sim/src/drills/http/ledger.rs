@@ -14,7 +14,7 @@ use crate::drills::shards::SLOW;
 use crate::world::ClientHost;
 
 pub(super) const QUEUE: &str = "requests";
-/// Small enough for one peek to return them all.
+/// Maximum number of messages to publish; small enough for one peek to return them all.
 const MESSAGES_MAX: u64 = 900;
 
 /// What the callers saw, by the number in each message.
@@ -52,7 +52,7 @@ impl Ledger {
         }))
     }
 
-    /// Ends once the ledger is closed.
+    /// Publishes, receives and acknowledges over HTTP until the ledger is closed.
     pub(in crate::drills) async fn work(self: Rc<Self>, host: Rc<ClientHost>) {
         let mut rng = host.rng();
         let mut number = 0;
@@ -142,7 +142,7 @@ impl Ledger {
     }
 
     /// The numbers that the native client finds in the queue.
-    fn stored(&self, stage: &mut Stage) -> Outcome<BTreeSet<u64>> {
+    fn stored_numbers(&self, stage: &mut Stage) -> Outcome<BTreeSet<u64>> {
         let mut stored = BTreeSet::new();
         let is_partitioned = self.partitions > 1;
         for partition in 0..self.partitions {
@@ -167,9 +167,10 @@ impl Ledger {
         Ok(stored)
     }
 
-    /// Call a while after [`Self::close`]. Returns how many messages are still stored.
+    /// Verifies the stored messages. Call it a while after [`Self::close`]. Returns how many
+    /// messages are still stored.
     pub(in crate::drills) fn check(&self, stage: &mut Stage) -> Outcome<usize> {
-        let stored = self.stored(stage)?;
+        let stored = self.stored_numbers(stage)?;
         let confirmed = self.confirmed.borrow();
         let acknowledged = self.acknowledged.borrow();
         let is_lost = |it: &&u64| !stored.contains(it) && !acknowledged.contains_key(it);

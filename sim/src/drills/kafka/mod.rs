@@ -40,7 +40,7 @@ const WRITERS: usize = 4;
 /// How many transactions the operator aborts.
 const ABORTS: usize = 2;
 
-/// Only backups are delayed.
+/// The drill's `buggify` hooks, which delay only backups.
 pub(super) fn hooks() -> Profile {
     Profile {
         plain: true,
@@ -51,9 +51,9 @@ pub(super) fn hooks() -> Profile {
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fate {
-    /// Open, or aborted.
+    /// The transaction is open or aborted, so its records must not be visible.
     Hidden,
-    /// Its commit was requested.
+    /// The commit was requested, but is not confirmed.
     Unknown,
     Committed,
 }
@@ -65,7 +65,7 @@ struct History {
     aborted: RefCell<BTreeSet<u64>>,
     /// The confirmed records of the idempotent producer.
     plain: Cell<u64>,
-    /// How many of them were deleted.
+    /// How many of that producer's records were deleted.
     trimmed: Cell<u64>,
     is_closed: Cell<bool>,
     has_ended: Cell<bool>,
@@ -78,7 +78,7 @@ impl History {
         self.transactions.borrow().len() as u64 - 1
     }
 
-    fn decide(&self, number: u64, fate: Fate) {
+    fn set_fate(&self, number: u64, fate: Fate) {
         self.transactions.borrow_mut()[number as usize].1 = fate;
     }
 
@@ -90,7 +90,7 @@ impl History {
         !self.is_closed.get() && self.aborted.borrow().len() < ABORTS && self.below(3) == 0
     }
 
-    fn with(&self, fate: Fate) -> BTreeSet<u64> {
+    fn transactions_with_fate(&self, fate: Fate) -> BTreeSet<u64> {
         (0..)
             .zip(&*self.transactions.borrow())
             .filter(|(_, it)| it.1 == fate)
@@ -142,7 +142,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let compacts_from = stage.rng.below(3);
     for round in 0..3 {
         let node = stage.any_node();
-        let goal = history.with(Fate::Committed).len() + 4;
+        let goal = history.transactions_with_fate(Fate::Committed).len() + 4;
         match stage.rng.below(3) {
             0 => stage.world.crash(node, Loss::Unsynced),
             1 => stage.fail_power_within(node, 40),
@@ -158,7 +158,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         trim(stage, &history)?;
         stage.until("transactions commit", |_| {
-            history.with(Fate::Committed).len() >= goal
+            history.transactions_with_fate(Fate::Committed).len() >= goal
         })?;
     }
     stage.until("the operator aborts transactions", |_| {
@@ -308,7 +308,8 @@ async fn follow(mut peer: Peer, history: &History) -> Outcome {
     Ok(())
 }
 
-/// The group has survived the faults without a rebalance, and an earlier generation cannot commit.
+/// Checks that the group has survived the faults without a rebalance, and an earlier generation
+/// cannot commit.
 fn check_group(stage: &mut Stage, first: Member) -> Outcome {
     operator_call(stage, "check the group", move |mut peer| {
         let first = first.clone();
@@ -401,7 +402,7 @@ fn check(stage: &mut Stage, history: &Rc<History>, is_whole: bool) -> Outcome {
             "the idempotent producer has a gap or a duplicate",
         ),
         (
-            !is_whole || found.is_superset(&history.with(Fate::Committed)),
+            !is_whole || found.is_superset(&history.transactions_with_fate(Fate::Committed)),
             "a committed transaction is lost",
         ),
         (

@@ -36,10 +36,10 @@ pub(in crate::drills) struct Peer {
     host: Rc<ClientHost>,
     open: BTreeMap<usize, BoxedIo>,
     node: usize,
-    /// How many nodes it tries.
+    /// How many nodes the client tries.
     pub nodes: usize,
     pub transactional_id: Option<TransactionalId>,
-    /// Authenticates each connection.
+    /// The token that authenticates each connection.
     pub token: Option<String>,
 }
 
@@ -75,7 +75,7 @@ impl Peer {
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response, Code> {
         loop {
-            let answer = timeout(ms(5000), self.once(request, version))
+            let answer = timeout(ms(5000), self.call_once(request, version))
                 .await
                 .ok()
                 .flatten();
@@ -94,7 +94,7 @@ impl Peer {
         }
     }
 
-    async fn once<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
+    async fn call_once<R: Request>(&mut self, request: &R, version: i16) -> Option<R::Response> {
         if !self.open.contains_key(&self.node) {
             self.connect().await?;
         }

@@ -35,10 +35,10 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     })?;
     write(stage, PLACE, 2)?;
     recover_from(stage, &others)?;
-    expect(stage, 0, &[1])?;
+    expect_records(stage, 0, &[1])?;
     write(stage, PLACE, 3)?;
     // This reader has seen the lost record.
-    expect(stage, 2, &[3])?;
+    expect_records(stage, 2, &[3])?;
 
     write(stage, READ_BY_GROUP, 6)?;
     commit(stage, 0)?;
@@ -49,7 +49,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     })?;
     recover_from(stage, &others)?;
     write(stage, PLACE, 5)?;
-    expect(stage, 0, &[1, 3, 5])?;
+    expect_records(stage, 0, &[1, 3, 5])?;
     check_restored_commit(stage)
 }
 
@@ -119,7 +119,7 @@ fn write(stage: &mut Stage, place: Place, number: u64) -> Outcome {
     })
 }
 
-fn expect(stage: &mut Stage, offset: i64, expected: &[u64]) -> Outcome {
+fn expect_records(stage: &mut Stage, offset: i64, expected: &[u64]) -> Outcome {
     let read = move |mut peer: Peer| async move {
         peer.read_all(PLACE, offset).await.map_err(describe_error)
     };

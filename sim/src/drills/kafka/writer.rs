@@ -83,7 +83,7 @@ impl Writer<'_> {
             self.peer.produce(place, by, sequence, number).await?;
         }
         self.history
-            .decide(number, if commits { Fate::Unknown } else { Fate::Hidden });
+            .set_fate(number, if commits { Fate::Unknown } else { Fate::Hidden });
         let is_contested =
             commits && self.history.wants_an_abort() && is_listed(self.operator, self.nth).await;
         let abort = async {
@@ -107,7 +107,7 @@ impl Writer<'_> {
             self.history.aborted.borrow_mut().insert(number);
         }
         finished?;
-        self.history.decide(
+        self.history.set_fate(
             number,
             if commits {
                 Fate::Committed

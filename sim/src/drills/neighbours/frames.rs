@@ -33,7 +33,7 @@ pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
     for (name, value) in all.iter().chain(more) {
         block.push(0);
         for text in [name, value] {
-            length(text.len(), &mut block);
+            encode_length(text.len(), &mut block);
             block.extend(text.as_bytes());
         }
     }
@@ -41,7 +41,7 @@ pub fn headers(path: &str, more: &[(&str, &str)]) -> Vec<u8> {
 }
 
 /// Encodes a string's length as an HPACK integer with a 7-bit prefix.
-fn length(length: usize, block: &mut Vec<u8>) {
+fn encode_length(length: usize, block: &mut Vec<u8>) {
     let Some(mut rest) = length.checked_sub(127) else {
         return block.push(length as u8);
     };

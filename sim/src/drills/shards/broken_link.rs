@@ -14,7 +14,8 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
     ..Shape::ONE_SHARD
 };
 const QUEUE: &str = "events";
-/// The messages before the fan-in. There are enough that it would overtake one.
+/// How many messages precede the fan-in: enough that it would overtake one if order were not
+/// enforced.
 const EARLIER: u32 = 6;
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {

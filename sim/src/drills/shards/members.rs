@@ -65,7 +65,7 @@ fn fail_power_somewhere(stage: &mut Stage) {
     }
 }
 
-/// Waits until all nodes that may run do so in their roles, and so many vote.
+/// Waits until every node that is not kept down runs in its role, and shard 0 has `count` voters.
 fn await_voters(stage: &mut Stage, count: usize) -> Outcome {
     let is_settled = |stage: &Stage| {
         let nodes = &stage.world.nodes;

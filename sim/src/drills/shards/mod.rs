@@ -34,7 +34,7 @@ pub(super) struct Tenant {
 }
 
 const NAMES: [&str; 3] = ["shop", "bank", "mail"];
-/// For calls that wait for other shards.
+/// The timeout of calls that wait for other shards.
 pub(super) const SLOW: Duration = ms(20_000);
 
 /// Creates the administrator whose token all clients use.

@@ -76,7 +76,7 @@ impl Injector for AtRest {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // Another fault may have started it.
+        // Another fault may have restarted the node.
         site.world.crash(self.node, self.loss);
         site.ledger.damage(self.node);
         let replica = any_replica(site, self.node);

@@ -16,7 +16,7 @@ impl FailSync {
         FailSync { whom, node: 0 }
     }
 
-    fn set(&self, site: &FaultContext<'_>, fails: bool) {
+    fn set_sync_failure(&self, site: &FaultContext<'_>, fails: bool) {
         site.world.nodes[self.node]
             .medium()
             .borrow_mut()
@@ -29,11 +29,11 @@ impl Injector for FailSync {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
         site.ledger.allow_exit(self.node);
-        self.set(site, true);
+        self.set_sync_failure(site, true);
         site.world.nodes[self.node].name()
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        self.set(site, false);
+        self.set_sync_failure(site, false);
     }
 }

@@ -16,7 +16,7 @@ impl Full {
         Full { whom, node: 0 }
     }
 
-    fn set(&self, site: &FaultContext<'_>, full: bool) {
+    fn set_disk_full(&self, site: &FaultContext<'_>, full: bool) {
         site.world.nodes[self.node].space.set_full(full);
     }
 }
@@ -29,12 +29,12 @@ impl Injector for Full {
 
     fn tick(&mut self, site: &mut FaultContext<'_>) {
         site.ledger.allow_exit_at_start(self.node);
-        self.set(site, true);
+        self.set_disk_full(site, true);
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // It may have started since the last tick.
+        // The node may have started since the last tick.
         site.ledger.allow_exit_at_start(self.node);
-        self.set(site, false);
+        self.set_disk_full(site, false);
     }
 }

@@ -21,7 +21,7 @@ impl Lies {
         }
     }
 
-    fn set(&self, site: &FaultContext<'_>, lost: u32, misdirected: u32) {
+    fn set_write_faults(&self, site: &FaultContext<'_>, lost: u32, misdirected: u32) {
         let medium = site.world.nodes[self.node].medium();
         let trouble = &mut medium.borrow_mut().trouble;
         trouble.lose_writes = lost;
@@ -32,7 +32,7 @@ impl Lies {
 impl Injector for Lies {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         site.ledger.damage(self.node);
-        self.set(site, self.lost, self.misdirected);
+        self.set_write_faults(site, self.lost, self.misdirected);
         let name = site.world.nodes[self.node].name();
         format!(
             "{name} loses {} writes and misdirects {}",
@@ -41,7 +41,7 @@ impl Injector for Lies {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        self.set(site, 0, 0);
+        self.set_write_faults(site, 0, 0);
         site.ledger.keep_down(self.node);
         site.world.crash(self.node, Loss::Unsynced);
         site.ledger.allow_restart(site.world, self.node);

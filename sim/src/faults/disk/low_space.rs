@@ -32,7 +32,7 @@ impl Injector for Scarce {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // Some may have started since the last tick.
+        // Some nodes may have started since the last tick.
         self.tick(site);
         site.world
             .nodes

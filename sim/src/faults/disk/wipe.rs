@@ -39,7 +39,7 @@ impl Lost {
         }
     }
 
-    fn lose(&mut self, site: &mut FaultContext<'_>) {
+    fn wipe_disk(&mut self, site: &mut FaultContext<'_>) {
         self.is_lost = true;
         mend(site, &self.cuts);
         for node in std::iter::once(self.node).chain(self.down.iter().copied()) {
@@ -83,13 +83,13 @@ impl Injector for Lost {
 
     fn tick(&mut self, site: &mut FaultContext<'_>) {
         if !self.is_lost && site.elapsed() >= self.since + self.behind {
-            self.lose(site);
+            self.wipe_disk(site);
         }
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
         if !self.is_lost {
-            self.lose(site);
+            self.wipe_disk(site);
         }
         for node in std::mem::take(&mut self.down) {
             site.ledger.allow_restart(site.world, node);

@@ -12,7 +12,7 @@ pub(in crate::faults) struct Flap {
     shape: Shape,
     every: Duration,
     next: Duration,
-    /// What is cut at the moment.
+    /// The links that are currently cut.
     cuts: Vec<(usize, usize)>,
 }
 

@@ -13,7 +13,7 @@ impl Loss {
         Loss { per_million }
     }
 
-    fn set(&self, site: &mut FaultContext<'_>, rate: Option<u32>) {
+    fn set_loss_rate(&self, site: &mut FaultContext<'_>, rate: Option<u32>) {
         for pair in pairs(site) {
             site.world
                 .net
@@ -24,11 +24,11 @@ impl Loss {
 
 impl Injector for Loss {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
-        self.set(site, Some(self.per_million));
+        self.set_loss_rate(site, Some(self.per_million));
         format!("{} per million messages", self.per_million)
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        self.set(site, None);
+        self.set_loss_rate(site, None);
     }
 }

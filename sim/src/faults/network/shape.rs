@@ -91,7 +91,7 @@ pub(super) fn cuts(shape: &Shape, site: &mut FaultContext<'_>) -> (Cuts, String)
 mod tests {
     use super::*;
 
-    fn sees(nodes: usize, cuts: &Cuts, a: usize) -> Vec<usize> {
+    fn reachable_from(nodes: usize, cuts: &Cuts, a: usize) -> Vec<usize> {
         (0..nodes).filter(|b| !cuts.contains(&(a, *b))).collect()
     }
 
@@ -99,7 +99,7 @@ mod tests {
     fn ring_partition_gives_each_node_a_different_majority() {
         for nodes in [5, 7] {
             let cuts = ring(nodes);
-            let seen: Vec<_> = (0..nodes).map(|a| sees(nodes, &cuts, a)).collect();
+            let seen: Vec<_> = (0..nodes).map(|a| reachable_from(nodes, &cuts, a)).collect();
             assert!(seen.iter().all(|s| s.len() > nodes / 2), "{seen:?}");
             assert!(
                 (0..nodes).all(|a| (0..a).all(|b| seen[a] != seen[b])),

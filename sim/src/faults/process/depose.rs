@@ -24,7 +24,7 @@ impl Depose {
         }
     }
 
-    fn reject(&self, site: &mut FaultContext<'_>, rejected: bool) {
+    fn set_links_rejected(&self, site: &mut FaultContext<'_>, rejected: bool) {
         for (from, to) in &self.cuts {
             site.world.net.reject(*from, *to, rejected);
         }
@@ -42,7 +42,7 @@ impl Injector for Depose {
             .flat_map(|node| [(leader, *node), (*node, leader)])
             .collect();
         cut(site, &self.cuts);
-        self.reject(site, true);
+        self.set_links_rejected(site, true);
         for node in others {
             site.ledger.keep_down(node);
             site.world.crash(node, self.loss);
@@ -55,7 +55,7 @@ impl Injector for Depose {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        self.reject(site, false);
+        self.set_links_rejected(site, false);
         mend(site, &self.cuts);
     }
 }

@@ -18,7 +18,7 @@ impl Pause {
         Pause { whom, node: 0 }
     }
 
-    fn others(&self, site: &FaultContext<'_>) -> Vec<usize> {
+    fn other_hosts(&self, site: &FaultContext<'_>) -> Vec<usize> {
         (0..site.world.net.hosts())
             .filter(|other| *other != self.node)
             .collect()
@@ -28,7 +28,7 @@ impl Pause {
 impl Injector for Pause {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
-        for other in self.others(site) {
+        for other in self.other_hosts(site) {
             site.world.net.hold(&mut site.world.sim, self.node, other);
         }
         site.world.nodes[self.node].pause(true);
@@ -37,7 +37,7 @@ impl Injector for Pause {
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
         site.world.nodes[self.node].pause(false);
-        for other in self.others(site) {
+        for other in self.other_hosts(site) {
             site.world
                 .net
                 .release(&mut site.world.sim, self.node, other);

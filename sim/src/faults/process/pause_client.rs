@@ -18,7 +18,7 @@ impl PauseClient {
         PauseClient { nth, client: 0 }
     }
 
-    /// Its links to the nodes; clients do not talk with each other.
+    /// The client's links to the nodes; clients do not talk with each other.
     fn links(&self, site: &FaultContext<'_>) -> impl Iterator<Item = (usize, usize)> + use<> {
         let nodes = site.world.net.nodes();
         let client = self.client;

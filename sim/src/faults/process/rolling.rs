@@ -52,7 +52,7 @@ impl Rolling {
         site.ledger.allow_restart(site.world, node);
     }
 
-    fn raise(&mut self, site: &mut FaultContext<'_>) {
+    fn request_version_raise(&mut self, site: &mut FaultContext<'_>) {
         if !self.upgrade || site.elapsed() < self.next_raise {
             return;
         }
@@ -78,7 +78,7 @@ impl Injector for Rolling {
     }
 
     fn tick(&mut self, site: &mut FaultContext<'_>) {
-        self.raise(site);
+        self.request_version_raise(site);
         if let Some(node) = self.stopping {
             if !site.world.nodes[node].is_up() {
                 self.bring_back(site, node);
@@ -95,7 +95,7 @@ impl Injector for Rolling {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // It may still be shutting down. The supervisor then restarts it later.
+        // The node may still be shutting down. The supervisor then restarts it later.
         if let Some(node) = self.stopping.take() {
             self.bring_back(site, node);
         }

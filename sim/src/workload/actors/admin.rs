@@ -97,7 +97,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
     };
     let mut in_order = true;
     if let Some(consumer) = &mut consumer {
-        in_order = take(cx, rng, name, consumer).await;
+        in_order = consume_and_ack(cx, rng, name, consumer).await;
     }
     if rng.percent(60) {
         let _ = simple::delete_queue(cx, name).await; // the history records the result
@@ -107,7 +107,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
     }
     if let Some(mut consumer) = consumer {
         if in_order {
-            take(cx, rng, name, &mut consumer).await;
+            consume_and_ack(cx, rng, name, &mut consumer).await;
         }
         if rng.percent(50) {
             let _ = simple::detach(cx, name, consumer).await;
@@ -133,7 +133,7 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
 
 /// Acknowledges a few messages in order. Returns `false` if it skipped one. No more may be taken
 /// then, since the queue may be totally ordered.
-async fn take(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
+async fn consume_and_ack(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
         let Ok(delivery) = next(cx, name, consumer, WAIT).await else {
             return true;

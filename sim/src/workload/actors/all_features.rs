@@ -50,7 +50,7 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
         // Results are dropped here, because the history records them.
         match rng.below(40) {
             0 if cx.shared.plan.layout.partitions > 0 && rng.percent(30) => {
-                drop(raise(&cx, queue).await)
+                drop(raise_partitions(&cx, queue).await)
             }
             0 | 1 => drop(create(&cx, &mut rng, queue, other).await),
             2 if rng.percent(20) => drop(simple::delete_queue(&cx, queue).await),
@@ -73,7 +73,7 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
                 } else {
                     rng.magnitude(100, 8000)
                 };
-                let retain = rng.percent(50).then(|| retain(&mut rng));
+                let retain = rng.percent(50).then(|| random_retention(&mut rng));
                 drop(update_queue::call(&cx, queue, ttl_ms, retain).await);
             }
             12 if rng.percent(30) => drop(simple::purge(&cx, queue).await),
@@ -89,14 +89,14 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
             }
             16 => {
                 let to = if rng.percent(30) { queue } else { other };
-                let which = which(&mut rng);
+                let which = random_selector(&mut rng);
                 let patience = Duration::from_millis(rng.magnitude(5, 5000));
                 drop(
                     move_parked::call(&cx, queue, random_sub(&mut rng), to, which, patience).await,
                 );
             }
             17..=19 => {
-                let which = which(&mut rng);
+                let which = random_selector(&mut rng);
                 let redrive = rng.percent(70);
                 drop(unpark::call(&cx, queue, random_sub(&mut rng), &which, redrive, 0).await);
             }
@@ -105,7 +105,7 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
                 transacting::run(&at_any_partition(&cx, &mut rng), &mut rng, queue, &[]).await
             }
             26..=32 => publish(&cx, &mut rng, &plan.queue, &mut producer).await,
-            _ => work(&cx, &mut rng, queue).await,
+            _ => consume_and_settle(&cx, &mut rng, queue).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
     }
@@ -154,7 +154,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
     let max_bytes = rng.percent(15).then(|| rng.magnitude(50, 2000));
     let limited = max_length.or(max_bytes).is_some();
     let on_full = limited.then(|| *rng.pick(&[OnFull::Reject, OnFull::DropOldest]));
-    let retain = retain(rng);
+    let retain = random_retention(rng);
     let routes = if rng.percent(50) {
         vec![(*rng.pick(&["work.>", "work.*", "*"])).to_owned()]
     } else {
@@ -200,9 +200,9 @@ fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Gives a queue all partitions. A repeated raise to fewer would take local keys from the
-/// workflows.
-async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
+/// Raises a queue's partition count to the namespace's. A repeated raise to a lower count would
+/// take the local KV keys away from the workflows.
+async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.manage(
         queue,
@@ -213,7 +213,7 @@ async fn raise(cx: &Cx, queue: &str) -> Result<(), Answer> {
 }
 
 /// Draws any combination of retention limits, or none at all half of the time.
-fn retain(rng: &mut Rng) -> Retain {
+fn random_retention(rng: &mut Rng) -> Retain {
     if rng.percent(50) {
         return Retain::default();
     }
@@ -281,7 +281,7 @@ fn settings(rng: &mut Rng, other: &str) -> SubscriptionSettings {
     }
 }
 
-fn which(rng: &mut Rng) -> Selector {
+fn random_selector(rng: &mut Rng) -> Selector {
     let mut which = Selector::default();
     match rng.below(4) {
         0 => which.key = Some(Bytes::from(*rng.pick(&KEYS))),
@@ -344,7 +344,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
 }
 
 /// Receives a few messages and settles them at random.
-async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
+async fn consume_and_settle(cx: &Cx, rng: &mut Rng, queue: &str) {
     let attaching = cx
         .client
         .raw_queue(queue)
@@ -396,7 +396,7 @@ async fn work(cx: &Cx, rng: &mut Rng, queue: &str) {
             settle(cx, rng, queue, delivery).await;
         }
     }
-    leave(cx, rng, consumer).await;
+    end_consumer_session(cx, rng, consumer).await;
 }
 
 async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
@@ -423,7 +423,7 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
     }
 }
 
-async fn leave(cx: &Cx, rng: &mut Rng, consumer: Consumer) {
+async fn end_consumer_session(cx: &Cx, rng: &mut Rng, consumer: Consumer) {
     if rng.percent(70) {
         let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
     }

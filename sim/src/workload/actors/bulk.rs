@@ -71,7 +71,7 @@ async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
         5 => drop(simple::seek(cx, QUEUE, "default").await),
         6 => drop(simple::delete_queue(cx, QUEUE).await),
         _ => {
-            take(cx, plan, rng).await;
+            consume_and_park(cx, plan, rng).await;
             drop(
                 unpark::call(
                     cx,
@@ -137,7 +137,7 @@ async fn publish(
 }
 
 /// Receives messages until none arrives in time, and parks most of them.
-async fn take(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
+async fn consume_and_park(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
     let attaching = cx
         .client
         .raw_queue(QUEUE)

@@ -22,7 +22,7 @@ enum SessionEnd {
 pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
     let queue = cx.shared.plan.queues[plan.queue].clone();
     while !cx.stopping() {
-        if let Some(mut consumer) = begin(&cx, &queue, &plan, &mut rng).await {
+        if let Some(mut consumer) = attach_consumer(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
                 // The history records the result.
@@ -34,7 +34,7 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
 }
 
 /// Attaches a consumer. If the queue is missing, creates it for the next attempt.
-async fn begin(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -> Option<Consumer> {
+async fn attach_consumer(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -> Option<Consumer> {
     let timeout_ms = if rng.percent(2) {
         1
     } else {

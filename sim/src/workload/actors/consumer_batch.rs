@@ -38,7 +38,7 @@ pub(super) struct BatchProcessor<'a> {
     pub(super) mix: Mix,
     pub(super) rng: &'a mut Rng,
     pub(super) consumer: &'a Consumer,
-    /// Never settled, and held until the session ends.
+    /// Deliveries that are never settled, and are held until the session ends.
     pub(super) kept: &'a mut Vec<Delivery>,
 }
 
@@ -61,13 +61,13 @@ impl BatchProcessor<'_> {
                     self.settle_one(delivery).await;
                 }
             }
-            2 | 3 => self.later(hand).await,
+            2 | 3 => self.settle_batched(hand).await,
             _ => self.ack_concurrently(hand).await,
         }
         true
     }
 
-    fn action(&mut self, delivery: &Delivery) -> Action {
+    fn choose_action(&mut self, delivery: &Delivery) -> Action {
         let Mix {
             retry,
             release,
@@ -110,7 +110,7 @@ impl BatchProcessor<'_> {
         let mut rest = hand.into_iter();
         let mut other = None;
         for delivery in rest.by_ref() {
-            match self.action(&delivery) {
+            match self.choose_action(&delivery) {
                 Action::Ack => batched.push(ack::later(self.cx, &self.queue.name, delivery)),
                 action => {
                     other = Some((delivery, action));
@@ -131,12 +131,12 @@ impl BatchProcessor<'_> {
     }
 
     /// Settles in a batch, so that the client sends ranges.
-    async fn later(&mut self, hand: Vec<Delivery>) {
+    async fn settle_batched(&mut self, hand: Vec<Delivery>) {
         let mut batched = Vec::new();
         let mut others = Vec::new();
         let queue = &self.queue.name;
         for delivery in hand {
-            match self.action(&delivery) {
+            match self.choose_action(&delivery) {
                 Action::Ack => batched.push(ack::later(self.cx, queue, delivery)),
                 Action::Retry => {
                     let after_ms = retry::sample(self.rng);
@@ -164,7 +164,7 @@ impl BatchProcessor<'_> {
     }
 
     async fn settle_one(&mut self, delivery: Delivery) -> Option<Answer> {
-        let action = self.action(&delivery);
+        let action = self.choose_action(&delivery);
         self.perform(delivery, action).await
     }
 

@@ -57,15 +57,15 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
     let mut last_tries = 0;
     loop {
         if producer.cx.stopping() {
-            if !producer.has_open() || last_tries == FINAL_ATTEMPTS {
+            if !producer.has_resolvable_messages() || last_tries == FINAL_ATTEMPTS {
                 return;
             }
             last_tries += 1;
         }
         match producer.open().await {
             Some((open, again)) => {
-                let left = producer.work(&open, again).await;
-                producer.leave(open, left).await;
+                let left = producer.publish_bursts(&open, again).await;
+                producer.end_session(open, left).await;
             }
             None => tokio::time::sleep(Duration::from_millis(producer.rng.between(50, 1000))).await,
         }
@@ -74,7 +74,7 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
 
 impl Producer {
     /// Whether it has unconfirmed messages whose outcome it can still learn.
-    fn has_open(&self) -> bool {
+    fn has_resolvable_messages(&self) -> bool {
         self.resolves && self.outbox.borrow().has_open()
     }
 
@@ -118,7 +118,7 @@ impl Producer {
     }
 
     /// Publishes until an error, a planned reopen or the end of the workload.
-    async fn work(&mut self, open: &Open, again: Vec<SentMessage>) -> SessionEnd {
+    async fn publish_bursts(&mut self, open: &Open, again: Vec<SentMessage>) -> SessionEnd {
         for sent_message in again {
             if publish::call(&self.cx, open, sent_message, &self.outbox)
                 .await
@@ -153,7 +153,7 @@ impl Producer {
         }
     }
 
-    async fn leave(&mut self, open: Open, left: SessionEnd) {
+    async fn end_session(&mut self, open: Open, left: SessionEnd) {
         match left {
             SessionEnd::Failed => drop(open),
             // Abandons the sends in flight.

@@ -49,10 +49,10 @@ pub(super) async fn run(cx: Cx, plan: RecreatePlan, mut rng: Rng) {
         }
         match rng.below(10) {
             0..=3 => send(&cx, &mut rng, queue, &mut own).await,
-            4..=6 => take(&cx, &mut rng, queue, plan.keep as usize, &mut own).await,
+            4..=6 => consume_some(&cx, &mut rng, queue, plan.keep as usize, &mut own).await,
             7 => step(&cx, &mut rng, &mut own).await,
             8 => settle(&cx, &mut rng, &mut own).await,
-            _ => leave(&cx, &mut rng, &mut own).await,
+            _ => end_consumer_session(&cx, &mut rng, &mut own).await,
         }
         cx.think(&mut rng, plan.every_ms).await;
     }
@@ -125,7 +125,7 @@ async fn open(cx: &Cx, queue: &str) -> Option<Open> {
 }
 
 /// Takes a few messages, and settles some of them.
-async fn take(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mut Sessions) {
+async fn consume_some(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mut Sessions) {
     if own.consumer.is_none() {
         match attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await {
             Ok(consumer) => own.consumer = Some((queue, consumer)),
@@ -205,7 +205,7 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
 }
 
 /// Detaches or abandons the consumer session.
-async fn leave(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
+async fn end_consumer_session(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     if let Some((queue, consumer)) = own.consumer.take()
         && rng.percent(60)
     {

@@ -77,10 +77,10 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
                     client: guest.client.in_namespace(SHOP),
                     ..guest.clone()
                 };
-                drop(work(&there, SHOP_QUEUE, &mut rng).await);
+                drop(run_guest_operation(&there, SHOP_QUEUE, &mut rng).await);
             }
-            31 => drop(tap(&cx, &guest, &mut rng).await),
-            _ => drop(work(&guest, QUEUE, &mut rng).await),
+            31 => drop(forward_then_revoke(&cx, &guest, &mut rng).await),
+            _ => drop(run_guest_operation(&guest, QUEUE, &mut rng).await),
         }
         cx.think(&mut rng, plan.every_ms).await;
     }
@@ -128,7 +128,7 @@ async fn delete_shop(cx: &Cx) -> Result<(), Answer> {
 
 /// Lets the guest forward from a queue, and then revokes a permission that this needs. The model
 /// checks what is forwarded.
-async fn tap(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
+async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
@@ -184,7 +184,7 @@ fn tap_grant(cx: &Cx, permissions: &[Permission]) -> Grant {
 }
 
 /// Runs a random operation as the guest, who may lack the permission.
-async fn work(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
+async fn run_guest_operation(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(), Answer> {
     let queues = guest.client.queues();
     match rng.below(7) {
         0 => {

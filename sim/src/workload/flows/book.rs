@@ -97,7 +97,7 @@ struct Item {
     /// Its last message, once a consumer has been given it.
     output: Option<Place>,
     is_acknowledged: bool,
-    /// An operator has given up data that it depends on.
+    /// Whether an operator has accepted the loss of data that this item depends on.
     is_void: bool,
 }
 
@@ -155,7 +155,7 @@ impl Book {
 }
 
 impl Pages {
-    /// Returns the item's number.
+    /// Records a new item, and returns its number.
     pub(super) fn begin(&mut self, kind: Kind, route: Option<[u32; 2]>) -> usize {
         let mut item = Item {
             kind,
@@ -236,7 +236,7 @@ impl Pages {
             } else {
                 item.check("flow-once")
             };
-            self.violate(
+            self.record_violation(
                 "P5",
                 check,
                 number,
@@ -249,10 +249,10 @@ impl Pages {
         }
     }
 
-    /// The acknowledgement of an item's last message was confirmed.
+    /// Records that the acknowledgement of an item's last message was confirmed.
     pub(super) fn acknowledged(&mut self, item: usize) {
         if std::mem::replace(&mut self.items[item].is_acknowledged, true) {
-            self.violate(
+            self.record_violation(
                 "P4",
                 "flow-once",
                 item,
@@ -264,7 +264,7 @@ impl Pages {
     fn check_not_refused(&mut self, number: usize) {
         let item = &self.items[number];
         if item.outcome == Outcome::Refused && (item.output.is_some() || !item.inputs.is_empty()) {
-            self.violate(
+            self.record_violation(
                 "P6",
                 "flow-phantom",
                 number,
@@ -286,7 +286,7 @@ impl Pages {
                             .is_none_or(|place| place.position > delivery.position)
                 };
                 if let Some(earlier) = self.items[..number].iter().position(is_overtaken) {
-                    self.violate(
+                    self.record_violation(
                         "P3",
                         "flow-order",
                         number,
@@ -295,7 +295,7 @@ impl Pages {
                 }
             }
             Kind::FanIn { children } if item.inputs.len() < children as usize => {
-                self.violate(
+                self.record_violation(
                     "P6",
                     "fan-in",
                     number,
@@ -312,7 +312,7 @@ impl Pages {
                     Err(_) => false,
                 };
                 if !is_right {
-                    self.violate(
+                    self.record_violation(
                         "P6",
                         "signal",
                         number,
@@ -324,7 +324,7 @@ impl Pages {
         }
     }
 
-    fn violate(&mut self, promise: &'static str, check: &'static str, number: usize, what: String) {
+    fn record_violation(&mut self, promise: &'static str, check: &'static str, number: usize, what: String) {
         if !self.items[number].is_void && self.violations.iter().all(|known| known.check != check) {
             self.violations
                 .push(self.violation(Sort::Safety, promise, check, number, &what));
@@ -396,7 +396,7 @@ impl Pages {
 
     /// The items of a period that use the ledger and none of these partitions, and were not
     /// refused.
-    fn healthy(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
+    fn healthy_items(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
         let is_healthy = |item: &Item| {
             period.contains(&item.began)
                 && item.uses_ledger()
@@ -414,7 +414,7 @@ impl Pages {
         period: &Range<Duration>,
         impaired: &BTreeSet<u32>,
     ) -> Vec<Violation> {
-        let healthy = self.healthy(period, impaired);
+        let healthy = self.healthy_items(period, impaired);
         self.checked_for_progress = healthy.len() as u64;
         let first = |state: &str, is_late: fn(&Item) -> bool| {
             let late = Vec::from_iter(
@@ -439,7 +439,7 @@ impl Pages {
         unfinished.into_iter().chain(unconfirmed).collect()
     }
 
-    /// The ledger's count changes, so its unfinished items may get other targets.
+    /// Records the ledger's new partition count. Its unfinished items may get other targets.
     pub(crate) fn raise_ledger(&mut self, partitions: u32) {
         self.ledger_partitions = partitions;
         let unfinished = self

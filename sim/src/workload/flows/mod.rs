@@ -22,13 +22,14 @@ use super::runs;
 use crate::plan::Layout;
 use crate::seed::Rng;
 
-/// The input of steps.
+/// The queue that steps consume.
 pub(crate) const ORDERS: &str = "flow-orders";
-/// The output of steps. It is short, has fewer partitions than the others, and operators change it.
+/// The queue that steps publish to. It is short, has fewer partitions than the others, and
+/// operators change it.
 pub(crate) const LEDGER: &str = "flow-ledger";
 /// The children of fan-ins, and the steps that wait for events.
 const PARTS: &str = "flow-parts";
-/// More children. It is never partitioned.
+/// A second queue for the children of fan-ins. It is never partitioned.
 const EXTRAS: &str = "flow-extras";
 /// The continuations of fan-ins and events.
 const RESULTS: &str = "flow-results";
@@ -137,7 +138,7 @@ pub(crate) async fn create_ledger(
         .map(drop)
 }
 
-/// Whether a queue is one of these.
+/// Whether a queue belongs to these workflows.
 pub(crate) fn is_flow(queue: &str) -> bool {
     queue.starts_with("flow-")
 }

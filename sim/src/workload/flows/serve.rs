@@ -11,16 +11,16 @@ use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS, RESULTS, SESSION_TIMEO
 use crate::workload::context::{Cx, STOP_CHECK_INTERVAL};
 use crate::workload::runs;
 
-/// The clients' default.
+/// The workers' request timeout, which is the client library's default.
 const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Few, so that handlers that block needlessly starve the others.
+/// Handlers per worker. There are few, so that handlers that block needlessly starve the others.
 const HANDLERS: usize = 3;
 const FREED_ONE_IN: usize = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
 /// Longer than any clock jump, and shorter than an event's retention.
 const LONG_WAIT: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
-/// Never returns.
+/// Runs all workers and consumers of the workflows. Never returns.
 pub(in crate::workload) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     let partitions = cx.shared.plan.layout.partitions;

@@ -10,7 +10,7 @@ use super::{EXTRAS, JOURNAL, LEDGER, Note, ORDERS, PARTS};
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 
-/// The journal's route.
+/// The subject that routes messages to the journal queue.
 pub(super) const SUBJECT: &str = "flow.journal.entry";
 
 const TIMEOUT: Duration = Duration::from_secs(8);
@@ -41,7 +41,7 @@ pub(super) async fn run(cx: &Cx, mut rng: Rng) {
     let journal = Box::pin(submitter.keep_journal(cx, rng.fork()));
     let items = async {
         while !cx.stopping() {
-            tokio::task::spawn_local(Box::pin(submitter.clone().any_item(rng.fork())));
+            tokio::task::spawn_local(Box::pin(submitter.clone().submit_random_item(rng.fork())));
             cx.think(&mut rng, ITEM_EVERY_MS).await;
         }
     };
@@ -50,7 +50,7 @@ pub(super) async fn run(cx: &Cx, mut rng: Rng) {
 
 impl Submitter {
     /// A client for one partition.
-    fn at(&self, partition: u32) -> Client {
+    fn client_for_partition(&self, partition: u32) -> Client {
         if self.partitions > 1 {
             self.client.partition(partition)
         } else {
@@ -62,11 +62,11 @@ impl Submitter {
         rng.below(self.partitions.into()) as u32
     }
 
-    fn in_ledger(&self, number: u64) -> u32 {
+    fn ledger_partition_of(&self, number: u64) -> u32 {
         partition_of(key(number).as_bytes(), self.book.open().ledger_partitions)
     }
 
-    async fn any_item(self, mut rng: Rng) {
+    async fn submit_random_item(self, mut rng: Rng) {
         match rng.below(10) {
             0..=3 => self.transfer(&mut rng).await,
             4..=7 => self.step(&mut rng).await,
@@ -78,13 +78,13 @@ impl Submitter {
     async fn transfer(&self, rng: &mut Rng) {
         let source = self.any_partition(rng);
         let number = rng.percent(85).then(|| rng.below(KEYS));
-        let route = number.map(|number| [source, self.in_ledger(number)]);
+        let route = number.map(|number| [source, self.ledger_partition_of(number)]);
         let item = self
             .book
             .open()
             .begin(Kind::Transfer { key: number }, route);
         let message = Message::new(Note::of(item)).key(number.map(key).unwrap_or_default());
-        let client = self.at(source);
+        let client = self.client_for_partition(source);
         let result = client
             .transaction()
             .publish(&client.queue::<Note>(LEDGER), message)
@@ -97,13 +97,13 @@ impl Submitter {
         let input = key(rng.below(KEYS));
         let output = rng.below(KEYS);
         let source = partition_of(input.as_bytes(), self.partitions);
-        let target = self.in_ledger(output);
+        let target = self.ledger_partition_of(output);
         let kind = Kind::Step {
             key: output,
             writes: rng.percent(30),
         };
         let item = self.book.open().begin(kind, Some([source, target]));
-        let client = self.at(source);
+        let client = self.client_for_partition(source);
         let message = Message::new(Note::of(item)).key(input);
         let result = client
             .transaction()
@@ -195,7 +195,7 @@ impl Submitter {
         let source = self.any_partition(rng);
         let message = self.begin_entry(Some(source), number);
         let item = message.value.item;
-        let client = self.at(source);
+        let client = self.client_for_partition(source);
         let transaction = match rng.below(4) {
             0 => client.transaction().route(message.subject(SUBJECT)),
             1 => {

@@ -184,12 +184,12 @@ const USED: &[(&str, &[&str])] = &[
     ("Outcome::Park", &["park"]),
 ];
 
-fn at(path: &str) -> PathBuf {
+fn path_in_crate(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
 fn names_in(dir: &str, extension: &str) -> BTreeSet<String> {
-    let entries = std::fs::read_dir(at(dir))
+    let entries = std::fs::read_dir(path_in_crate(dir))
         .unwrap()
         .map(|entry| entry.unwrap().path());
     let files = entries.filter(|path| path.extension().is_some_and(|e| e == extension));
@@ -199,7 +199,7 @@ fn names_in(dir: &str, extension: &str) -> BTreeSet<String> {
 }
 
 /// The word at the start of a text.
-fn word(text: &str) -> String {
+fn first_word(text: &str) -> String {
     text.chars()
         .take_while(|c| c.is_alphanumeric() || *c == '_')
         .collect()
@@ -209,7 +209,7 @@ fn rpcs(proto: &str) -> Vec<String> {
     let lines = proto
         .lines()
         .filter_map(|line| line.trim().strip_prefix("rpc "));
-    lines.map(|line| format!("rpc {}", word(line))).collect()
+    lines.map(|line| format!("rpc {}", first_word(line))).collect()
 }
 
 /// The variants of one of the state machine's enums, which must be written one per line.
@@ -221,19 +221,19 @@ fn variants(source: &str, of: &str) -> Vec<String> {
     let lines = inside.lines().map(str::trim);
     let variants = lines.filter(|line| line.starts_with(|c: char| c.is_ascii_uppercase()));
     variants
-        .map(|line| format!("{of}::{}", word(line)))
+        .map(|line| format!("{of}::{}", first_word(line)))
         .collect()
 }
 
-fn offered() -> BTreeSet<String> {
+fn all_rpcs_and_commands() -> BTreeSet<String> {
     let protos = names_in("../proto/proto/quorate/v1", "proto");
     let mut offered = BTreeSet::new();
     for proto in protos {
-        let text = std::fs::read_to_string(at(&format!("../proto/proto/quorate/v1/{proto}.proto")));
+        let text = std::fs::read_to_string(path_in_crate(&format!("../proto/proto/quorate/v1/{proto}.proto")));
         offered.extend(rpcs(&text.unwrap()));
     }
     let machine =
-        |file| std::fs::read_to_string(at("../node/machine/src/command").join(file)).unwrap();
+        |file| std::fs::read_to_string(path_in_crate("../node/machine/src/command").join(file)).unwrap();
     offered.extend(Op::ALL.iter().map(|(_, name)| format!("Op::{name}")));
     offered.extend(variants(&machine("consumer.rs"), "Outcome"));
     offered
@@ -243,7 +243,7 @@ fn offered() -> BTreeSet<String> {
 fn every_operation_has_a_workload() {
     let known: BTreeSet<String> = USED.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert_eq!(
-        offered(),
+        all_rpcs_and_commands(),
         known,
         "left: what the product offers; right: what has a workload"
     );
@@ -257,7 +257,7 @@ fn every_operation_has_a_workload() {
         include_str!("simple.rs")
             .split("async fn ")
             .skip(1)
-            .map(word),
+            .map(first_word),
     );
     assert_eq!(
         files, used,
