@@ -83,7 +83,7 @@ impl Caller {
     /// reports an unknown outcome.
     pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self
-            .at_leader(self.deadline(), Call::of(&request))
+            .call_leader(self.deadline(), Call::of(&request))
             .await
             .map_err(Failed::into_write_error)?;
         decode(answer).map_err(Error::unknown)
@@ -143,7 +143,7 @@ impl Caller {
         request: Q,
     ) -> Result<Q::Answer, Error> {
         decode(
-            self.at_leader(deadline, Call::of(&request))
+            self.call_leader(deadline, Call::of(&request))
                 .await
                 .map_err(|failed| failed.error)?,
         )
@@ -151,7 +151,7 @@ impl Caller {
 
     /// Sends a read that any node can serve.
     pub(crate) async fn read_anywhere<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        decode(self.at_any(None, Call::of(&request)).await?)
+        decode(self.call_any_node(None, Call::of(&request)).await?)
     }
 
     /// Sends a read to one specific node.
@@ -160,7 +160,7 @@ impl Caller {
         node: Address,
         request: Q,
     ) -> Result<Q::Answer, Error> {
-        decode(self.at_any(Some(node), Call::of(&request)).await?)
+        decode(self.call_any_node(Some(node), Call::of(&request)).await?)
     }
 
     /// Asks every known node once. Those that fail or are too slow are left out.
@@ -184,7 +184,7 @@ impl Caller {
 
     // Boxed here and below, so that the call is compiled once and does not enlarge every future
     // that awaits it.
-    fn at_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
+    fn call_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
         self.at_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
     }
 
@@ -203,7 +203,7 @@ impl Caller {
         })
     }
 
-    fn at_any(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {
+    fn call_any_node(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
             self.router
                 .call_any(only, self.deadline(), |channel| call.send(channel))

@@ -500,7 +500,7 @@ impl ClientBuilder {
             return Err(Error::Config(problem.into()));
         }
         let connector = match self.tls.or_else(|| (encrypted > 0).then(Tls::new)) {
-            Some(tls) => tls.over(self.connector)?,
+            Some(tls) => tls.wrap_connector(self.connector)?,
             None => self.connector,
         };
         let first = ShardRouter::new(

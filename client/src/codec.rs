@@ -39,10 +39,10 @@ pub trait Codec<T>: Clone + Send + Sync + 'static {
     /// Whether this codec handles the given MIME type; by default, its own type or an unspecified
     /// one. Other types are never decoded, because some formats accept arbitrary bytes.
     fn accepts(&self, content_type: &str) -> bool {
-        let own = essence(self.content_type());
+        let own = mime_essence(self.content_type());
         is_unspecified(content_type)
             || own.is_empty()
-            || essence(content_type).eq_ignore_ascii_case(own)
+            || mime_essence(content_type).eq_ignore_ascii_case(own)
     }
 
     /// Encodes a value.
@@ -59,7 +59,7 @@ pub trait Codec<T>: Clone + Send + Sync + 'static {
 }
 
 /// A MIME type without its parameters.
-fn essence(content_type: &str) -> &str {
+fn mime_essence(content_type: &str) -> &str {
     content_type.split(';').next().unwrap_or_default().trim()
 }
 
@@ -87,7 +87,7 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for Json {
     }
 
     fn accepts(&self, content_type: &str) -> bool {
-        let essence = essence(content_type);
+        let essence = mime_essence(content_type);
         is_unspecified(essence)
             || essence.eq_ignore_ascii_case("application/json")
             || essence.to_ascii_lowercase().ends_with("+json")
@@ -164,7 +164,7 @@ impl Codec<Bytes> for Raw {
 /// `curl -d` labels every body as a form.
 fn is_unspecified(content_type: &str) -> bool {
     content_type.is_empty()
-        || essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")
+        || mime_essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl Client {
 }
 
 impl Retain {
-    /// The protocol's form of the policy.
+    /// Converts the retention policy to its protobuf type.
     ///
     /// # Errors
     /// [`Error::Config`] if a limit is zero.

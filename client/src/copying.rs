@@ -108,7 +108,7 @@ struct Progress {
     position: u64,
     /// Creation time of the target queue, in Unix milliseconds. A recreated queue has no copies.
     queue_created_at_ms: u64,
-    /// The same as `position` for the partitions from 1 on.
+    /// Position of the last message copied from each partition, starting at partition 1.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     partitions: Vec<u64>,
 }
@@ -123,7 +123,7 @@ impl Progress {
         &mut self.partitions[index]
     }
 
-    fn sum(&self) -> u64 {
+    fn position_sum(&self) -> u64 {
         self.partitions
             .iter()
             .fold(self.position, |sum, position| sum.saturating_add(*position))
@@ -285,7 +285,7 @@ impl Copying {
 
 /// The state of one copy run.
 struct Run {
-    /// Unbound, since the progress is in partition 0.
+    /// Not bound to a partition, since the checkpoint is stored in partition 0.
     core: Core,
     progress: Progress,
     /// The partition that is being copied.
@@ -317,7 +317,7 @@ impl Run {
             queue_created_at_ms: target.created_at_ms,
             ..before.unwrap_or_default()
         };
-        let position = progress.sum();
+        let position = progress.position_sum();
         copying.copied = Copied {
             position,
             position_before: position,
@@ -354,7 +354,7 @@ impl Run {
     }
 
     async fn add(&mut self, copying: &mut Copying, stored: StoredMessage) -> Result<(), Error> {
-        let more = size(&stored);
+        let more = message_bytes(&stored);
         let is_full =
             self.batch.len() == self.batch_messages_max || self.batch_bytes + more > BATCH_BYTES;
         if is_full {
@@ -389,7 +389,7 @@ impl Run {
         let known = done.receipts().filter(|receipt| receipt.duplicate).count() as u64;
         copying.copied.duplicates += known;
         copying.copied.messages += count - known;
-        copying.copied.position = progress.sum();
+        copying.copied.position = progress.position_sum();
         self.version = done.versions.last().copied().unwrap_or_default();
         self.progress = progress;
         if let Some(rate) = copying.rate {
@@ -404,7 +404,7 @@ fn published_at(stored: &StoredMessage) -> SystemTime {
     UNIX_EPOCH + Duration::from_millis(stored.published_at_ms)
 }
 
-fn size(stored: &StoredMessage) -> usize {
+fn message_bytes(stored: &StoredMessage) -> usize {
     let headers = stored
         .meta
         .headers

@@ -26,7 +26,7 @@ pub(crate) struct Core {
 struct NamespaceState {
     /// The session that deduplicates the transactions of an unbound client.
     unbound: Session,
-    /// The same for each partition, by namespace with partition suffix.
+    /// The transaction session of each partition, keyed by namespace with partition suffix.
     bound: Mutex<BTreeMap<Arc<str>, Arc<Session>>>,
     counts: Counts,
     /// The queues that are known to be workflows.
@@ -43,14 +43,14 @@ impl Core {
     }
 
     pub(crate) fn partition(&self, partition: u32) -> Self {
-        self.with(self.calls.partition(partition))
+        self.with_caller(self.calls.partition(partition))
     }
 
     pub(crate) fn unbound(&self) -> Self {
-        self.with(self.calls.unbound())
+        self.with_caller(self.calls.unbound())
     }
 
-    fn with(&self, calls: Caller) -> Self {
+    fn with_caller(&self, calls: Caller) -> Self {
         Self {
             calls,
             shared: self.shared.clone(),

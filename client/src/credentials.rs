@@ -55,7 +55,7 @@ impl Credentials {
             Some(CredentialSource::Token(token)) => (bearer(&token)?, None),
             // A pipe can be read only once.
             Some(CredentialSource::TokenFile(path)) => {
-                (read(&path)?, path.is_file().then_some(path))
+                (read_token_header(&path)?, path.is_file().then_some(path))
             }
             Some(CredentialSource::Password(name, password)) => (
                 header(&format!(
@@ -81,7 +81,7 @@ impl Interceptor for Credentials {
             {
                 value.0 = Instant::now();
                 // Keep the previous token while the file is being replaced.
-                if let Some(new) = read(file).ok().filter(|new| new != "Bearer ") {
+                if let Some(new) = read_token_header(file).ok().filter(|new| new != "Bearer ") {
                     value.1 = new;
                 }
             }
@@ -93,7 +93,7 @@ impl Interceptor for Credentials {
     }
 }
 
-fn read(path: &std::path::Path) -> Result<MetadataValue<Ascii>, Error> {
+fn read_token_header(path: &std::path::Path) -> Result<MetadataValue<Ascii>, Error> {
     bearer(
         quorate_tls::secret(path)
             .map_err(|e| Error::Config(e.to_string()))?

@@ -26,8 +26,8 @@ pub const EVENT: &str = EVENT_HEADER;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepOutcome {
-    /// It completed the fan-in, or brought an event and its waiter together. The message is
-    /// published.
+    /// The step completed the fan-in, or matched an event with the message waiting for it. The
+    /// message is published.
     Delivered,
     /// It is recorded, and waits for other children, for its signal or for its waiter.
     Kept,
@@ -35,7 +35,7 @@ pub enum StepOutcome {
     Late,
     /// It repeats an earlier step, and has no effect.
     Duplicate,
-    /// Another partition has the name's record, and applies the step exactly once.
+    /// Another partition stores this fan-in or event, and applies the step exactly once.
     Relayed,
     /// An outcome that this version of the client does not know.
     Unknown,
@@ -90,7 +90,7 @@ impl Transaction {
     ) -> Self {
         let join = match index < of && of <= CHILDREN_MAX {
             true => self
-                .continuation(queue, message.into())
+                .join_with_message(queue, message.into())
                 .map(|join| v1::Join { index, of, ..join }),
             false => Err(Error::Config(format!(
                 "fan-in {name:?}: child {index} of {of} is out of range; count from 0, up to {CHILDREN_MAX} children"
@@ -127,7 +127,7 @@ impl Transaction {
         let timeout_ms = millis(timeout);
         let join = match (1..=CHILDREN_MAX).contains(&of) {
             true => self
-                .continuation(queue, message.into())
+                .join_with_message(queue, message.into())
                 .map(|join| v1::Join {
                     of,
                     timeout_ms,
@@ -177,7 +177,7 @@ impl Transaction {
             meta if meta.headers.len() >= HEADERS_MAX + usize::from(meta.partition().is_some()) => {
                 refuse("so many headers that the event's does not fit")
             }
-            _ => self.continuation(queue, message),
+            _ => self.join_with_message(queue, message),
         };
         self.with_join(
             JoinKind::Wait,
@@ -244,7 +244,7 @@ impl Transaction {
     }
 
     /// Builds a step that has only the queue and the message to publish.
-    fn continuation<T, C: Codec<T>>(
+    fn join_with_message<T, C: Codec<T>>(
         &self,
         queue: &Queue<T, C>,
         mut message: Message<T>,

@@ -121,7 +121,7 @@ impl Kv {
             keys,
         };
         let response = self.calls.read(request).await?;
-        let entries = response.entries.into_iter().map(entry).collect();
+        let entries = response.entries.into_iter().map(entry_from_wire).collect();
         Ok(Snapshot {
             entries,
             applied_index: response.applied_index,
@@ -142,7 +142,7 @@ impl Kv {
         };
         let response = self.calls.read(request).await?;
         Ok((
-            response.entries.into_iter().map(entry).collect(),
+            response.entries.into_iter().map(entry_from_wire).collect(),
             response.more,
         ))
     }
@@ -243,7 +243,7 @@ impl Kv {
                 .read_by(deadline, request)
                 .await?
                 .entry
-                .map(entry);
+                .map(entry_from_wire);
             if found.as_ref().map_or(0, |found| found.version) != version || Instant::now() >= end {
                 return Ok(found);
             }
@@ -251,7 +251,7 @@ impl Kv {
     }
 }
 
-fn entry(entry: v1::KvEntry) -> KvEntry {
+fn entry_from_wire(entry: v1::KvEntry) -> KvEntry {
     let v1::KvEntry {
         key,
         version,

@@ -47,7 +47,7 @@ pub struct MessageStatus {
     pub consumer: String,
     /// The last eight failures that had a reason, oldest first.
     pub failures: Vec<MessageFailure>,
-    /// The latest stack trace among them; may be empty.
+    /// The latest stack trace among `failures`; may be empty.
     pub stack: String,
     /// The last progress that a handler reported; may be empty.
     pub progress: Bytes,
@@ -160,7 +160,7 @@ pub(crate) async fn read(
         found => return found,
     };
     let begun = Instant::now();
-    match Box::pin(read_any(
+    match Box::pin(search_partitions(
         calls,
         partitions,
         queue,
@@ -171,7 +171,7 @@ pub(crate) async fn read(
     .await?
     {
         None if merge::may_have_moved(id) => {
-            Box::pin(read_any(
+            Box::pin(search_partitions(
                 calls,
                 partitions,
                 queue,
@@ -186,7 +186,7 @@ pub(crate) async fn read(
 }
 
 /// Searches all partitions, since the message's key may have routed it to any of them.
-async fn read_any(
+async fn search_partitions(
     calls: &Caller,
     partitions: u32,
     queue: &str,

@@ -167,7 +167,7 @@ impl Moving {
                         &self.to,
                         Ok(body),
                         &message.content_type,
-                        self.meta(message),
+                        self.forwarded_meta(message),
                     );
             }
             // Boxed to keep the futures of callers small.
@@ -189,7 +189,7 @@ impl Moving {
     }
 
     /// Builds the metadata with the same origin headers that a forward rule adds.
-    fn meta(&self, of: &PeekedMessage) -> Meta {
+    fn forwarded_meta(&self, of: &PeekedMessage) -> Meta {
         let Meta {
             id,
             key,

@@ -73,11 +73,11 @@ pub struct Namespace {
 pub struct KeyUsage {
     /// Number of keys in the KV store.
     pub keys: u64,
-    /// The quota on them; 0 means the default of 1,000,000.
+    /// Maximum number of keys; 0 means the default of 1,000,000.
     pub keys_max: u64,
     /// Number of remembered idempotency keys.
     pub idempotency_keys: u64,
-    /// The quota on them; 0 means the default of 100,000,000.
+    /// Maximum number of idempotency keys; 0 means the default of 100,000,000.
     pub idempotency_keys_max: u64,
 }
 
@@ -87,7 +87,7 @@ pub struct KeyUsage {
 pub struct NamespaceDetails {
     /// Its quotas and usage.
     pub namespace: Namespace,
-    /// Its keys.
+    /// The namespace's key counts and key quotas.
     pub keys: KeyUsage,
     /// The shard that holds it.
     pub shard: u32,

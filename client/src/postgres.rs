@@ -119,7 +119,8 @@ pub mod inbox {
     use super::{ClientError, Error, Transaction, Type};
 
     /// Records an id, such as [`Delivery::idempotency_key`](crate::Delivery::idempotency_key).
-    /// Returns false if a committed transaction already has. It waits for an open one.
+    /// Returns false if a committed transaction has already recorded it. Waits for any open
+    /// transaction that has recorded it.
     ///
     /// # Errors
     /// The id is empty, or the statement fails.

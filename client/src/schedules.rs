@@ -159,7 +159,7 @@ impl Schedules {
     /// # Errors
     /// [`Error::NoLeader`].
     pub async fn list(&self) -> Result<Vec<Schedule>, Error> {
-        self.all()
+        self.fetch_all()
             .await?
             .into_iter()
             .map(schedule_from_wire)
@@ -173,7 +173,7 @@ impl Schedules {
     /// [`Error::NoLeader`].
     pub async fn problems(&self) -> Result<BTreeMap<String, String>, Error> {
         let failing = self
-            .all()
+            .fetch_all()
             .await?
             .into_iter()
             .filter(|schedule| !schedule.problem.is_empty());
@@ -182,7 +182,7 @@ impl Schedules {
             .collect())
     }
 
-    async fn all(&self) -> Result<Vec<v1::Schedule>, Error> {
+    async fn fetch_all(&self) -> Result<Vec<v1::Schedule>, Error> {
         let mut found = Vec::new();
         let mut after = String::new();
         loop {

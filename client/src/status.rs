@@ -55,13 +55,13 @@ fn refusal_of(status: &Status) -> Option<Refusal> {
         message: status.message().to_owned(),
         action: action.unwrap_or_default(),
         retry: retry.is_some_and(|retry| retry == "true"),
-        unmet: unmet(&details),
+        unmet: parse_unmet(&details),
         details,
     })
 }
 
 /// Parses a transaction's failed precondition from the error details.
-fn unmet(details: &Details) -> Option<Unmet> {
+fn parse_unmet(details: &Details) -> Option<Unmet> {
     let nth = details.get("nth")?.parse().ok()?;
     let found = details.get("found")?;
     let found = found.parse().ok()?;
@@ -162,7 +162,7 @@ pub(crate) fn refusal(refusal: Option<quorate_proto::v1::Refusal>) -> Refusal {
         message: wire.message,
         action: wire.action,
         retry: wire.retry,
-        unmet: unmet(&details),
+        unmet: parse_unmet(&details),
         details,
     }
 }

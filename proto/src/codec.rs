@@ -80,7 +80,7 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
 
     fn decode(&mut self, buf: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
         if U::MAX != usize::MAX {
-            check::<U>(bytes::Buf::chunk(buf))?;
+            check_part_count::<U>(bytes::Buf::chunk(buf))?;
         }
         self.0.decode(buf)
     }
@@ -93,16 +93,16 @@ impl<U: Message + Parts + Default> Decoder for Counted<U> {
 /// Decodes one whole message with the same limit, for callers that do their own framing.
 pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, Status> {
     if U::MAX != usize::MAX {
-        check::<U>(&message)?;
+        check_part_count::<U>(&message)?;
     }
     U::decode(message).map_err(|e| Status::internal(e.to_string()))
 }
 
 /// Rejects a message with more than `U::MAX` parts. Malformed input is left to the decoder.
-fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
+fn check_part_count<U: Parts>(message: &[u8]) -> Result<(), Status> {
     let limit = U::MAX;
     // Each field takes at least two bytes.
-    if message.len() <= 2 * limit || count(message, U::DEPTH, limit) <= limit {
+    if message.len() <= 2 * limit || count_fields(message, U::DEPTH, limit) <= limit {
         return Ok(());
     }
     Err(Status::invalid_argument(format!(
@@ -111,7 +111,7 @@ fn check<U: Parts>(message: &[u8]) -> Result<(), Status> {
 }
 
 /// Counts fields down to `depth`, and stops once there are more than `limit`.
-fn count(mut message: &[u8], depth: usize, limit: usize) -> usize {
+fn count_fields(mut message: &[u8], depth: usize, limit: usize) -> usize {
     let mut parts = 0;
     while !message.is_empty() && parts <= limit {
         let Ok((tag, wire_type)) = decode_key(&mut message) else {
@@ -133,7 +133,7 @@ fn count(mut message: &[u8], depth: usize, limit: usize) -> usize {
             break;
         };
         if depth > 1 {
-            parts += count(inner, depth - 1, limit.saturating_sub(parts));
+            parts += count_fields(inner, depth - 1, limit.saturating_sub(parts));
         }
         message = &message[inner.len()..];
     }
@@ -148,7 +148,7 @@ mod tests {
     use crate::v1;
 
     fn decodes<U: Message + Parts + Default>(bytes: &[u8]) -> bool {
-        check::<U>(bytes).is_ok() && U::decode(bytes).is_ok()
+        check_part_count::<U>(bytes).is_ok() && U::decode(bytes).is_ok()
     }
 
     #[test]
@@ -293,7 +293,7 @@ mod tests {
         let largest = largest_request().encode_to_vec();
         assert!(decodes::<v1::TransactRequest>(&largest));
         assert!(
-            count(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX,
+            count_fields(&largest, 2, usize::MAX) * 2 < REQUEST_PARTS_MAX,
             "there is room for more"
         );
         // A full batch of tiny messages whose bytes look like fields.

@@ -1,4 +1,4 @@
-//! The options of a client, with the environment as their default.
+//! Builds a client from the host's options, with defaults from environment variables.
 
 use quorate_client::{Client, Error, Tls};
 use serde::Deserialize;
@@ -20,7 +20,7 @@ pub(crate) struct Options {
     client_key: Option<String>,
 }
 
-pub(crate) fn client(options: Options) -> Result<Client, Error> {
+pub(crate) fn build_client(options: Options) -> Result<Client, Error> {
     // The environment describes one cluster. Its credentials must not reach another that the caller
     // names.
     let from_env = options.endpoints.is_none();

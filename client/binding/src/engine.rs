@@ -22,12 +22,12 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
-    /// Held during a call. The runtime thread waits for it on waking, so that a batch goes out as
-    /// one request.
+    /// Locked while the host makes a call. The runtime thread waits for this lock on waking, so
+    /// that a batch goes out as one request.
     calling: Arc<Mutex<()>>,
 }
 
-/// A call after its first step.
+/// A call after its first poll, which runs on the caller's thread.
 pub enum Started {
     /// The call completed without waiting.
     Done(Reply),
@@ -64,7 +64,7 @@ impl Engine {
         let logs = Logs::default();
         let client = {
             let _entered = handle.enter();
-            connect::client(parse(options)?)?
+            connect::build_client(parse(options)?)?
         };
         let until = closed.clone().cancelled_owned();
         let subscriber = logs.subscriber();
@@ -84,7 +84,7 @@ impl Engine {
     /// Starts a call. It must not run at the same time as [`Engine::close`].
     pub fn call(&self, op: &str, arguments: &str, data: Bytes) -> Started {
         if self.closed.is_cancelled() {
-            return Started::Done(closed());
+            return Started::Done(closed_reply());
         }
         let _entered = (self.runtime.enter(), self.calling.lock());
         let finish =
@@ -148,6 +148,6 @@ impl<F: FnOnce(Reply)> Drop for Once<F> {
     }
 }
 
-fn closed() -> Reply {
+fn closed_reply() -> Reply {
     failure::reply(&Error::Closed("client"))
 }

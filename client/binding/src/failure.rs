@@ -1,4 +1,4 @@
-//! Errors as JSON. Each client has one error class per `reason`.
+//! Converts errors to JSON. Each host language's client has one error class per `reason`.
 
 use quorate_client::{Error, Reason, RunState, Unmet};
 use serde_json::{Map, Value, json};
@@ -22,7 +22,7 @@ pub(crate) fn describe(error: &Error) -> Value {
         .collect();
     let (cause, unmet) = match error {
         Error::Unknown { cause } | Error::Behind { cause } => (Some(describe(cause)), None),
-        Error::Refused(refusal) => (None, refusal.unmet.map(unmet)),
+        Error::Refused(refusal) => (None, refusal.unmet.map(describe_unmet)),
         _ => (None, None),
     };
     json!({
@@ -64,7 +64,7 @@ fn reason(error: &Error) -> &str {
     }
 }
 
-fn unmet(unmet: Unmet) -> Value {
+fn describe_unmet(unmet: Unmet) -> Value {
     let (kind, index, found) = match unmet {
         Unmet::Require { nth, found } => ("requirement", nth, found),
         Unmet::Lease { nth, position } => ("lease", nth, position),

@@ -38,7 +38,7 @@ impl Logs {
         std::mem::take(&mut self.0.0.lock())
     }
 
-    pub(crate) async fn added(&self) {
+    pub(crate) async fn wait_for_lines(&self) {
         self.0.1.notified().await;
     }
 }

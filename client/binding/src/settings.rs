@@ -87,7 +87,7 @@ impl Queue {
         })
     }
 
-    /// The JSON that parses to these settings.
+    /// Serializes `spec` in the JSON form that this type is parsed from.
     pub(crate) fn json(spec: &client::QueueSpec) -> Value {
         let retain = json!({
             "until_done": spec.retain.until_done,
@@ -205,7 +205,7 @@ impl Subscription {
             auto_ack: self.auto_ack,
             max_lag: self.max_lag,
             on_lag: self.on_lag.map(Into::into),
-            filter: self.filter.map(|filter| filter.filter(data)).transpose()?,
+            filter: self.filter.map(|filter| filter.into_client_filter(data)).transpose()?,
             forward: client::Forward {
                 exhausted,
                 parked,
@@ -232,13 +232,13 @@ impl Selector {
             from_position: self.from_position.0,
             to_position: self.to_position.0,
             key: self.key.map(|key| key.bytes(data)).transpose()?,
-            filter: self.filter.map(|filter| filter.filter(data)).transpose()?,
+            filter: self.filter.map(|filter| filter.into_client_filter(data)).transpose()?,
         })
     }
 }
 
 impl Filter {
-    fn filter(self, data: &Bytes) -> Result<client::Filter, client::Error> {
+    fn into_client_filter(self, data: &Bytes) -> Result<client::Filter, client::Error> {
         Ok(client::Filter {
             subject: self.subject,
             headers: headers(self.headers, data)?,

@@ -1,7 +1,7 @@
 //! Changes some settings of a queue or subscription, and keeps the others.
 //!
-//! The current settings are written in the form of `settings`, and the host's keys replace theirs.
-//! A `null` restores the default.
+//! The current settings are serialized to the JSON form of the `settings` module, and the keys that
+//! the host sends overwrite them. A `null` restores the default.
 
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ use crate::wire::{Blob, parse, snake_case};
 
 pub(crate) type Changes = Map<String, Value>;
 
-/// Pairs of a setting and one that depends on it, and is removed with it. Changing the rate also
-/// resets the burst.
+/// Pairs of a setting and a dependent setting; removing the first also removes the second. Changing
+/// the rate also resets the burst.
 const DEPENDENT: [(&str, &str); 4] = [
     ("max_attempts", "on_exhausted"),
     ("max_lag", "on_lag"),
@@ -35,7 +35,7 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
         .remove("partitions")
         .map(|count| count.as_u64().unwrap_or(0));
     let change = |current: QueueSpec| {
-        let mut new = merged::<Queue>(Queue::json(&current), changes)?.apply_to(current);
+        let mut new = merge_changes::<Queue>(Queue::json(&current), changes)?.apply_to(current);
         if let Some(wanted) = wanted {
             new.partitions = wanted.try_into().unwrap_or(u32::MAX);
         }
@@ -65,7 +65,7 @@ pub(crate) async fn subscription(
             .unwrap_or_default();
         let old = subs.options().await?.remove(name).unwrap_or_default();
         let mut data = data.to_vec();
-        let new: Subscription = merged(
+        let new: Subscription = merge_changes(
             subscription_json(&current.settings, &old, &mut data),
             changes,
         )?;
@@ -190,7 +190,7 @@ pub(crate) async fn current_settings(
     )
 }
 
-fn merged<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {
+fn merge_changes<T: DeserializeOwned>(current: Value, changes: &Changes) -> Result<T, Error> {
     let mut all = current.as_object().cloned().unwrap_or_default();
     for (main, dependent) in DEPENDENT {
         if changes

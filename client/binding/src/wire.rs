@@ -109,7 +109,7 @@ pub(crate) fn duration(ms: Option<Millis>) -> Option<Duration> {
     ms.map(|ms| ms.0)
 }
 
-/// Bytes: `[start, end]` in the buffer of the call or reply, or a string for its UTF-8.
+/// A byte string in JSON: a `[start, end]` range in the buffer of the call or reply, or UTF-8 text.
 #[derive(Deserialize, Serialize)]
 #[serde(untagged)]
 pub(crate) enum Blob {

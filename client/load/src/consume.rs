@@ -59,7 +59,7 @@ pub(crate) async fn join(mut tasks: JoinSet<Tally>) -> Tally {
 }
 
 /// Returns the element at `index`, growing the vector if needed.
-fn slot<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
+fn get_or_grow<T: Default>(all: &mut Vec<T>, index: u32) -> &mut T {
     let index = index as usize;
     if index >= all.len() {
         all.resize_with(index + 1, T::default);
@@ -91,10 +91,10 @@ impl<C: Consumer> ConsumerTask<C> {
                 biased;
                 () = &mut mark, if after.is_none() => {
                     if before.is_none() {
-                        before = Some(self.acknowledged());
+                        before = Some(self.acknowledged_count());
                         mark.as_mut().reset(clock.to);
                     } else {
-                        after = Some(self.acknowledged());
+                        after = Some(self.acknowledged_count());
                     }
                     continue;
                 }
@@ -152,22 +152,22 @@ impl<C: Consumer> ConsumerTask<C> {
             );
             return false;
         };
-        if !phase.tracker.received(payload.producer, payload.seq) {
+        if !phase.tracker.record_received(payload.producer, payload.seq) {
             return false;
         }
         if let Some(position) = C::position(delivery) {
-            let seen = slot(
-                slot(&mut self.seen, C::partition(delivery)),
+            let seen = get_or_grow(
+                get_or_grow(&mut self.seen, C::partition(delivery)),
                 payload.producer,
             );
-            if !seen.follows(position, payload.seq) {
-                phase.tracker.disordered(payload.producer);
+            if !seen.record_and_check_order(position, payload.seq) {
+                phase.tracker.record_out_of_order(payload.producer);
             }
         }
         if let Some(key) = C::key(delivery) {
             phase
                 .tracker
-                .received_with_key(payload.producer, key, payload.seq);
+                .check_key_order(payload.producer, key, payload.seq);
         }
         if phase.clock.counts(now) {
             self.tally
@@ -176,7 +176,7 @@ impl<C: Consumer> ConsumerTask<C> {
         true
     }
 
-    fn acknowledged(&self) -> u64 {
+    fn acknowledged_count(&self) -> u64 {
         self.consumer.answered().unwrap_or(self.acks_sent)
     }
 
@@ -190,7 +190,7 @@ impl<C: Consumer> ConsumerTask<C> {
             }
             Err(error) => self.tally.failed("acknowledging", &error),
         }
-        self.tally.messages = after.unwrap_or_else(|| self.acknowledged()) - before.unwrap_or(0);
+        self.tally.messages = after.unwrap_or_else(|| self.acknowledged_count()) - before.unwrap_or(0);
         if let Err(error) = self.consumer.finish().await {
             self.tally.failed("closing a consumer", &error);
         }

@@ -48,9 +48,9 @@ impl Run {
     /// # Errors
     /// Fails if a producer cannot connect.
     pub async fn publish<B: Broker>(broker: &B, load: Load) -> Result<Self, B::Error> {
-        let producers = producers(broker, load.producers).await?;
+        let producers = connect_producers(broker, load.producers).await?;
         // Start the clock only once everything is connected.
-        Ok(Self::of(
+        Ok(Self::start_producers(
             Arc::new(Phase::new(load, Clock::timed(&load))),
             producers,
         ))
@@ -65,7 +65,7 @@ impl Run {
         for index in 0..load.consumers as usize {
             connected.push(broker.consumer(index).await?);
         }
-        let producers = producers(broker, load.producers).await?;
+        let producers = connect_producers(broker, load.producers).await?;
         let waiting = load.waiting.map(|waiting| Semaphore::new(waiting as usize));
         let phase = Arc::new(Phase {
             waiting,
@@ -77,11 +77,11 @@ impl Run {
         }
         Ok(Self {
             consumers: Some(consumers),
-            ..Self::of(phase, producers)
+            ..Self::start_producers(phase, producers)
         })
     }
 
-    fn of<P: Producer>(phase: Arc<Phase>, producers: Vec<P>) -> Self {
+    fn start_producers<P: Producer>(phase: Arc<Phase>, producers: Vec<P>) -> Self {
         let Load {
             rate,
             producers: count,
@@ -114,12 +114,12 @@ impl Run {
         self.published
             .add(join(std::mem::take(&mut self.producers)).await);
         if self.consumers.is_some() {
-            self.all_received().await;
+            self.wait_until_all_received().await;
         }
         self.arrived = true;
     }
 
-    async fn all_received(&self) {
+    async fn wait_until_all_received(&self) {
         let Phase { tracker, load, .. } = &*self.phase;
         let interval = POLL_INTERVAL.max(POLL_INTERVAL_PER_PRODUCER * load.producers);
         let mut count = tracker.received_count();
@@ -160,12 +160,12 @@ impl Backlog {
     /// # Errors
     /// Fails if a producer cannot connect.
     pub async fn make<B: Broker>(broker: &B, load: Load, messages: u64) -> Result<Self, B::Error> {
-        let producers = producers(broker, load.producers).await?;
+        let producers = connect_producers(broker, load.producers).await?;
         let phase = Phase {
             total: Some(messages),
             ..Phase::new(load, Clock::open_ended())
         };
-        let mut run = Run::of(Arc::new(phase), producers);
+        let mut run = Run::start_producers(Arc::new(phase), producers);
         run.published
             .add(join(std::mem::take(&mut run.producers)).await);
         Ok(Self(run))
@@ -189,7 +189,7 @@ impl Backlog {
     }
 }
 
-async fn producers<B: Broker>(broker: &B, count: u32) -> Result<Vec<B::Producer>, B::Error> {
+async fn connect_producers<B: Broker>(broker: &B, count: u32) -> Result<Vec<B::Producer>, B::Error> {
     let mut connected = Vec::new();
     for index in 0..count as usize {
         connected.push(broker.producer(index).await?);

@@ -120,14 +120,14 @@ impl Consumer for Memory {
     }
 }
 
-fn of(fault: Fault) -> Memory {
+fn faulty_queue(fault: Fault) -> Memory {
     Memory {
         fault: Some(fault),
         ..Memory::default()
     }
 }
 
-/// A short load.
+/// Parameters for a short benchmark run.
 fn load() -> Load {
     Load {
         producers: 2,
@@ -170,7 +170,7 @@ async fn load_generator_finds_no_violation_in_a_correct_queue() {
 #[tokio::test]
 async fn load_generator_detects_lost_duplicated_and_reordered_messages() {
     let found = async |fault| {
-        let outcome = Run::pipeline(&of(fault), load())
+        let outcome = Run::pipeline(&faulty_queue(fault), load())
             .await
             .unwrap()
             .finish()
@@ -204,7 +204,7 @@ async fn load_generator_detects_lost_duplicated_and_reordered_messages() {
 
 #[tokio::test]
 async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors() {
-    let outcome = Run::publish(&of(Fault::Refuse), load())
+    let outcome = Run::publish(&faulty_queue(Fault::Refuse), load())
         .await
         .unwrap()
         .finish()
@@ -213,7 +213,7 @@ async fn load_generator_reports_rejected_publishes_and_ended_streams_as_errors()
         (outcome.published.errors, outcome.published.error.as_deref()),
         (1, Some("publishing: full"))
     );
-    let outcome = Run::pipeline(&of(Fault::End), load())
+    let outcome = Run::pipeline(&faulty_queue(Fault::End), load())
         .await
         .unwrap()
         .finish()

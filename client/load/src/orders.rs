@@ -8,7 +8,7 @@ use crate::payload::{BYTES_MIN, Noise, POOL_BYTES, Payload};
 
 const OPENING: &[u8] = br#"{"origin":""#;
 const HEAD_BYTES: usize = OPENING.len() + 2 * BYTES_MIN;
-/// Closes the origin and opens the first field. A note fills what the fields leave.
+/// JSON between the `origin` header field and the next field. A note pads the body to its size.
 const SEPARATOR: &str = r#"","#;
 const NOTE: (&str, &str) = (r#""note":""#, r#""}"#);
 
@@ -38,7 +38,7 @@ impl Orders {
     pub fn new(size: usize) -> Self {
         let tail_bytes = size.max(ORDER_BYTES_MIN) - HEAD_BYTES;
         let mut noise = Noise::default();
-        let tails = (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| tail(tail_bytes, &mut noise));
+        let tails = (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| random_tail(tail_bytes, &mut noise));
         Self {
             tails: String::from_iter(tails).into_bytes(),
             tail_bytes,
@@ -71,17 +71,17 @@ pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
 }
 
 /// As many fields and items as fit, and a note that makes the length exact.
-fn tail(length: usize, noise: &mut Noise) -> String {
+fn random_tail(length: usize, noise: &mut Noise) -> String {
     let mut text = String::from(SEPARATOR);
     let capacity = length - NOTE.0.len() - NOTE.1.len();
-    for field in fields(noise) {
+    for field in random_fields(noise) {
         if text.len() + field.len() <= capacity {
             text.push_str(&field);
         }
     }
     let mut items = String::from(r#""items":["#);
     loop {
-        let item = item(noise);
+        let item = random_item(noise);
         if text.len() + items.len() + item.len() + "],".len() > capacity {
             break;
         }
@@ -92,21 +92,21 @@ fn tail(length: usize, noise: &mut Noise) -> String {
     }
     text.push_str(NOTE.0);
     while text.len() < length {
-        let _ = write!(text, "{} ", noise.word(WORDS));
+        let _ = write!(text, "{} ", noise.pick_word(WORDS));
     }
     text.truncate(length - NOTE.1.len());
     text + NOTE.1
 }
 
-fn fields(noise: &mut Noise) -> [String; 6] {
-    let name = noise.word(NAMES);
+fn random_fields(noise: &mut Noise) -> [String; 6] {
+    let name = noise.pick_word(NAMES);
     let number = noise.below(1_000_000);
     let [month, day, hour, minute, second] = [12, 28, 23, 59, 59].map(|end| 1 + noise.below(end));
     [
         format!(r#""id":"{:016x}","#, noise.next()),
         format!(
             r#""status":"{}","#,
-            noise.word("placed paid packed shipped returned")
+            noise.pick_word("placed paid packed shipped returned")
         ),
         format!(r#""created_at":"2026-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z","#),
         format!(
@@ -115,24 +115,24 @@ fn fields(noise: &mut Noise) -> [String; 6] {
         format!(
             r#""address":{{"street":"{} {} Street","city":"{}","postcode":"{:05}"}},"#,
             1 + noise.below(300),
-            noise.word(PLACES),
-            noise.word(PLACES),
+            noise.pick_word(PLACES),
+            noise.pick_word(PLACES),
             noise.below(100_000)
         ),
         format!(
             r#""payment":{{"method":"{}","currency":"{}"}},"#,
-            noise.word("card invoice transfer voucher"),
-            noise.word("EUR USD GBP JPY")
+            noise.pick_word("card invoice transfer voucher"),
+            noise.pick_word("EUR USD GBP JPY")
         ),
     ]
 }
 
-fn item(noise: &mut Noise) -> String {
+fn random_item(noise: &mut Noise) -> String {
     format!(
         r#"{{"sku":"SKU-{:05}","title":"{} {}","quantity":{},"unit_price":{}.{:02}}},"#,
         noise.below(20_000),
-        noise.word(KINDS),
-        noise.word(GOODS),
+        noise.pick_word(KINDS),
+        noise.pick_word(GOODS),
         1 + noise.below(5),
         noise.below(200),
         noise.below(100)
@@ -144,7 +144,7 @@ impl Noise {
         self.next() % end
     }
 
-    fn word(&mut self, words: &'static str) -> &'static str {
+    fn pick_word(&mut self, words: &'static str) -> &'static str {
         let nth = self.below(words.split(' ').count() as u64);
         words.split(' ').nth(nth as usize).unwrap_or_default()
     }
@@ -180,7 +180,7 @@ mod tests {
     #[test]
     fn generated_order_is_valid_json_at_every_small_size() {
         for length in ORDER_BYTES_MIN - HEAD_BYTES..600 {
-            let text = format!(r#"{{"origin":"{}"#, tail(length, &mut Noise::default()));
+            let text = format!(r#"{{"origin":"{}"#, random_tail(length, &mut Noise::default()));
             assert_eq!(text.len(), OPENING.len() + length);
             serde_json::from_str::<serde_json::Value>(&text).expect("it is JSON");
         }

@@ -99,7 +99,7 @@ impl Phase {
     }
 
     /// How many messages a producer sends at most.
-    pub(crate) fn share(&self, producer: u32) -> u64 {
+    pub(crate) fn message_quota(&self, producer: u32) -> u64 {
         let producer = u64::from(producer);
         let producers = u64::from(self.load.producers);
         self.total.map_or(u64::MAX, |total| {

@@ -31,7 +31,7 @@ pub(crate) async fn run<P: Producer>(
     let (sent, confirms) = mpsc::unbounded_channel();
     let (refused, ()) = tokio::join!(
         send(&mut producer, id, &phase, window.as_ref(), alarms, sent),
-        confirm(id, &phase, window.as_ref(), confirms, &mut tally)
+        await_confirmations(id, &phase, window.as_ref(), confirms, &mut tally)
     );
     if let Some(error) = refused {
         tally.failed("publishing", &error);
@@ -57,7 +57,7 @@ async fn send<P: Producer>(
     let limits = [window, phase.waiting.as_ref()];
     let may_wait = limits.iter().any(Option::is_some);
     let mut now = Instant::now();
-    for seq in 0..phase.share(id) {
+    for seq in 0..phase.message_quota(id) {
         let due = phase.due(id, seq);
         if let Some((due, alarms)) = due.zip(alarms.as_ref()) {
             if due >= to {
@@ -90,7 +90,7 @@ async fn send<P: Producer>(
         if window.is_none() {
             now = Instant::now();
         }
-        // With the producer's own window, a message has entered it once `send` returns.
+        // If the producer has its own send window, the message is in it once `send` returns.
         sent.send((due.unwrap_or(now), confirm)).ok()?;
     }
     None
@@ -111,7 +111,7 @@ async fn acquire_permit(semaphore: &Semaphore, to: Instant) -> bool {
 
 /// Awaits confirmations in send order. Brokers confirm in nearly that order, and waiting only for
 /// the oldest is cheapest.
-async fn confirm<F, E>(
+async fn await_confirmations<F, E>(
     id: u32,
     phase: &Phase,
     window: Option<&Semaphore>,
@@ -123,17 +123,17 @@ async fn confirm<F, E>(
 {
     let mut now = Instant::now();
     for seq in 0_u64.. {
-        let Some((from, confirm)) = timed(pin!(confirms.recv()), &mut now).await else {
+        let Some((from, confirm)) = await_and_update_now(pin!(confirms.recv()), &mut now).await else {
             return;
         };
-        let confirmed = timed(confirm, &mut now).await;
+        let confirmed = await_and_update_now(confirm, &mut now).await;
         if now < from {
             // The message was sent after the last clock read, and is already confirmed.
             now = Instant::now();
         }
         match confirmed {
             Ok(()) => {
-                phase.tracker.confirmed(id, seq);
+                phase.tracker.record_confirmed(id, seq);
                 if phase.clock.counts(now) {
                     tally.messages += 1;
                     tally.record(now - from);
@@ -149,7 +149,7 @@ async fn confirm<F, E>(
 
 /// Awaits `future`, and updates `now` only if it had to wait, so a burst of confirmations costs one
 /// clock read.
-async fn timed<F: Future + Unpin>(mut future: F, now: &mut Instant) -> F::Output {
+async fn await_and_update_now<F: Future + Unpin>(mut future: F, now: &mut Instant) -> F::Output {
     if let Some(output) = (&mut future).now_or_never() {
         return output;
     }

@@ -55,7 +55,7 @@ impl Bits {
     }
 
     /// Counts the bits that are set here but not in `other`.
-    fn without(&self, other: &Self) -> u64 {
+    fn count_missing_from(&self, other: &Self) -> u64 {
         let other = other.words.iter().copied().chain(std::iter::repeat(0));
         self.words
             .iter()
@@ -72,14 +72,14 @@ impl Tracker {
         }
     }
 
-    pub(crate) fn confirmed(&self, producer: u32, seq: u64) {
+    pub(crate) fn record_confirmed(&self, producer: u32, seq: u64) {
         if let Some(one) = self.producers.get(producer as usize) {
             one.lock().confirmed.set(seq);
         }
     }
 
     /// Records a delivery; true if it is the message's first.
-    pub(crate) fn received(&self, producer: u32, seq: u64) -> bool {
+    pub(crate) fn record_received(&self, producer: u32, seq: u64) -> bool {
         let Some(one) = self.producers.get(producer as usize) else {
             return false;
         };
@@ -90,7 +90,7 @@ impl Tracker {
     }
 
     /// Checks the per-key order of a first delivery.
-    pub(crate) fn received_with_key(&self, producer: u32, key: u64, seq: u64) {
+    pub(crate) fn check_key_order(&self, producer: u32, key: u64, seq: u64) {
         if let Some(one) = self.producers.get(producer as usize) {
             let mut one = one.lock();
             let is_late = one.keys.insert(key, seq).is_some_and(|last| last > seq);
@@ -98,7 +98,7 @@ impl Tracker {
         }
     }
 
-    pub(crate) fn disordered(&self, producer: u32) {
+    pub(crate) fn record_out_of_order(&self, producer: u32) {
         if let Some(one) = self.producers.get(producer as usize) {
             one.lock().disordered += 1;
         }
@@ -108,7 +108,7 @@ impl Tracker {
     pub(crate) fn is_complete(&self) -> bool {
         self.producers.iter().all(|one| {
             let one = one.lock();
-            one.confirmed.count <= one.received.count && one.confirmed.without(&one.received) == 0
+            one.confirmed.count <= one.received.count && one.confirmed.count_missing_from(&one.received) == 0
         })
     }
 
@@ -124,7 +124,7 @@ impl Tracker {
         for one in &self.producers {
             let one = one.lock();
             all.confirmed += one.confirmed.count;
-            all.missing += one.confirmed.without(&one.received);
+            all.missing += one.confirmed.count_missing_from(&one.received);
             all.repeated += one.repeated;
             all.disordered += one.disordered;
         }
@@ -149,7 +149,7 @@ pub(crate) struct LastSeen {
 
 impl LastSeen {
     /// Records a first delivery; false if positions and sequence numbers disagree.
-    pub(crate) fn follows(&mut self, position: u64, seq: u64) -> bool {
+    pub(crate) fn record_and_check_order(&mut self, position: u64, seq: u64) -> bool {
         let ordered = self.position == 0 || (position > self.position) == (seq > self.seq);
         *self = Self { position, seq };
         ordered
@@ -160,7 +160,7 @@ impl LastSeen {
 mod tests {
     use super::*;
 
-    fn verdict(tracker: &Tracker, failed_settles: u64) -> bool {
+    fn passes_check(tracker: &Tracker, failed_settles: u64) -> bool {
         tracker.findings().exactly_once_in_order(failed_settles)
     }
 
@@ -168,9 +168,9 @@ mod tests {
     fn detects_lost_duplicated_and_reordered_messages() {
         let tracker = Tracker::new(2);
         for seq in 0..200 {
-            tracker.confirmed(1, seq);
+            tracker.record_confirmed(1, seq);
             if seq != 130 {
-                assert!(tracker.received(1, seq));
+                assert!(tracker.record_received(1, seq));
             }
         }
         assert!(!tracker.is_complete());
@@ -182,12 +182,12 @@ mod tests {
                 ..Findings::default()
             }
         );
-        assert!(tracker.received(1, 130));
-        assert!(tracker.is_complete() && verdict(&tracker, 0));
-        assert!(!tracker.received(1, 130));
-        assert!(!verdict(&tracker, 0) && verdict(&tracker, 1));
-        tracker.disordered(1);
-        assert!(!verdict(&tracker, 1));
+        assert!(tracker.record_received(1, 130));
+        assert!(tracker.is_complete() && passes_check(&tracker, 0));
+        assert!(!tracker.record_received(1, 130));
+        assert!(!passes_check(&tracker, 0) && passes_check(&tracker, 1));
+        tracker.record_out_of_order(1);
+        assert!(!passes_check(&tracker, 1));
         let found = Findings {
             confirmed: 200,
             missing: 0,
@@ -200,29 +200,29 @@ mod tests {
     #[test]
     fn order_check_fails_if_a_later_position_has_an_earlier_sequence_number() {
         let mut seen = LastSeen::default();
-        assert!(seen.follows(5, 0) && seen.follows(7, 1) && seen.follows(6, 0));
-        assert!(!seen.follows(8, 0));
+        assert!(seen.record_and_check_order(5, 0) && seen.record_and_check_order(7, 1) && seen.record_and_check_order(6, 0));
+        assert!(!seen.record_and_check_order(8, 0));
     }
 
     #[test]
     fn message_ordering_is_checked_per_producer_and_key() {
         let tracker = Tracker::new(2);
         for (producer, key, seq) in [(0, 7, 5), (0, 8, 1), (1, 7, 0), (0, 7, 6)] {
-            tracker.received_with_key(producer, key, seq);
+            tracker.check_key_order(producer, key, seq);
         }
-        assert!(verdict(&tracker, 0));
-        tracker.received_with_key(0, 7, 4);
-        assert!(!verdict(&tracker, 0));
+        assert!(passes_check(&tracker, 0));
+        tracker.check_key_order(0, 7, 4);
+        assert!(!passes_check(&tracker, 0));
     }
 
     #[test]
     fn receiving_an_unconfirmed_message_is_not_a_violation() {
         let tracker = Tracker::new(1);
-        tracker.received(0, 0);
-        assert!(verdict(&tracker, 0));
-        tracker.confirmed(0, 1);
+        tracker.record_received(0, 0);
+        assert!(passes_check(&tracker, 0));
+        tracker.record_confirmed(0, 1);
         assert!(
-            !verdict(&tracker, 0),
+            !passes_check(&tracker, 0),
             "as many were received as confirmed, but not the same"
         );
     }

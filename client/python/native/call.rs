@@ -16,7 +16,7 @@ use crate::process::ProcessLocal;
 /// How often a waiting thread checks for Ctrl-C.
 const SIGNAL_CHECK: Duration = Duration::from_millis(50);
 
-pub(crate) fn tuple<'py>(py: Python<'py>, reply: &Reply) -> PyResult<Bound<'py, PyAny>> {
+pub(crate) fn reply_tuple<'py>(py: Python<'py>, reply: &Reply) -> PyResult<Bound<'py, PyAny>> {
     (reply.is_ok, &reply.json, PyBytes::new(py, &reply.data)).into_bound_py_any(py)
 }
 
@@ -71,7 +71,7 @@ impl Call {
             left -= step;
             py.check_signals()?;
         }
-        slot.reply.get().map(|reply| tuple(py, reply)).transpose()
+        slot.reply.get().map(|reply| reply_tuple(py, reply)).transpose()
     }
 
     fn cancel(&self) -> PyResult<()> {
@@ -81,7 +81,7 @@ impl Call {
 
 struct Posted {
     tags: parking_lot::Mutex<Vec<u64>>,
-    /// A socket pair that holds one byte while there are tags.
+    /// Wakes the event loop: holds one unread byte while `tags` is not empty.
     sockets: (UnixStream, UnixStream),
 }
 

@@ -9,7 +9,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use quorate_binding::Started;
 
-use call::{Call, Inbox, tuple};
+use call::{Call, Inbox, reply_tuple};
 use process::{Forked, ProcessLocal};
 
 #[pyclass(frozen, module = "quorate._native")]
@@ -42,7 +42,7 @@ impl Engine {
             .get()?
             .call(op, arguments, Bytes::copy_from_slice(data))
         {
-            Started::Done(reply) => tuple(py, &reply),
+            Started::Done(reply) => reply_tuple(py, &reply),
             Started::Waiting(call) => {
                 Ok(Bound::new(py, Call::spawn(call, inbox.as_deref(), tag)?)?.into_any())
             }

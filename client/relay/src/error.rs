@@ -6,7 +6,7 @@ use std::io;
 use quorate_client::Reason;
 use tokio_postgres::error::SqlState;
 
-/// Why a relay cannot start or continue. No text contains a password.
+/// Why a relay cannot start or continue. Error messages never contain a password.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A setting or a file is invalid.
@@ -33,7 +33,7 @@ impl From<quorate_tls::Error> for Error {
 }
 
 impl Error {
-    /// Whether it can pass without a change of the configuration.
+    /// Whether the error may go away without a configuration change.
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Config(_) => false,

@@ -16,7 +16,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 const CONNECTIONS_MAX: usize = 256;
-/// A connection serves one request within this time.
+/// Time limit for a connection, which serves one request.
 const CONNECTION_TIME: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

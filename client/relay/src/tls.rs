@@ -23,9 +23,9 @@ pub(crate) enum Check {
     Nothing,
     /// The server has the certificate's key, which channel binding relies on.
     Key,
-    /// A trusted CA has also issued it.
+    /// As `Key`, and a trusted CA has issued the certificate.
     Issuer,
-    /// It also has the host's name.
+    /// As `Issuer`, and the certificate matches the host name.
     Name,
 }
 
@@ -67,7 +67,7 @@ pub(crate) fn config(
         .map_err(invalid)
 }
 
-fn is_ca(error: &rustls::Error) -> bool {
+fn is_ca_as_leaf_error(error: &rustls::Error) -> bool {
     let rustls::Error::InvalidCertificate(CertificateError::Other(OtherError(cause))) = error
     else {
         return false;
@@ -101,7 +101,7 @@ impl ServerCertVerifier for Verifier {
                 self.algorithms.all,
             );
             // A self-signed certificate is usually marked as a CA. Its dates are checked first.
-            if !(self.trusted.contains(certificate) && verified.as_ref().is_err_and(is_ca)) {
+            if !(self.trusted.contains(certificate) && verified.as_ref().is_err_and(is_ca_as_leaf_error)) {
                 verified?;
             }
         }

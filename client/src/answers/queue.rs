@@ -183,7 +183,7 @@ impl QueueInfo {
     }
 
     /// Converts a queue that the response must contain.
-    pub(crate) fn expected(wire: Option<v1::Queue>, applied_index: u64) -> Result<Self, Error> {
+    pub(crate) fn from_required_wire(wire: Option<v1::Queue>, applied_index: u64) -> Result<Self, Error> {
         wire.map(|queue| Self::from_wire(queue, applied_index))
             .ok_or_else(|| Error::Protocol("the response is missing the queue".into()))
     }
@@ -234,7 +234,7 @@ impl QueueDetails {
 impl CreatedQueue {
     pub(crate) fn from_wire(wire: v1::CreateQueueResponse) -> Result<Self, Error> {
         Ok(Self {
-            queue: QueueInfo::expected(wire.queue, 0)?,
+            queue: QueueInfo::from_required_wire(wire.queue, 0)?,
             created: wire.created,
         })
     }

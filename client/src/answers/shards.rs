@@ -22,7 +22,7 @@ pub struct Layout {
     pub shards: Vec<ShardInfo>,
     /// Whether balancing is paused.
     pub paused: bool,
-    /// The number of voters that shard 0 keeps, if it has such a number.
+    /// The target number of voters in shard 0, if one is set.
     pub voters: Option<u32>,
     /// Planned moves, in the order they would run after those in progress.
     pub planned: Vec<PlannedMove>,
@@ -84,7 +84,7 @@ pub struct PlannedMove {
     pub shard: u32,
     /// The node that loses the replica or the leadership; `None` if the shard grows.
     pub from: Option<String>,
-    /// The node that gains it; `None` if the shard shrinks.
+    /// The node that gains the replica or the leadership; `None` if the shard shrinks.
     pub to: Option<String>,
     /// Whether only the leadership moves.
     pub leadership: bool,

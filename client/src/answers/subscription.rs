@@ -268,9 +268,9 @@ pub enum Obstacle {
         name: String,
         /// The number of children that are done.
         done: u32,
-        /// The number of all its children.
+        /// The fan-in's total number of children.
         of: u32,
-        /// The first ten that are not done.
+        /// Indexes of the first ten children that are not done.
         missing: Vec<u32>,
         /// When it times out, in Unix milliseconds; 0: never.
         until_ms: u64,

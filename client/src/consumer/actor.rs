@@ -44,7 +44,7 @@ pub(super) enum Command {
     Settle(Item),
     Credit(u32),
     Discards(bool),
-    /// The sender is dropped when the session is passive.
+    /// Makes the session passive. The sender is dropped once that has taken effect.
     Retire(oneshot::Sender<()>),
     /// Answered once all earlier settles have completed.
     Settled(oneshot::Sender<()>),
@@ -200,7 +200,7 @@ impl Actor {
                     if !self.todo.settles.has_sent() {
                         silence.reset(); // silence is timed from the first request
                     }
-                    self.todo.absorb(&mut self.taken, &mut self.opener.attach);
+                    self.todo.queue_commands(&mut self.taken, &mut self.opener.attach);
                 }
                 permit = stream.requests.reserve(), if send => {
                     let Ok(permit) = permit else {
@@ -223,7 +223,7 @@ impl Actor {
                     self.shared.wake_if_overdue();
                     idle.as_mut().reset(if is_silent { Instant::now() } else { read_at } + SILENCE);
                 }
-                () = &mut sync => sync.as_mut().reset(self.sync(ask)),
+                () = &mut sync => sync.as_mut().reset(self.sync_clock_if_due(ask)),
                 _ = tick.tick(), if !self.todo.is_idle() => {
                     if let Err(late) = self.expire() {
                         return End::Fatal(late);
@@ -274,8 +274,8 @@ impl Actor {
 
     /// Requests the server time if the last sample is older than `interval`. Returns when to check
     /// again.
-    fn sync(&mut self, interval: Duration) -> Instant {
-        let since = self.shared.unsynced_for();
+    fn sync_clock_if_due(&mut self, interval: Duration) -> Instant {
+        let since = self.shared.time_since_sync();
         if since >= interval {
             self.todo.settles.request_time();
         }
@@ -302,11 +302,11 @@ impl Actor {
                 if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
             Some(Response::Settled(settled)) => {
-                self.todo.settles.answer(settled, &self.shared);
+                self.todo.settles.on_settled(settled, &self.shared);
             }
             Some(Response::Revoked(revoked)) => self.shared.revoke(&revoked),
             Some(Response::Credit(_)) => {}
-            Some(Response::Detached(_)) => return Err(self.detached()),
+            Some(Response::Detached(_)) => return Err(self.on_detached()),
             Some(Response::Attached(_)) | None => {
                 tracing::warn!("unexpected response on the consumer stream; reconnecting");
                 return Err(End::Reconnect { pause: true });
@@ -315,7 +315,7 @@ impl Actor {
         Ok(())
     }
 
-    fn detached(&mut self) -> End {
+    fn on_detached(&mut self) -> End {
         match self.todo.detaching.take() {
             Some(detaching) => {
                 let _ = detaching.reply.send(Ok(()));
@@ -340,7 +340,7 @@ impl Actor {
             }
             Err(status) => match classify(status) {
                 Verdict::Final(error) => match error.reason() {
-                    Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.detached(),
+                    Some(Reason::UnknownConsumer) if self.todo.detach_sent => self.on_detached(),
                     Some(Reason::UnknownConsumer) if !self.restarts => End::Fatal(error),
                     // The session name is random, so only a late attempt of our own can have fenced
                     // it. An ended session restarts under the same name, without its leases.
@@ -389,7 +389,7 @@ impl Actor {
                         if count == 0 {
                             return Err(Error::Closed("consumer"));
                         }
-                        self.todo.absorb(&mut self.taken, &mut self.opener.attach);
+                        self.todo.queue_commands(&mut self.taken, &mut self.opener.attach);
                         self.todo.wake(); // no settle may be outstanding
                     }
                 }
@@ -400,13 +400,13 @@ impl Actor {
                     tracing::warn!(%error, "consumer is disconnected; retrying");
                     self.shared.report_error(error);
                 }
-                // Partition 0 reports it if the subscription is really gone.
+                // If the subscription is really gone, the session of partition 0 reports the error.
                 Err(error) if self.opener.is_added && lacks_definition(&error) => {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
                 Err(error) => {
                     // The queue was partitioned, and this session belongs to partition 0.
-                    self.shared.signal.raise(error.partitions().ok_or(error)?);
+                    self.shared.signal.report_partition_count(error.partitions().ok_or(error)?);
                     self.opener.attach.namespace = bind(&self.opener.attach.namespace, 0);
                 }
             }
@@ -416,7 +416,7 @@ impl Actor {
     /// Closes the inbox and fails all outstanding requests.
     async fn end(&mut self, error: &Error, report: bool) {
         close_and_take(&mut self.inbox, &mut self.taken).await;
-        self.todo.absorb(&mut self.taken, &mut self.opener.attach);
+        self.todo.queue_commands(&mut self.taken, &mut self.opener.attach);
         self.todo.settles.fail(error, &self.shared);
         self.todo.wake();
         if let Some(detaching) = self.todo.detaching.take() {
@@ -427,7 +427,7 @@ impl Actor {
 }
 
 impl PendingRequests {
-    fn absorb(&mut self, taken: &mut Vec<Command>, attach: &mut v1::Attach) {
+    fn queue_commands(&mut self, taken: &mut Vec<Command>, attach: &mut v1::Attach) {
         for command in taken.drain(..) {
             match command {
                 Command::Settle(item) => self.settles.push(item),

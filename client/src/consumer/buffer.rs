@@ -98,7 +98,8 @@ pub(super) struct State {
     /// In `total` and `key` order: returned messages by token, until the leases revoked with them
     /// are known. Later messages in the same order are withheld meanwhile.
     pub(super) returned: BTreeMap<u64, Returned>,
-    /// Likewise for held leases that have expired: the leases behind them are about to be revoked.
+    /// Held leases that have expired, by token. Later messages in the same order are withheld,
+    /// because their leases are about to be revoked.
     overdue: BTreeMap<u64, Overdue>,
     /// No held lease expires before this time.
     next_expiry: Option<Instant>,
@@ -172,12 +173,12 @@ impl State {
                 is_committed: false,
             };
             self.held.insert(token, lease);
-            self.check_expiry_by(due.early);
+            self.schedule_expiry_check(due.early);
             return Some(waiting);
         }
     }
 
-    /// The lane of a message with this key, if it has one.
+    /// The lane (group of serially processed messages) for this key; `None` if it is unordered.
     pub(super) fn lane(&self, key: &Bytes) -> Option<Bytes> {
         match self.order {
             v1::Order::Total => Some(Bytes::new()),
@@ -232,7 +233,7 @@ impl State {
     }
 
     /// The leases that count against the credit.
-    fn in_use(&self, now: Instant) -> usize {
+    fn leases_in_use(&self, now: Instant) -> usize {
         let counts = |lease: &&Lease| {
             !lease.is_committed
                 && !matches!(lease.hold, LeaseState::Lost)
@@ -242,13 +243,13 @@ impl State {
     }
 
     fn is_saturated(&self, now: Instant) -> bool {
-        self.stalled > 0 && self.in_use(now).max(self.stalled) >= self.held_max
+        self.stalled > 0 && self.leases_in_use(now).max(self.stalled) >= self.held_max
     }
 
     /// The session's load, for dividing credit among partitions. Stalled leases do not count, which
     /// leaves their credit to the other partitions.
     pub(super) fn load(&self, now: Instant) -> Load {
-        let held = self.in_use(now).saturating_sub(self.stalled);
+        let held = self.leases_in_use(now).saturating_sub(self.stalled);
         // Auto-acked messages cannot be released.
         let buffered = if self.auto_ack || self.is_saturated(now) {
             0
@@ -306,7 +307,7 @@ impl State {
         }
     }
 
-    pub(super) fn check_expiry_by(&mut self, at: Instant) {
+    pub(super) fn schedule_expiry_check(&mut self, at: Instant) {
         self.next_expiry = Some(self.next_expiry.map_or(at, |before| before.min(at)));
     }
 
@@ -321,21 +322,21 @@ impl State {
     }
 
     /// Updates the deadline of a held lease.
-    pub(super) fn renewed(&mut self, token: u64, due: LeaseDeadline) {
+    pub(super) fn update_deadline(&mut self, token: u64, due: LeaseDeadline) {
         if let Some(lease) = self.held.get_mut(&token) {
             lease.due = due;
             self.overdue.remove(&token);
-            self.check_expiry_by(due.early);
+            self.schedule_expiry_check(due.early);
         }
     }
 
     /// Records that the server has reported the lease's outcome.
-    pub(super) fn resolved(&mut self, token: u64) {
+    pub(super) fn mark_resolved(&mut self, token: u64) {
         self.overdue.remove(&token);
     }
 
     /// Marks these leases as lost, and unblocks the messages behind them.
-    pub(super) fn lose(&mut self, tokens: std::ops::Range<u64>) {
+    pub(super) fn mark_lost(&mut self, tokens: std::ops::Range<u64>) {
         self.overdue.retain(|token, _| !tokens.contains(token));
         for (_, returned) in self.returned.range_mut(tokens.clone()) {
             returned.is_revoked = true;

@@ -47,7 +47,8 @@ pub struct Delivery<T> {
     pub attempt: u32,
     /// The message was leased before, whether or not that counted as an attempt.
     pub redelivered: bool,
-    /// Like `redelivered`, but false if a workflow's worker has ended the last lease with a record.
+    /// Like `redelivered`, but false if a workflow worker ended the previous lease by writing a
+    /// journal record.
     pub(crate) was_interrupted: bool,
     /// Publish time, in Unix milliseconds (cluster clock).
     pub published_at_ms: u64,
@@ -326,7 +327,7 @@ impl<T> Delivery<T> {
         self.lease.place()
     }
 
-    /// An extension that cannot shorten the lease; `None` without a lease.
+    /// The duration to extend the lease by, chosen never to shorten it; `None` without a lease.
     pub(crate) fn renewal(&self) -> Option<Duration> {
         Some(self.lease.left().max(self.lease.length())).filter(|length| *length != Duration::MAX)
     }

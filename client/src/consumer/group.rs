@@ -50,7 +50,7 @@ pub(super) struct Settings {
 pub(super) struct Group {
     pub(super) lease: Duration,
     signal: Arc<Signal>,
-    /// Lock order: this one before a session's.
+    /// Lock order: take this lock before any session's lock.
     state: Mutex<State>,
 }
 
@@ -63,7 +63,7 @@ struct State {
     next: usize,
     /// The waiting application task. New sessions and freed credit wake it.
     waker: Option<Waker>,
-    /// It is detaching or has ended, and gets no more sessions.
+    /// The consumer is detaching or has ended, so no sessions are added.
     is_closing: bool,
     /// One session has ended, which ends the consumer.
     has_ended: bool,
@@ -119,7 +119,7 @@ impl Group {
                     }
                 }
                 turns.set_partitions(partitions as usize);
-                opener = settings.opener(0, partitions, turns.share(0));
+                opener = settings.opener(0, partitions, turns.base_credit(0));
             };
             let calls = settings.calls.clone();
             let queue = settings.attach.queue.clone();
@@ -146,7 +146,7 @@ impl Group {
                 group.resize(partitions);
                 // If this future is dropped, each session ends when its last command sender is
                 // dropped.
-                if let Err(error) = group.others_attached().await {
+                if let Err(error) = group.wait_for_other_partitions().await {
                     let _ = group.detach().await; // otherwise the sessions time out
                     return Err(error);
                 }
@@ -161,16 +161,16 @@ impl Group {
         })
     }
 
-    async fn others_attached(&self) -> Result<(), Error> {
+    async fn wait_for_other_partitions(&self) -> Result<(), Error> {
         let until = Instant::now() + ATTACH_OTHERS;
-        for common in self.all() {
+        for common in self.session_handles() {
             while !common.shared.was_attached()
-                && common.shared.fatal().is_none()
+                && common.shared.fatal_error().is_none()
                 && Instant::now() < until
             {
                 tokio::time::sleep(ATTACH_POLL).await;
             }
-            common.shared.fatal().map_or(Ok(()), Err)?;
+            common.shared.fatal_error().map_or(Ok(()), Err)?;
         }
         Ok(())
     }
@@ -256,7 +256,7 @@ impl Group {
             let opener =
                 state
                     .settings
-                    .opener(partition as u32, partitions, state.turns.share(partition));
+                    .opener(partition as u32, partitions, state.turns.base_credit(partition));
             self.start(&mut state, opener, None);
         }
         self.credit_changed(&mut state);
@@ -268,7 +268,8 @@ impl Group {
         state.waker.take().into_iter().for_each(Waker::wake);
     }
 
-    /// Rebalances scarce credit. Returns whether to call it again soon even if no load changes.
+    /// Redistributes credit among the partitions when there is too little for all. Returns whether
+    /// to call it again soon even if no load changes.
     pub(super) fn balance(&self) -> bool {
         let state = &mut *self.state.lock();
         if !state.turns.is_scarce() || state.is_closing {
@@ -283,10 +284,10 @@ impl Group {
             common.give_back(common.shared.drop_untaken());
         }
         let is_buffered = loads.iter().any(|load| load.buffered > 0);
-        if is_buffered && held(&loads) < state.turns.limit() {
+        if is_buffered && total_held(&loads) < state.turns.limit() {
             state.waker.take().into_iter().for_each(Waker::wake);
         }
-        is_buffered || state.turns.is_timed()
+        is_buffered || state.turns.needs_timer()
     }
 
     /// Takes the next prefetched delivery.
@@ -298,10 +299,10 @@ impl Group {
         if state.has_ended || state.is_full() {
             return None;
         }
-        let mut order = state.order(None);
+        let mut order = state.poll_order(None);
         let (index, taken) =
             order.find_map(|index| Some((index, state.sessions[index].common.pop()?)))?;
-        state.taken(index);
+        state.on_delivery_taken(index);
         Some(taken)
     }
 
@@ -323,7 +324,7 @@ impl Group {
         next
     }
 
-    pub(super) fn all(&self) -> Vec<Arc<SessionHandle>> {
+    pub(super) fn session_handles(&self) -> Vec<Arc<SessionHandle>> {
         self.state
             .lock()
             .sessions
@@ -434,16 +435,16 @@ impl State {
             return Poll::Ready(None);
         }
         let is_full = self.is_full();
-        for index in self.order(only) {
+        for index in self.poll_order(only) {
             let session = &self.sessions[index];
-            let fatal = || session.common.shared.fatal();
+            let fatal = || session.common.shared.fatal_error();
             if is_full && fatal().is_none() {
                 continue;
             }
             let error = match session.poll_next(cx) {
                 Poll::Pending => continue,
                 Poll::Ready(Some(Ok(taken))) => {
-                    self.taken(index);
+                    self.on_delivery_taken(index);
                     return Poll::Ready(Some(Ok(taken)));
                 }
                 // The session's task has logged the error. It is not reported while another
@@ -466,17 +467,17 @@ impl State {
     }
 
     /// The order in which to poll the sessions for a delivery.
-    fn order(&self, only: Option<u32>) -> impl Iterator<Item = usize> + use<> {
+    fn poll_order(&self, only: Option<u32>) -> impl Iterator<Item = usize> + use<> {
         let count = self.sessions.len();
         let (first, length) = only.map_or((self.next, count), |partition| (partition as usize, 1));
         (first..first + length).map(move |index| index % count)
     }
 
-    fn taken(&mut self, index: usize) {
+    fn on_delivery_taken(&mut self, index: usize) {
         self.next = index + 1;
         // Withdraw the credit before the application can settle the message, or the partition would
         // deliver again out of turn.
-        if self.turns.is_scarce() && self.turns.taken(index) {
+        if self.turns.is_scarce() && self.turns.on_message_taken(index) {
             self.sessions[index].set_credit(0);
         }
     }
@@ -484,7 +485,7 @@ impl State {
     /// Whether the application holds its whole credit. Unless credit is scarce, the server enforces
     /// that limit.
     fn is_full(&self) -> bool {
-        self.turns.is_scarce() && held(&self.loads()) >= self.turns.limit()
+        self.turns.is_scarce() && total_held(&self.loads()) >= self.turns.limit()
     }
 
     fn loads(&self) -> Vec<Load> {
@@ -547,6 +548,6 @@ impl Session {
     }
 }
 
-fn held(loads: &[Load]) -> usize {
+fn total_held(loads: &[Load]) -> usize {
     loads.iter().map(|load| load.held).sum()
 }

@@ -33,7 +33,7 @@ pub(super) struct SessionHandle {
     pub(super) lease: Duration,
     /// A mock without a server: every request succeeds.
     pub(super) is_mock: bool,
-    /// Its messages are the runs of a workflow.
+    /// Whether the session's messages are workflow runs.
     pub(super) executes_runs: bool,
 }
 
@@ -106,7 +106,7 @@ impl PendingAck {
     /// Notifies the lease's consumer of the new partition count, if it consumes from `queue`.
     pub(crate) fn raised(&self, queue: &str, partitions: u32) {
         if self.shared.place.queue == queue {
-            self.shared.signal.raise(partitions);
+            self.shared.signal.report_partition_count(partitions);
         }
     }
 }
@@ -120,7 +120,7 @@ pub(super) struct Held {
     /// The partition at the time the message was taken.
     pub(super) partition: Option<u32>,
     common: Arc<SessionHandle>,
-    /// A settle is in flight and its response ends the hold, or there is nothing to settle.
+    /// Set if a settle is in flight, whose response ends the hold, or there is nothing to settle.
     settling: AtomicBool,
     /// Dropping it unsettled is intentional.
     may_drop_unsettled: AtomicBool,
@@ -192,14 +192,14 @@ impl Held {
         let shared = &self.common.shared;
         if let Some(result) = self.local_result(how.outcome) {
             if let Err(error) = result {
-                shared.failed(self.position, self.token, error);
+                shared.record_failure(self.position, self.token, error);
             }
             return;
         }
         self.block_later_messages(how.outcome);
-        let item = self.item(how, None);
+        let item = self.settle_item(how, None);
         if self.common.commands.send(Command::Settle(item)).is_err() {
-            shared.failed(self.position, self.token, Error::Closed("consumer"));
+            shared.record_failure(self.position, self.token, Error::Closed("consumer"));
         }
     }
 
@@ -213,7 +213,7 @@ impl Held {
         let sent = self
             .common
             .commands
-            .send(Command::Settle(self.item(how, Some(reply))));
+            .send(Command::Settle(self.settle_item(how, Some(reply))));
         if let Err(mpsc::error::SendError(Command::Settle(item))) = sent
             && let Some(reply) = item.reply
         {
@@ -236,7 +236,7 @@ impl Held {
         }
     }
 
-    fn item(&self, how: SettleAction, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
+    fn settle_item(&self, how: SettleAction, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
         Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 

@@ -28,15 +28,16 @@ impl Drop for Stalled {
 }
 
 impl<T> Delivery<T> {
-    /// Counts this many leases of its partition as stalled. That partition then delivers nothing
-    /// while the application holds `held_max` of its leases.
+    /// Counts `leases` leases of this delivery's partition as stalled. That partition then delivers
+    /// nothing while the application holds `held_max` of its leases.
     pub(crate) fn stall(&self, leases: usize, held_max: usize) -> Stalled {
         let shared = self.lease.shared();
         shared.begin_stall(leases, held_max);
         Stalled(shared.clone(), leases)
     }
 
-    /// Occupies its lane, until [`Lane::vacate`]; `None` if nothing has to wait for it.
+    /// Blocks later messages in this delivery's lane until [`Lane::vacate`]; `None` if it has no
+    /// lane.
     pub(crate) fn occupy(&self) -> Option<Lane> {
         let shared = self.lease.shared();
         shared
@@ -44,7 +45,7 @@ impl<T> Delivery<T> {
             .map(|key| Lane(shared.clone(), key))
     }
 
-    /// Whether later messages have to wait for it.
+    /// Whether later messages have to wait for this delivery.
     pub(crate) fn has_lane(&self) -> bool {
         self.lease.shared().has_lane(&self.meta.key)
     }

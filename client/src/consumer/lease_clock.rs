@@ -29,8 +29,8 @@ impl LeaseDeadline {
     /// time is unknown, so `late` is accurate only if the response is fast.
     pub(super) fn extended(asked: Instant, length: Duration) -> Self {
         Self {
-            early: asked + early(length),
-            late: asked + late(length),
+            early: asked + min_local_duration(length),
+            late: asked + max_local_duration(length),
         }
     }
 
@@ -46,7 +46,7 @@ pub(super) struct LeaseClock {
     asked: Instant,
     /// When the response was read.
     received_at: Instant,
-    /// The server time between the two, in Unix milliseconds.
+    /// The server time at some point between `asked` and `received_at`, in Unix milliseconds.
     now_ms: u64,
 }
 
@@ -63,8 +63,8 @@ impl LeaseClock {
     fn due(&self, deadline_ms: u64) -> LeaseDeadline {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
         LeaseDeadline {
-            early: self.asked + early(ahead),
-            late: self.received_at + late(ahead),
+            early: self.asked + min_local_duration(ahead),
+            late: self.received_at + max_local_duration(ahead),
         }
     }
 
@@ -75,8 +75,8 @@ impl LeaseClock {
         let estimated = self.due(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
         LeaseDeadline {
-            early: estimated.early.min(read + early(left)),
-            late: estimated.late.min(read + late(left)),
+            early: estimated.early.min(read + min_local_duration(left)),
+            late: estimated.late.min(read + max_local_duration(left)),
         }
     }
 
@@ -101,13 +101,13 @@ impl LeaseClock {
     }
 }
 
-/// Server time runs at most 10% fast.
-fn early(time: Duration) -> Duration {
+/// The shortest local duration for `time` on the server's clock, which runs at most 10% fast.
+fn min_local_duration(time: Duration) -> Duration {
     time - time / 11
 }
 
-/// Server time runs at most 10% slow.
-fn late(time: Duration) -> Duration {
+/// The longest local duration for `time` on the server's clock, which runs at most 10% slow.
+fn max_local_duration(time: Duration) -> Duration {
     time + time / 9
 }
 

@@ -156,7 +156,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it count neither for the queue's lifetime nor for exclusivity.
+    /// Makes the consumer passive: it neither keeps the queue alive nor conflicts with an exclusive
+    /// consumer.
     pub fn passive(mut self) -> Self {
         self.role = v1::ConsumerRole::Passive;
         self
@@ -331,7 +332,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
     }
 
     fn decode(&self, taken: Taken) -> Result<Delivery<T>, ReceiveError> {
-        let raw = Self::raw(taken)?;
+        let raw = Self::raw_delivery(taken)?;
         if !self.codec.accepts(&raw.content_type) {
             let problem = format!(
                 "its content type is {:?}, not {:?}",
@@ -350,7 +351,7 @@ impl<T, C: Codec<T>> Consumer<T, C> {
 impl<T, C> Consumer<T, C> {
     /// Builds the delivery without decoding its body.
     #[expect(deprecated, reason = "it sets every field")]
-    fn raw((delivery, common): Taken) -> Result<Delivery<Bytes>, ReceiveError> {
+    fn raw_delivery((delivery, common): Taken) -> Result<Delivery<Bytes>, ReceiveError> {
         let v1::Delivery {
             position,
             token,
@@ -402,7 +403,7 @@ impl<T, C> Consumer<T, C> {
     /// in the buffer for longer than a lease, call this several times per lease duration. A
     /// [`Worker`](crate::Worker) does so automatically.
     pub fn extend_untaken(&self) {
-        for common in self.group.all() {
+        for common in self.group.session_handles() {
             let SessionHandle {
                 shared,
                 commands,
@@ -410,7 +411,7 @@ impl<T, C> Consumer<T, C> {
                 lease,
                 ..
             } = &*common;
-            for (position, token) in shared.renew(*lease) {
+            for (position, token) in shared.leases_to_renew(*lease) {
                 let item = Item::new(
                     position,
                     token,
@@ -426,9 +427,9 @@ impl<T, C> Consumer<T, C> {
 
     /// Releases all prefetched messages.
     pub(crate) fn release_untaken(&mut self) {
-        for common in self.group.all() {
+        for common in self.group.session_handles() {
             while let Some(taken) = common.pop() {
-                match Self::raw(taken) {
+                match Self::raw_delivery(taken) {
                     Ok(delivery) => delivery.settle_later(Outcome::release()),
                     Err(ReceiveError::Undecodable(broken)) => {
                         broken.take().settle_later(Outcome::release())
@@ -465,7 +466,7 @@ impl<T, C> Consumer<T, C> {
     /// for pending settles.
     pub fn failures(&self) -> Vec<FailedSettle> {
         self.group
-            .all()
+            .session_handles()
             .iter()
             .flat_map(|common| common.shared.take_failures())
             .collect()

@@ -80,7 +80,7 @@ impl Item {
         self.reply.is_none() && self.outcome == v1::Outcome::Ack
     }
 
-    fn follows(&self, range: &v1::SettleRange) -> bool {
+    fn continues_range(&self, range: &v1::SettleRange) -> bool {
         let count = u64::from(range.count);
         self.position == range.first_position + count
             && self.token == range.first_token + count
@@ -179,7 +179,7 @@ impl Settles {
         let mut merged = 0;
         for item in &items {
             let full = ranges.len() == SETTLE_RANGES_MAX;
-            match ranges.last_mut().filter(|range| item.follows(range)) {
+            match ranges.last_mut().filter(|range| item.continues_range(range)) {
                 Some(range) => range.count += 1,
                 None if full => break,
                 None => ranges.push(item.range()),
@@ -206,15 +206,15 @@ impl Settles {
     }
 
     /// Processes a response. Returns false if it matches no request.
-    pub(super) fn answer(&mut self, settled: v1::Settled, shared: &SessionBuffer) -> bool {
+    pub(super) fn on_settled(&mut self, settled: v1::Settled, shared: &SessionBuffer) -> bool {
         if let Some((_, at)) = self.asked.take_if(|(id, _)| *id == settled.id) {
-            shared.synced(at, settled.now_ms);
+            shared.record_server_time(at, settled.now_ms);
             return true;
         }
         let Some(Sent { at, items }) = self.sent.remove(&settled.id) else {
             return false;
         };
-        shared.synced(at, settled.now_ms);
+        shared.record_server_time(at, settled.now_ms);
         let over = items
             .iter()
             .filter(|item| item.outcome != v1::Outcome::Extend);
@@ -370,13 +370,13 @@ fn rejection_error(item: &Item, wire: Option<v1::Refusal>, shared: &SessionBuffe
 fn finish(item: Item, result: Result<(), Error>, shared: &SessionBuffer) {
     match &result {
         _ if item.outcome == v1::Outcome::Extend => {}
-        Err(Error::StaleLease { .. }) if item.quiet => shared.refused(item.token),
-        _ => shared.answered(item.token),
+        Err(Error::StaleLease { .. }) if item.quiet => shared.on_release_rejected(item.token),
+        _ => shared.on_settle_answered(item.token),
     }
     match (item.reply, result) {
         (Some(reply), result) => drop(reply.send(result)),
         (None, Err(error)) if item.outcome != v1::Outcome::Extend && !item.quiet => {
-            shared.failed(item.position, item.token, error);
+            shared.record_failure(item.position, item.token, error);
         }
         (None, _) => {}
     }

@@ -15,7 +15,7 @@ fn item(position: u64, token: u64, outcome: v1::Outcome) -> (Item, Answer) {
     )
 }
 
-fn pushed(items: &[(u64, u64, v1::Outcome)]) -> (Settles, Vec<Answer>) {
+fn settles_with(items: &[(u64, u64, v1::Outcome)]) -> (Settles, Vec<Answer>) {
     let mut settles = Settles::default();
     let mut answers = Vec::new();
     for &(position, token, outcome) in items {
@@ -35,7 +35,7 @@ fn ranges(settle: &v1::Settle) -> Vec<(u64, u32, u64)> {
 }
 
 /// In these tests, a message's first token is its position plus ten.
-fn stale(position: u64) -> v1::SettleRefused {
+fn stale_rejection(position: u64) -> v1::SettleRefused {
     let refusal = v1::Refusal {
         reason: "STALE_LEASE".into(),
         ..Default::default()
@@ -52,7 +52,7 @@ use v1::Outcome::{Ack, Retry};
 
 #[test]
 fn acks_of_consecutive_deliveries_are_sent_as_one_range() {
-    let (mut settles, _answers) = pushed(&[
+    let (mut settles, _answers) = settles_with(&[
         (3, 13, Ack),
         (1, 11, Ack),
         (2, 12, Ack),
@@ -97,7 +97,7 @@ fn acks_are_deferred_only_if_no_caller_awaits_them() {
 
 #[test]
 fn interleaved_acks_and_retries_are_sent_in_call_order() {
-    let (mut settles, _answers) = pushed(&[(2, 12, Ack), (1, 11, Retry), (3, 13, Ack)]);
+    let (mut settles, _answers) = settles_with(&[(2, 12, Ack), (1, 11, Retry), (3, 13, Ack)]);
     assert_eq!(
         ranges(&settles.next().unwrap()),
         [(2, 1, 12), (1, 1, 11), (3, 1, 13)]
@@ -108,12 +108,12 @@ fn interleaved_acks_and_retries_are_sent_in_call_order() {
 fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
     let shared = SessionBuffer::default();
     // The second message was leased again before its first lease was settled.
-    let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
+    let (mut settles, mut answers) = settles_with(&[(1, 11, Ack), (2, 12, Ack), (2, 22, Ack)]);
     let id = settles.next().unwrap().id;
-    assert!(settles.answer(
+    assert!(settles.on_settled(
         v1::Settled {
             id,
-            refused: vec![stale(2)],
+            refused: vec![stale_rejection(2)],
             ..Default::default()
         },
         &shared
@@ -124,7 +124,7 @@ fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
         Err(Error::StaleLease { position: 2 })
     ));
     assert!(answers[2].try_recv().unwrap().is_ok());
-    assert!(!settles.answer(
+    assert!(!settles.on_settled(
         v1::Settled {
             id,
             refused: Vec::new(),
@@ -137,7 +137,7 @@ fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
 #[test]
 fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redelivered() {
     let shared = SessionBuffer::default();
-    shared.synced(Instant::now(), 0);
+    shared.record_server_time(Instant::now(), 0);
     let delivery = |(position, token)| v1::Delivery {
         position,
         token,
@@ -154,7 +154,7 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
     push(&[(1, 11), (2, 12)]);
     shared.pop();
     shared.pop();
-    let (mut settles, mut answers) = pushed(&[(1, 11, Ack), (2, 12, Ack)]);
+    let (mut settles, mut answers) = settles_with(&[(1, 11, Ack), (2, 12, Ack)]);
     let first = settles.next().unwrap();
     settles.rewind();
     shared.attached(
@@ -167,10 +167,10 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
     push(&[(2, 12)]);
     let again = settles.next().unwrap();
     assert_eq!(ranges(&again), ranges(&first));
-    settles.answer(
+    settles.on_settled(
         v1::Settled {
             id: again.id,
-            refused: vec![stale(1), stale(2)],
+            refused: vec![stale_rejection(1), stale_rejection(2)],
             ..Default::default()
         },
         &shared,
@@ -188,7 +188,7 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
 #[test]
 fn pending_settlements_time_out() {
     let shared = SessionBuffer::default();
-    let (mut settles, mut answers) = pushed(&[(1, 11, Ack)]);
+    let (mut settles, mut answers) = settles_with(&[(1, 11, Ack)]);
     settles.next();
     let (waiting, mut unsent) = item(2, 12, Ack);
     settles.push(waiting);
@@ -209,10 +209,10 @@ fn releasing_a_dropped_delivery_is_best_effort() {
     settles.push(Item::give_back(1, 11, Duration::from_secs(9)));
     let settle = settles.next().unwrap();
     assert_eq!(settle.ranges[0].outcome(), v1::Outcome::Release);
-    settles.answer(
+    settles.on_settled(
         v1::Settled {
             id: settle.id,
-            refused: vec![stale(1)],
+            refused: vec![stale_rejection(1)],
             ..Default::default()
         },
         &shared,
@@ -228,12 +228,12 @@ fn releasing_a_dropped_delivery_is_best_effort() {
 #[tokio::test(start_paused = true)]
 async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_it() {
     let shared = SessionBuffer::default();
-    let (mut settles, _answers) = pushed(&[(1, 11, Ack)]);
+    let (mut settles, _answers) = settles_with(&[(1, 11, Ack)]);
     settles.request_time();
     let id = settles.next().unwrap().id;
     assert!(!settles.wants_time() && settles.next().is_none());
     tokio::time::advance(Duration::from_secs(3)).await;
-    assert!(settles.answer(
+    assert!(settles.on_settled(
         v1::Settled {
             id,
             now_ms: 7,
@@ -242,7 +242,7 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
         &shared
     ));
     assert_eq!(
-        shared.unsynced_for(),
+        shared.time_since_sync(),
         Duration::from_secs(3),
         "since it was sent"
     );
@@ -256,7 +256,7 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
     settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
     settles.request_time();
     assert!(!settles.wants_time(), "it is asked for");
-    assert!(settles.answer(
+    assert!(settles.on_settled(
         v1::Settled {
             id: asked.id,
             now_ms: 9,
@@ -264,5 +264,5 @@ async fn consumer_requests_the_server_time_only_if_no_other_request_will_return_
         },
         &shared
     ));
-    assert_eq!(shared.unsynced_for(), Duration::ZERO);
+    assert_eq!(shared.time_since_sync(), Duration::ZERO);
 }

@@ -31,7 +31,7 @@ const REVOCATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// The queue and the subscription that deliveries come from.
 #[derive(Debug, Default)]
 pub(crate) struct Place {
-    /// Without a partition. Empty means `default`.
+    /// The namespace, without a partition suffix. Empty means `default`.
     pub(crate) namespace: String,
     pub(crate) queue: String,
     pub(crate) subscription: String,
@@ -94,13 +94,13 @@ impl SessionBuffer {
         std::mem::take(&mut state.dropped)
     }
 
-    /// Whether it was ever attached.
+    /// Whether the session was ever attached.
     pub(super) fn was_attached(&self) -> bool {
         self.state.lock().lease_clock.is_some()
     }
 
     /// The error that ended the session, unless it was already reported.
-    pub(super) fn fatal(&self) -> Option<Error> {
+    pub(super) fn fatal_error(&self) -> Option<Error> {
         let state = self.state.lock();
         state.error.clone().filter(|_| state.ended)
     }
@@ -120,7 +120,7 @@ impl SessionBuffer {
     /// Returns the positions and tokens of prefetched messages whose lease is half expired and
     /// needs extending. Their deadlines stay unchanged until [`SessionBuffer::extended`] confirms
     /// the extension.
-    pub(super) fn renew(&self, lease: Duration) -> Vec<(u64, u64)> {
+    pub(super) fn leases_to_renew(&self, lease: Duration) -> Vec<(u64, u64)> {
         let now = Instant::now();
         let mut state = self.state.lock();
         if state.auto_ack {
@@ -140,11 +140,11 @@ impl SessionBuffer {
         .collect()
     }
 
-    /// The server has extended these leases.
+    /// Records the new deadlines of leases that the server has extended.
     pub(super) fn extended(&self, leases: &BTreeMap<u64, LeaseDeadline>) {
         let mut state = self.state.lock();
         for (token, due) in leases {
-            state.renewed(*token, *due);
+            state.update_deadline(*token, *due);
         }
         for waiting in &mut state.ready {
             if let Some(due) = leases.get(&waiting.delivery.token) {
@@ -274,7 +274,7 @@ impl SessionBuffer {
             state.resent.received(delivery.token);
             if state.held.contains_key(&delivery.token) {
                 state.again.insert(delivery.token);
-                state.renewed(delivery.token, due);
+                state.update_deadline(delivery.token, due);
             } else {
                 let keyed = state.order == v1::Order::Key;
                 let key = keyed.then(|| {
@@ -298,7 +298,7 @@ impl SessionBuffer {
     }
 
     /// Records the server time from the response to a request sent at `asked`.
-    pub(super) fn synced(&self, asked: Instant, now_ms: u64) {
+    pub(super) fn record_server_time(&self, asked: Instant, now_ms: u64) {
         let mut state = self.state.lock();
         let new = LeaseClock::new(asked, now_ms);
         state.lease_clock = Some(
@@ -318,7 +318,7 @@ impl SessionBuffer {
     }
 
     /// Age of the current server time sample.
-    pub(super) fn unsynced_for(&self) -> Duration {
+    pub(super) fn time_since_sync(&self) -> Duration {
         self.state
             .lock()
             .lease_clock
@@ -336,10 +336,10 @@ impl SessionBuffer {
     /// revocation also covers all later leases: the server reports them one run at a time, and none
     /// may be delivered in between.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) {
-        let tokens = tokens(revoked);
+        let tokens = revoked_tokens(revoked);
         let mut state = self.state.lock();
         let total = state.order == v1::Order::Total;
-        state.lose(tokens.clone());
+        state.mark_lost(tokens.clone());
         state
             .ready
             .retain(|Prefetched { delivery, .. }| match total {
@@ -355,11 +355,11 @@ impl SessionBuffer {
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
-                all.iter().any(|one| tokens(one).contains(&delivery.token))
+                all.iter().any(|one| revoked_tokens(one).contains(&delivery.token))
             };
             let mut state = self.state.lock();
             state.ready.retain(|waiting| !gone(&waiting.delivery));
-            all.iter().for_each(|one| state.lose(tokens(one)));
+            all.iter().for_each(|one| state.mark_lost(revoked_tokens(one)));
         }
     }
 
@@ -385,9 +385,9 @@ impl SessionBuffer {
 
     /// Unblocks the messages behind a settled one: either the server has reported the leases
     /// revoked with it, or the settle failed.
-    pub(super) fn answered(&self, token: u64) {
+    pub(super) fn on_settle_answered(&self, token: u64) {
         let mut state = self.state.lock();
-        state.resolved(token);
+        state.mark_resolved(token);
         let was_returned = state.returned.remove(&token).is_some();
         drop(state);
         if was_returned {
@@ -397,7 +397,7 @@ impl SessionBuffer {
 
     /// Records that a dropped message had expired on the server too. The leases behind it were
     /// revoked with it, and their deliveries may still arrive before the revocation.
-    pub(super) fn refused(&self, token: u64) {
+    pub(super) fn on_release_rejected(&self, token: u64) {
         let mut state = self.state.lock();
         match state.returned.get_mut(&token) {
             Some(returned) if !returned.is_revoked => {
@@ -405,7 +405,7 @@ impl SessionBuffer {
             }
             _ => {
                 drop(state);
-                self.answered(token);
+                self.on_settle_answered(token);
             }
         }
     }
@@ -418,7 +418,7 @@ impl SessionBuffer {
         state.lease_clock = Some(LeaseClock::new(asked, attached.now_ms));
         if !attached.resumed {
             state.resent = Resent::default();
-            state.lose(0..u64::MAX);
+            state.mark_lost(0..u64::MAX);
         }
         let State { held, returned, .. } = &mut *state;
         // Messages still being returned keep blocking those behind them, unless the session is new.
@@ -444,7 +444,7 @@ impl SessionBuffer {
         state.connected = false;
     }
 
-    /// A transaction has settled the lease.
+    /// Records that a transaction has settled the lease.
     pub(super) fn committed(&self, token: u64) {
         let mut state = self.state.lock();
         state.resent.commit(token);
@@ -498,7 +498,7 @@ impl SessionBuffer {
         self.signal.load_changed();
     }
 
-    pub(super) fn failed(&self, position: u64, token: u64, error: Error) {
+    pub(super) fn record_failure(&self, position: u64, token: u64, error: Error) {
         let mut state = self.state.lock();
         if state.failures.len() < FAILURES_MAX {
             state.failures.push(FailedSettle {
@@ -535,7 +535,7 @@ impl SessionBuffer {
     /// Ends the session: deliveries stop and all leases are lost.
     pub(super) fn end(&self, error: Option<Error>) {
         let mut state = self.state.lock();
-        state.lose(0..u64::MAX);
+        state.mark_lost(0..u64::MAX);
         state.ready.clear();
         state.ended = true;
         state.connected = false;
@@ -545,7 +545,7 @@ impl SessionBuffer {
     }
 }
 
-fn tokens(revoked: &v1::Revoked) -> std::ops::Range<u64> {
+fn revoked_tokens(revoked: &v1::Revoked) -> std::ops::Range<u64> {
     revoked.first_token..revoked.first_token.saturating_add(u64::from(revoked.count))
 }
 

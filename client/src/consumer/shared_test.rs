@@ -14,7 +14,7 @@ fn delivery(position: u64, token: u64) -> v1::Delivery {
 /// A session attached just now, at cluster time 0.
 fn shared() -> SessionBuffer {
     let shared = SessionBuffer::default();
-    shared.synced(Instant::now(), 0);
+    shared.record_server_time(Instant::now(), 0);
     shared
 }
 
@@ -80,7 +80,7 @@ fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     assert_eq!(pop(&shared), Some(10));
     assert!(pop(&shared).is_none());
 }
-fn total() -> SessionBuffer {
+fn total_order_buffer() -> SessionBuffer {
     let shared = shared();
     attach(&shared, &attached(false));
     push(
@@ -103,21 +103,21 @@ fn attached(resumed: bool) -> v1::Attached {
     }
 }
 
-fn popped(shared: &SessionBuffer) -> Vec<u64> {
+fn pop_all(shared: &SessionBuffer) -> Vec<u64> {
     std::iter::from_fn(|| pop(shared)).collect()
 }
 
 #[test]
 fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
-    let shared = total();
+    let shared = total_order_buffer();
     shared.revoke(&v1::Revoked {
         first_position: 2,
         count: 1,
         first_token: 11,
     });
-    assert_eq!(popped(&shared), [10]);
+    assert_eq!(pop_all(&shared), [10]);
     push(&shared, vec![delivery(2, 14), delivery(3, 15)]);
-    assert_eq!(popped(&shared), [14, 15]);
+    assert_eq!(pop_all(&shared), [14, 15]);
 }
 
 #[test]
@@ -134,19 +134,19 @@ fn revoked_lease_on_a_totally_ordered_queue_keeps_earlier_buffered_messages() {
         count: 1,
         first_token: 11,
     });
-    assert_eq!(popped(&shared), [12]);
+    assert_eq!(pop_all(&shared), [12]);
 }
 
 #[test]
 fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed() {
-    let shared = total();
+    let shared = total_order_buffer();
     pop(&shared);
     pop(&shared);
     shared.give_back(2, 11, &Bytes::new());
-    assert!(popped(&shared).is_empty(), "3 and 4 are buffered");
+    assert!(pop_all(&shared).is_empty(), "3 and 4 are buffered");
     shared.forget(11);
     push(&shared, vec![delivery(5, 14)]); // was already in flight
-    assert!(popped(&shared).is_empty());
+    assert!(pop_all(&shared).is_empty());
     push(&shared, vec![delivery(2, 15), delivery(3, 16)]);
     let gone = |first_position, count, first_token| v1::Revoked {
         first_position,
@@ -154,8 +154,8 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
         first_token,
     };
     shared.revoke_with(&[gone(3, 2, 12), gone(5, 1, 14)]);
-    shared.answered(11);
-    assert_eq!(popped(&shared), [15, 16]);
+    shared.on_settle_answered(11);
+    assert_eq!(pop_all(&shared), [15, 16]);
 }
 
 #[test]
@@ -182,9 +182,9 @@ fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
     );
     pop(&shared);
     shared.give_back(1, 10, &Bytes::from("a"));
-    assert_eq!(popped(&shared), [12], "the one of key b");
-    shared.answered(10);
-    assert_eq!(popped(&shared), [11]);
+    assert_eq!(pop_all(&shared), [12], "the one of key b");
+    shared.on_settle_answered(10);
+    assert_eq!(pop_all(&shared), [11]);
 }
 
 #[test]
@@ -200,24 +200,24 @@ fn buffered_auto_acked_messages_survive_a_reconnect() {
     assert!(!shared.has_capacity(2) && shared.has_capacity(3));
     shared.lost();
     attach(&shared, &attached);
-    assert_eq!(popped(&shared), [10, 11]);
+    assert_eq!(pop_all(&shared), [10, 11]);
     assert!(shared.has_capacity(2));
 }
 
 #[test]
 fn confirmed_release_unblocks_later_messages() {
-    let shared = total();
+    let shared = total_order_buffer();
     pop(&shared);
     shared.give_back(1, 10, &Bytes::new());
-    assert!(popped(&shared).is_empty());
-    shared.answered(10);
-    assert_eq!(popped(&shared), [11, 12, 13]);
+    assert!(pop_all(&shared).is_empty());
+    shared.on_settle_answered(10);
+    assert_eq!(pop_all(&shared), [11, 12, 13]);
 }
 
 #[test]
 fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
     for (resumed, settling, handed_out) in [(true, true, 0), (true, false, 2), (false, true, 2)] {
-        let shared = total();
+        let shared = total_order_buffer();
         pop(&shared);
         shared.give_back(1, 10, &Bytes::new());
         if !settling {
@@ -226,7 +226,7 @@ fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
         attach(&shared, &attached(resumed));
         push(&shared, vec![delivery(2, 11), delivery(3, 12)]);
         assert_eq!(
-            popped(&shared).len(),
+            pop_all(&shared).len(),
             handed_out,
             "resumed {resumed}, settling {settling}"
         );
@@ -242,7 +242,7 @@ fn key(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
 }
 
-fn of_key(position: u64, key: &str) -> v1::Delivery {
+fn keyed_delivery(position: u64, key: &str) -> v1::Delivery {
     let meta = crate::Message::new(()).key(key.to_owned()).meta;
     let message = crate::message::Encoder::new("").encode(meta, Bytes::new());
     v1::Delivery {
@@ -281,7 +281,7 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
     push(&shared, vec![delivery(1, 10)]);
     assert_eq!(pop(&shared), None);
     // A later clock sample shows that the following deliveries are fresh.
-    shared.synced(Instant::now() - SECOND, 27_000);
+    shared.record_server_time(Instant::now() - SECOND, 27_000);
     shared.push(v1::Deliveries {
         deliveries: vec![delivery(2, 11)],
         now_ms: 27_000,
@@ -296,7 +296,7 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
 
 #[tokio::test(start_paused = true)]
 async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
-    let shared = total();
+    let shared = total_order_buffer();
     push(
         &shared,
         vec![v1::Delivery {
@@ -332,8 +332,8 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
             ..delivery(1, 16)
         }],
     );
-    shared.answered(10);
-    assert_eq!(popped(&shared), [16]);
+    shared.on_settle_answered(10);
+    assert_eq!(pop_all(&shared), [16]);
 }
 
 /// The response to the release overtakes an earlier delivery and its revocation.
@@ -351,14 +351,14 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
         first_token,
     };
     for news_first in [false, true] {
-        let shared = total();
+        let shared = total_order_buffer();
         tokio::time::advance(KNOWN).await;
         assert_eq!(shared.pop(), (None, vec![(1, 10)]));
         if news_first {
             shared.revoke(&gone(1, 4, 10));
-            shared.refused(10);
+            shared.on_release_rejected(10);
         } else {
-            shared.refused(10);
+            shared.on_release_rejected(10);
             push(&shared, late());
             assert_eq!(pop(&shared), None, "its lease went with that of 1");
             shared.revoke(&gone(1, 4, 10));
@@ -371,12 +371,12 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
                 ..delivery(1, 16)
             }],
         );
-        assert_eq!(popped(&shared), [16], "news first: {news_first}");
+        assert_eq!(pop_all(&shared), [16], "news first: {news_first}");
     }
-    let shared = total();
+    let shared = total_order_buffer();
     tokio::time::advance(KNOWN).await;
     shared.pop();
-    shared.refused(10);
+    shared.on_release_rejected(10);
     push(&shared, late());
     assert!(
         shared.state.lock().is_overdue(),
@@ -403,14 +403,14 @@ async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_tha
     push(
         &shared,
         vec![
-            of_key(1, "a"),
-            longer(of_key(2, "a")),
-            longer(of_key(3, "b")),
-            longer(of_key(4, "")),
+            keyed_delivery(1, "a"),
+            longer(keyed_delivery(2, "a")),
+            longer(keyed_delivery(3, "b")),
+            longer(keyed_delivery(4, "")),
         ],
     );
     tokio::time::advance(KNOWN).await;
-    assert_eq!(popped(&shared), [12, 13]);
+    assert_eq!(pop_all(&shared), [12, 13]);
     assert_eq!(shared.lost_count(), 2);
 }
 
@@ -435,7 +435,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
             },
             &[21],
         ),
-        (|shared| shared.answered(10), &[21]), // it was settled in time after all
+        (|shared| shared.on_settle_answered(10), &[21]), // it was settled in time after all
         (
             |shared| {
                 let due = LeaseDeadline::extended(Instant::now(), 9 * SECOND);
@@ -457,10 +457,10 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         );
         resolve(&shared);
         push(&shared, vec![longer(delivery(2, 21))]);
-        assert_eq!(popped(&shared), handed_out);
+        assert_eq!(pop_all(&shared), handed_out);
         // If no revocation arrives, a transaction must have settled the lease.
         tokio::time::advance(SECOND * 10).await;
-        assert_eq!(popped(&shared).len(), 1 - handed_out.len());
+        assert_eq!(pop_all(&shared).len(), 1 - handed_out.len());
     }
 }
 
@@ -470,10 +470,10 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert_eq!(pop(&shared), Some(10));
-    assert_eq!(shared.renew(lease), []);
+    assert_eq!(shared.leases_to_renew(lease), []);
     tokio::time::advance(lease / 2).await;
-    assert_eq!(shared.renew(lease), [(2, 11)]);
-    assert_eq!(shared.renew(lease), [], "it is asked for");
+    assert_eq!(shared.leases_to_renew(lease), [(2, 11)]);
+    assert_eq!(shared.leases_to_renew(lease), [], "it is asked for");
     let due = LeaseDeadline::extended(Instant::now(), lease);
     tokio::time::advance(SECOND).await;
     shared.extended(&BTreeMap::from([(10, due), (11, due)]));
@@ -493,14 +493,14 @@ async fn unconfirmed_extension_does_not_delay_lease_expiry() {
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10)]);
     tokio::time::advance(lease / 2).await;
-    assert_eq!(shared.renew(lease), [(1, 10)]);
+    assert_eq!(shared.leases_to_renew(lease), [(1, 10)]);
     tokio::time::advance(lease / 2).await;
     assert_eq!(pop(&shared), None);
 }
 
 #[tokio::test(start_paused = true)]
 async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
-    let shared = total();
+    let shared = total_order_buffer();
     assert_eq!(pop(&shared), Some(10));
     tokio::time::advance(KNOWN).await;
     assert_eq!(
@@ -510,7 +510,7 @@ async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
     attach(&shared, &attached(true));
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert_eq!(
-        (popped(&shared), shared.left(10) > 20 * SECOND),
+        (pop_all(&shared), shared.left(10) > 20 * SECOND),
         (vec![11], true)
     );
 }
@@ -532,5 +532,5 @@ async fn auto_acked_messages_have_no_lease_expiry() {
 
 #[test]
 fn key_is_decoded_from_a_delivery() {
-    assert_eq!(Key::decode(of_key(1, "a").message).unwrap().key, key("a"));
+    assert_eq!(Key::decode(keyed_delivery(1, "a").message).unwrap().key, key("a"));
 }

@@ -26,7 +26,7 @@ impl Signal {
         }
     }
 
-    pub(super) fn raise(&self, partitions: u32) {
+    pub(super) fn report_partition_count(&self, partitions: u32) {
         self.raised.store(partitions, Ordering::Relaxed);
         self.notify.notify_one();
     }

@@ -28,11 +28,12 @@ pub(crate) use turns::{Load, Turns};
 
 /// How often a queue's partition count is refreshed, to find added partitions.
 const RECOUNT: Duration = Duration::from_secs(5);
-/// The same for an unpartitioned queue. There are many, and few ever get partitions.
+/// The refresh interval for an unpartitioned queue. Longer, because such queues are common and few
+/// ever get partitions.
 const RECOUNT_UNPARTITIONED: Duration = Duration::from_secs(30);
 /// Timeout of a refresh. If it fails, the known count is kept.
 pub(crate) const RECOUNT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a call waits for a partition to get a definition that partition 0 has.
+/// How long a call waits for a queue or subscription definition to propagate from partition 0.
 const DEFINITION_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of cached partition counts.
 const COUNTS_MAX: usize = 1024;

@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 /// How long a surplus is tolerated, and how long a partition's turn initially waits for a message.
 const GRACE: Duration = Duration::from_millis(100);
-/// Maximum doublings of that wait. It doubles each time a partition's message has to be released.
+/// Maximum doublings of a turn's wait for a message. It doubles each time a partition's message has
+/// to be released.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// The leases of one partition's session.
@@ -27,7 +28,8 @@ pub(crate) struct Load {
 #[derive(Debug)]
 pub(crate) struct Turns {
     credit: u32,
-    /// The last credit above 0. It still limits what is handed out after deliveries were stopped.
+    /// The last non-zero credit. It still limits how many messages the application may hold after
+    /// the credit is set to 0.
     limit: u32,
     /// Minimum credit per partition.
     floor: u32,
@@ -83,7 +85,7 @@ impl Turns {
     }
 
     /// The credit that a partition has when it is not waiting for its turn.
-    pub(crate) fn share(&self, partition: usize) -> u32 {
+    pub(crate) fn base_credit(&self, partition: usize) -> u32 {
         let partitions = self.releases.len() as u32;
         let even =
             self.credit / partitions + u32::from((partition as u32) < self.credit % partitions);
@@ -97,7 +99,7 @@ impl Turns {
     /// The current target credit of each partition.
     pub(crate) fn credits(&self) -> Vec<u32> {
         let mut all: Vec<u32> = (0..self.releases.len())
-            .map(|partition| self.share(partition))
+            .map(|partition| self.base_credit(partition))
             .collect();
         self.waiting
             .iter()
@@ -106,7 +108,7 @@ impl Turns {
     }
 
     /// The application took a message. Returns whether that ends the partition's turn.
-    pub(crate) fn taken(&mut self, partition: usize) -> bool {
+    pub(crate) fn on_message_taken(&mut self, partition: usize) -> bool {
         self.releases[partition] = 0;
         self.misses = 0;
         self.invited.retain(|(invited, _)| *invited != partition);
@@ -118,7 +120,7 @@ impl Turns {
     }
 
     /// Whether [`Turns::step`] may have something to do even if no load changes.
-    pub(crate) fn is_timed(&self) -> bool {
+    pub(crate) fn needs_timer(&self) -> bool {
         !self.waiting.is_empty() || self.surplus_since.is_some()
     }
 
@@ -128,7 +130,7 @@ impl Turns {
         let used: usize = loads.iter().map(|load| load.held + load.buffered).sum();
         if used <= self.limit() {
             self.surplus_since = None;
-            self.invite(loads, (self.limit() - used) / self.floor as usize, now);
+            self.start_turns(loads, (self.limit() - used) / self.floor as usize, now);
             return Vec::new();
         }
         if now < *self.surplus_since.get_or_insert(now) + GRACE {
@@ -155,7 +157,7 @@ impl Turns {
         released
     }
 
-    fn invite(&mut self, loads: &[Load], capacity: usize, now: Instant) {
+    fn start_turns(&mut self, loads: &[Load], capacity: usize, now: Instant) {
         let may_deliver = |load: Load| load.is_connected && load.held + load.buffered == 0;
         self.invited
             .retain(|(partition, _)| may_deliver(loads[*partition]));
@@ -211,17 +213,17 @@ mod tests {
         let now = start + GRACE;
         assert_eq!(turns.step(&full, 1, now), [1, 2]);
         assert_eq!(turns.credits(), [1, 0, 0]);
-        assert!(turns.taken(0));
+        assert!(turns.on_message_taken(0));
         for (partition, credits) in [(1, [0, 1, 0]), (2, [0, 0, 1]), (0, [1, 0, 0])] {
             turns.step(&idle, 0, now);
             assert_eq!(turns.credits(), credits);
-            assert!(turns.taken(partition));
+            assert!(turns.on_message_taken(partition));
         }
         // Empty partitions keep their credit.
         for seconds in 0..3 {
             turns.step(&idle, 0, now + Duration::from_secs(seconds));
         }
         assert_eq!(turns.credits(), [1, 1, 1]);
-        assert!(!turns.is_timed());
+        assert!(!turns.needs_timer());
     }
 }

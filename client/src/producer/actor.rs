@@ -43,11 +43,11 @@ pub(super) enum Command {
 
 /// Why the actor stopped using a stream.
 enum End {
-    /// Open another one, after a pause or at once.
+    /// Open another stream, after a pause or at once.
     Reopen {
         pause: bool,
     },
-    /// The same, after asking partition 0 whether the queue exists.
+    /// Open another stream, after asking partition 0 whether the queue exists.
     NoQueue,
     Fatal(Error),
     Closed,
@@ -191,7 +191,7 @@ impl Actor {
                     if self.ledger.unanswered() == 0 {
                         silence.reset(); // silence is timed from the first request
                     }
-                    self.absorb();
+                    self.queue_commands();
                 }
                 permit = stream.requests.reserve(), if sends => {
                     let Ok(permit) = permit else {
@@ -289,7 +289,7 @@ impl Actor {
                 let freed = self
                     .ledger
                     .confirm(&receipt)
-                    .ok_or_else(|| mismatch("a receipt"))?;
+                    .ok_or_else(|| reconnect_on_mismatch("a receipt"))?;
                 self.backoff.reset();
                 self.last_rejection = None;
                 self.transit = None;
@@ -298,7 +298,7 @@ impl Actor {
                 Ok(false)
             }
             Some(Response::Refused(refused)) => self.on_refusal(refused),
-            Some(Response::Opened(_)) | None => Err(mismatch("a response")),
+            Some(Response::Opened(_)) | None => Err(reconnect_on_mismatch("a response")),
         }
     }
 
@@ -317,7 +317,7 @@ impl Actor {
                 }
                 Some(
                     Reason::ProducerFenced | Reason::UnknownProducer | Reason::ReceiptForgotten,
-                ) => Err(Self::session_lost(error)),
+                ) => Err(Self::on_session_lost(error)),
                 // The batch was stored on an earlier stream and only its receipt is rejected, so
                 // its sequence numbers are used up.
                 _ if self.ledger.is_stored(first_seq) => {
@@ -336,13 +336,13 @@ impl Actor {
                 Some(Reason::Invalid) if count > 1 => {
                     self.ledger
                         .split_rejected(first_seq, count)
-                        .ok_or_else(|| mismatch("a rejection"))?;
+                        .ok_or_else(|| reconnect_on_mismatch("a rejection"))?;
                     Ok(true)
                 }
                 _ => {
                     let freed = self.ledger.refuse(first_seq, count, &error);
                     self.shared
-                        .free(freed.ok_or_else(|| mismatch("a rejection"))?);
+                        .free(freed.ok_or_else(|| reconnect_on_mismatch("a rejection"))?);
                     match self.ends_with_refusal {
                         true => Err(End::Fatal(Error::Behind {
                             cause: Box::new(error),
@@ -372,7 +372,7 @@ impl Actor {
                 End::Reopen { pause: true }
             }
             Err(status) => match classify(status) {
-                Verdict::Final(error) => Self::session_lost(error),
+                Verdict::Final(error) => Self::on_session_lost(error),
                 Verdict::Redirect { leader, answer } => {
                     let pause = leader.is_none();
                     router.lost(&stream.leader, leader, answer);
@@ -418,7 +418,7 @@ impl Actor {
             Verdict::Final(error) if close::is_session_ended(&error) => {
                 return self.complete_close();
             }
-            Verdict::Final(error) => return Self::session_lost(error),
+            Verdict::Final(error) => return Self::on_session_lost(error),
             Verdict::Redirect {
                 leader: now_at,
                 answer,
@@ -438,7 +438,7 @@ impl Actor {
 
     /// A late attempt of our own may have fenced this stream. Resuming the session shows whether it
     /// did.
-    fn session_lost(error: Error) -> End {
+    fn on_session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },
             _ => End::Fatal(error),
@@ -464,7 +464,7 @@ impl Actor {
                         if count == 0 {
                             return Err(Error::Closed("producer"));
                         }
-                        absorb(&mut self.taken, &mut self.ledger, &mut self.closing);
+                        queue_commands(&mut self.taken, &mut self.ledger, &mut self.closing);
                     }
                 }
             };
@@ -482,8 +482,8 @@ impl Actor {
         }
     }
 
-    fn absorb(&mut self) {
-        absorb(&mut self.taken, &mut self.ledger, &mut self.closing);
+    fn queue_commands(&mut self) {
+        queue_commands(&mut self.taken, &mut self.ledger, &mut self.closing);
     }
 
     /// Closes the inbox and fails all outstanding requests, in order.
@@ -492,7 +492,7 @@ impl Actor {
         self.shared.messages.close();
         self.shared.bytes.close();
         close_and_take(&mut self.inbox, &mut self.taken).await;
-        self.absorb();
+        self.queue_commands();
         if let Some(transit) = self
             .transit
             .take()
@@ -507,7 +507,7 @@ impl Actor {
     }
 }
 
-fn absorb(taken: &mut Vec<Command>, ledger: &mut Ledger, closing: &mut Option<Closing>) {
+fn queue_commands(taken: &mut Vec<Command>, ledger: &mut Ledger, closing: &mut Option<Closing>) {
     for command in taken.drain(..) {
         match command {
             Command::Send(item) => ledger.push(item),
@@ -536,7 +536,7 @@ fn overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
         .any(|deadline| now >= deadline)
 }
 
-fn mismatch(what: &str) -> End {
+fn reconnect_on_mismatch(what: &str) -> End {
     tracing::warn!("{what} does not match the batches in flight; reconnecting");
     End::Reopen { pause: true }
 }

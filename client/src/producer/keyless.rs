@@ -112,7 +112,7 @@ impl Table {
 
     /// Chooses the partition for a keyless message. Each batch moves on to the next of the
     /// best-suited partitions.
-    pub(super) fn rotate(&mut self, limits: BatchLimits, now: Instant) -> u32 {
+    pub(super) fn next_keyless_partition(&mut self, limits: BatchLimits, now: Instant) -> u32 {
         let BatchLimits {
             messages,
             linger,

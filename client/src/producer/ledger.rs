@@ -79,7 +79,7 @@ pub(super) struct Ledger {
     waiting: VecDeque<Item>,
     /// How many of `batches`, from the front, were sent on this stream.
     sent: usize,
-    /// How many of those have no answer.
+    /// How many of the batches sent on this stream have no response yet.
     unanswered: usize,
     /// Highest sequence number with a receipt.
     confirmed: u64,
@@ -272,8 +272,8 @@ impl Ledger {
         (self.confirmed + 1..=self.stored).contains(&first_seq)
     }
 
-    /// Plants [`Bug::ClientResendsUnderNewSeq`]: renumbers every batch after `stored`, even if it
-    /// is stored.
+    /// Injects the simulator's [`Bug::ClientResendsUnderNewSeq`]: renumbers every batch after
+    /// `stored`, even if it is stored.
     pub(super) fn renumber_after(&mut self, stored: u64) {
         let mut next = stored + 1;
         for batch in &mut self.batches {
@@ -290,7 +290,7 @@ impl Ledger {
             .iter()
             .map(|run| u64::from(run.count))
             .sum();
-        let batches = self.take(receipt.first_seq, count)?;
+        let batches = self.remove_batches(receipt.first_seq, count)?;
         let mut positions = receipt.positions.iter().flat_map(|run| {
             (0..u64::from(run.count))
                 .map(move |i| (run.first_position.saturating_add(i), run.duplicate))
@@ -321,7 +321,7 @@ impl Ledger {
     pub(super) fn refuse(&mut self, first_seq: u64, count: u64, error: &Error) -> Option<Freed> {
         let mut freed = Freed::default();
         for mut item in self
-            .take(first_seq, count)?
+            .remove_batches(first_seq, count)?
             .into_iter()
             .flat_map(|batch| batch.items)
         {
@@ -343,7 +343,7 @@ impl Ledger {
             .batches
             .partition_point(|batch| batch.first_seq < first_seq);
         let items = self
-            .take(first_seq, count)?
+            .remove_batches(first_seq, count)?
             .into_iter()
             .flat_map(|batch| batch.items);
         let single = |(first_seq, item)| Batch {
@@ -373,7 +373,7 @@ impl Ledger {
     }
 
     /// Removes the whole batches that `count` messages from `first_seq` make up.
-    fn take(&mut self, first_seq: u64, count: u64) -> Option<Vec<Batch>> {
+    fn remove_batches(&mut self, first_seq: u64, count: u64) -> Option<Vec<Batch>> {
         if self
             .batches
             .front()

@@ -31,7 +31,7 @@ fn item(body: &str) -> (Item, Answer) {
     )
 }
 
-fn filled(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
+fn ledger_with(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
     let mut ledger = Ledger::new(10, limits(batch_messages, 1 << 20));
     let mut answers = Vec::new();
     for body in bodies {
@@ -42,7 +42,7 @@ fn filled(batch_messages: usize, bodies: &[&str]) -> (Ledger, Vec<Answer>) {
     (ledger, answers)
 }
 
-fn sent(ledger: &mut Ledger) -> Vec<(u64, Vec<String>)> {
+fn drain_batches(ledger: &mut Ledger) -> Vec<(u64, Vec<String>)> {
     let text = |message: &Bytes| String::from_utf8(message.to_vec()).unwrap();
     std::iter::from_fn(|| ledger.next("q"))
         .map(|batch| (batch.first_seq, batch.messages.iter().map(text).collect()))
@@ -62,7 +62,7 @@ fn receipt(first_seq: u64, first_position: u64, count: u32) -> v1::Receipt {
     }
 }
 
-fn invalid() -> Error {
+fn invalid_error() -> Error {
     Error::Refused(Refusal {
         reason: Reason::Invalid,
         message: String::new(),
@@ -75,9 +75,9 @@ fn invalid() -> Error {
 
 #[test]
 fn batches_are_split_at_the_message_count_and_byte_limits() {
-    let (mut ledger, _answers) = filled(2, &["a", "b", "c"]);
+    let (mut ledger, _answers) = ledger_with(2, &["a", "b", "c"]);
     assert_eq!(
-        sent(&mut ledger),
+        drain_batches(&mut ledger),
         [(11, vec!["a".into(), "b".into()]), (13, vec!["c".into()])]
     );
 
@@ -86,7 +86,7 @@ fn batches_are_split_at_the_message_count_and_byte_limits() {
     for body in ["a", large.as_str(), "b"] {
         ledger.push(item(body).0);
     }
-    let sizes: Vec<usize> = sent(&mut ledger)
+    let sizes: Vec<usize> = drain_batches(&mut ledger)
         .iter()
         .map(|(_, bodies)| bodies.len())
         .collect();
@@ -95,8 +95,8 @@ fn batches_are_split_at_the_message_count_and_byte_limits() {
 
 #[test]
 fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
-    let (mut ledger, mut answers) = filled(3, &["a", "b", "c", "d"]);
-    sent(&mut ledger);
+    let (mut ledger, mut answers) = ledger_with(3, &["a", "b", "c", "d"]);
+    drain_batches(&mut ledger);
     let freed = ledger.confirm(&v1::Receipt {
         partitions: 0,
         first_seq: 11,
@@ -138,27 +138,27 @@ fn publish_confirmation_gives_each_message_in_the_batch_its_position() {
 
 #[test]
 fn reconnect_resends_batches_with_the_same_sequence_numbers() {
-    let (mut ledger, _answers) = filled(2, &["a", "b", "c", "d", "e"]);
-    let first = sent(&mut ledger);
+    let (mut ledger, _answers) = ledger_with(2, &["a", "b", "c", "d", "e"]);
+    let first = drain_batches(&mut ledger);
     ledger.confirm(&receipt(11, 1, 2));
     ledger.push(item("f").0);
     ledger.rewind(14);
-    let again = sent(&mut ledger);
+    let again = drain_batches(&mut ledger);
     assert_eq!(again[..2], first[1..]);
     assert_eq!(again[2], (16, vec!["f".into()]));
 }
 
 #[test]
 fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
-    let (mut ledger, mut answers) = filled(1, &["a", "bad", "c", "d"]);
-    sent(&mut ledger);
-    ledger.refuse(12, 1, &invalid());
+    let (mut ledger, mut answers) = ledger_with(1, &["a", "bad", "c", "d"]);
+    drain_batches(&mut ledger);
+    ledger.refuse(12, 1, &invalid_error());
     ledger.mark_gap(13);
     ledger.mark_gap(14);
     assert_eq!(ledger.unanswered(), 1); // "a" keeps its number until its receipt
     ledger.rewind(11);
     assert_eq!(
-        sent(&mut ledger),
+        drain_batches(&mut ledger),
         [
             (11, vec!["a".into()]),
             (12, vec!["c".into()]),
@@ -175,7 +175,7 @@ fn batches_after_a_rejected_batch_get_new_sequence_numbers() {
 
 #[test]
 fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() {
-    let (mut ledger, mut answers) = filled(1, &["a", "b"]);
+    let (mut ledger, mut answers) = ledger_with(1, &["a", "b"]);
     ledger.next("q");
     ledger.fail(&Error::Closed("producer"));
     assert!(matches!(
@@ -191,8 +191,8 @@ fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() 
 
 #[test]
 fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_messages() {
-    let (mut ledger, mut answers) = filled(1, &["a", "b", "c"]);
-    sent(&mut ledger);
+    let (mut ledger, mut answers) = ledger_with(1, &["a", "b", "c"]);
+    drain_batches(&mut ledger);
     ledger.rewind(11);
     assert!(ledger.is_stored(11) && !ledger.is_stored(12));
     ledger.fail(&Error::Closed("producer"));

@@ -43,7 +43,7 @@ impl Recount {
 impl Sessions {
     /// Refreshes the partition count in the background, if that is due or a relay on `session`
     /// suggests that it has grown.
-    pub(super) fn follow_raises(
+    pub(super) fn refresh_count_if_due(
         self: &Arc<Self>,
         table: &mut Table,
         session: &Session,
@@ -61,7 +61,7 @@ impl Sessions {
         table.recount.is_running = true;
         let sessions = self.clone();
         self.runtime.spawn(async move {
-            let has_given_up = sessions.follow(is_raised).await.is_none();
+            let has_given_up = sessions.adopt_partition_count(is_raised).await.is_none();
             let mut table = sessions.table.lock();
             let at = recount_at(table.partitions);
             let earliest = if has_given_up {
@@ -79,7 +79,7 @@ impl Sessions {
 
     /// Switches to the current partition count. Returns `None` if a partition did not respond in
     /// time.
-    async fn follow(&self, is_raised: bool) -> Option<()> {
+    async fn adopt_partition_count(&self, is_raised: bool) -> Option<()> {
         let known = self.table.lock().partitions;
         if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {
             return Some(());

@@ -59,11 +59,12 @@ pub(super) struct Confirmed {
 /// Where a message is sent.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Route {
-    /// The partition that it belongs to, if that is known.
+    /// The partition that the message belongs to, if that is known.
     pub(super) partition: Option<u32>,
     /// The partition count used to compute it; `None` if the message names its partition.
     pub(super) count: Option<u32>,
-    /// The partition of its session, if the queue is known to have partitions.
+    /// The partition of the session that sends the message, if the queue is known to have
+    /// partitions.
     pub(super) entry: Option<u32>,
 }
 

@@ -58,7 +58,7 @@ pub(super) struct Sessions {
 pub(super) struct Table {
     /// The partition count that the producer currently uses.
     pub(super) partitions: u32,
-    /// By partition; empty if everything goes through the first session.
+    /// The session of each partition; empty if everything goes through the first session.
     pub(super) direct: Vec<Option<Arc<Session>>>,
     pub(super) run: Run,
     pub(super) recount: Recount,
@@ -108,7 +108,7 @@ impl Sessions {
     pub(super) fn choose(self: &Arc<Self>, meta: &Meta, now: Instant) -> Choice {
         let mut table = self.table.lock();
         let choice = self.choose_in(&mut table, meta, now);
-        self.follow_raises(&mut table, &choice.session, now);
+        self.refresh_count_if_due(&mut table, &choice.session, now);
         choice
     }
 
@@ -133,7 +133,7 @@ impl Sessions {
             });
         }
         let is_keyless = partition.is_none();
-        let partition = partition.unwrap_or_else(|| table.rotate(self.settings.limits, now));
+        let partition = partition.unwrap_or_else(|| table.next_keyless_partition(self.settings.limits, now));
         // The server validates a partition beyond the known count, since the queue may have gained
         // partitions.
         let entry = if partition < table.partitions {
@@ -180,7 +180,7 @@ impl Sessions {
             .clone()
     }
 
-    fn all(&self) -> Vec<Arc<Session>> {
+    fn all_sessions(&self) -> Vec<Arc<Session>> {
         let table = self.table.lock();
         let added = table
             .direct
@@ -191,13 +191,13 @@ impl Sessions {
     }
 
     pub(super) fn abort(&self) {
-        self.all()
+        self.all_sessions()
             .into_iter()
             .for_each(|session| session.task.abort());
     }
 
     pub(super) async fn flush(&self) -> Result<(), Error> {
-        let all = self.all();
+        let all = self.all_sessions();
         let mut flushes = Vec::new();
         for session in &all {
             flushes.push(session.flush(&self.settings));
@@ -208,7 +208,7 @@ impl Sessions {
     pub(super) async fn close(&self) -> Result<(), Error> {
         // Flush all sessions before closing any, since a message may still move between them.
         let flushed = self.flush().await;
-        let all = self.all();
+        let all = self.all_sessions();
         let mut closes = Vec::new();
         // The session of a partition that is down has nothing left to send, and expires.
         for session in all

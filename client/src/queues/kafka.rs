@@ -7,8 +7,8 @@ use crate::answers::{KafkaOffset, KafkaTransaction};
 use crate::error::Error;
 
 impl Queues {
-    /// Lists what Kafka consumer groups have committed, or one of them, sorted by group, topic and
-    /// partition. The flag says that the list was cut off at 20,000.
+    /// Lists the committed offsets of all Kafka consumer groups, or of one, sorted by group, topic
+    /// and partition. The flag says that the list was cut off at 20,000.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_NAMESPACE`; [`Error::NoLeader`].

@@ -288,7 +288,7 @@ impl Queues {
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, `UNKNOWN_MESSAGE` or `NOT_DELAYED` (the
     /// message is already due); [`Error::NoLeader`]; [`Error::Unknown`].
     pub async fn cancel(&self, queue: &str, message: impl Into<Which>) -> Result<(), Error> {
-        self.change_time(queue, message.into(), 0).await
+        self.cancel_or_reschedule(queue, message.into(), 0).await
     }
 
     /// Changes the delivery time (cluster clock) of a delayed message that is not due yet.
@@ -302,7 +302,7 @@ impl Queues {
         at: SystemTime,
     ) -> Result<(), Error> {
         let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-        self.change_time(
+        self.cancel_or_reschedule(
             queue,
             message.into(),
             u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1),
@@ -310,7 +310,7 @@ impl Queues {
         .await
     }
 
-    async fn change_time(
+    async fn cancel_or_reschedule(
         &self,
         queue: &str,
         message: Which,

@@ -112,7 +112,7 @@ impl Reader {
         while self.left > 0 {
             match self.running.get_mut().next().await? {
                 Event::Read(partition, log, result) => {
-                    self.read(partition, log);
+                    self.start_read(partition, log);
                     self.left -= u64::from(result.is_ok());
                     self.last = Some(partition);
                     return Some(*result);
@@ -151,7 +151,7 @@ impl Reader {
             self.start
         };
         first.bind_to_first();
-        self.read(0, Box::new(first));
+        self.start_read(0, Box::new(first));
         self.partitions = 1;
         self.add_partitions(partitions, start);
     }
@@ -176,7 +176,7 @@ impl Reader {
                 count,
                 self.follow,
             );
-            self.read(partition, Box::new(log));
+            self.start_read(partition, Box::new(log));
         }
         self.partitions = self.partitions.max(partitions);
         if self.follow {
@@ -190,15 +190,15 @@ impl Reader {
         }
     }
 
-    fn read(&mut self, partition: u32, mut log: Box<Log>) {
-        // Partition 0 reports it if the queue is really gone.
+    fn start_read(&mut self, partition: u32, mut log: Box<Log>) {
+        // If the queue is really gone, partition 0 reports the error.
         let follow = self.follow;
         let is_added = partition > 0;
         self.running.get_mut().push(Box::pin(async move {
             loop {
                 match log.next().await {
                     Some(Err(error)) if is_added && follow && lacks_definition(&error) => {}
-                    // It does not have the queue yet, and so no messages.
+                    // The partition does not have the queue yet, so it has no messages.
                     Some(Err(error))
                         if is_added && !log.has_begun() && lacks_definition(&error) =>
                     {

@@ -152,7 +152,7 @@ impl ShardRouter {
             }
         };
         let mut polls = FuturesUnordered::new();
-        for other in self.others(suspect) {
+        for other in self.other_sources(suspect) {
             polls.push(poll(other));
         }
         let Some((source, leader)) = polls.next().await else {
@@ -163,7 +163,7 @@ impl ShardRouter {
         leader
     }
 
-    fn others(&self, suspect: Suspect<'_>) -> Vec<Source> {
+    fn other_sources(&self, suspect: Suspect<'_>) -> Vec<Source> {
         let known = self.known.lock();
         let nodes = known.addresses.iter().filter(|other| !suspect.is(other));
         let mut sources = Vec::from_iter(nodes.cloned().map(Source::Node));
@@ -181,7 +181,7 @@ impl ShardRouter {
     }
 
     async fn ask_others(&self, suspect: Suspect<'_>) -> PeerReport {
-        let others = self.others(suspect);
+        let others = self.other_sources(suspect);
         // If there is no other node to ask, assume the same leader: only a new connection can
         // reveal a change.
         let mut leads_on = others.is_empty();

@@ -36,7 +36,7 @@ impl ShardRouter {
             && let Some(answer) = self.members_at(&leader).await
             && leader_of(&answer).is_some()
         {
-            return self.learn(&answer);
+            return self.adopt_members(&answer);
         }
         // Other nodes may be out of date, so their responses only add members.
         let addresses = self.known.lock().addresses.clone();
@@ -54,7 +54,7 @@ impl ShardRouter {
     }
 
     /// Adopts the member list of the node that serves the calls.
-    pub(super) fn learn(&self, answer: &v1::MembersResponse) {
+    pub(super) fn adopt_members(&self, answer: &v1::MembersResponse) {
         let leader = leader_of(answer);
         let named = leader.as_ref().map(Address::to_string);
         if let Some(former) = self

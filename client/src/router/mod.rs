@@ -52,7 +52,7 @@ pub(crate) struct ShardRouter {
 struct KnownNodes {
     /// Endpoints given by the user first, then members as they become known.
     addresses: Vec<Address>,
-    /// How many of them the user gave.
+    /// How many of `addresses` are endpoints that the user configured.
     given: usize,
     channels: BTreeMap<Address, TimedChannel>,
     spares: BTreeMap<sources::Spare, TimedChannel>,
@@ -60,9 +60,10 @@ struct KnownNodes {
     leader: Option<Address>,
     /// Index of the next address to try when no leader is known.
     next: usize,
-    /// The leader that was asked for the members.
+    /// The leader from which the member list was last requested.
     members_from: Option<Address>,
-    /// That leader's advertised address. Behind a load balancer, the client uses a different one.
+    /// The advertised address of `members_from`. Behind a load balancer, the client uses a
+    /// different one.
     advertised: Option<Address>,
     checked: Option<liveness::Check>,
 }
@@ -205,7 +206,7 @@ impl ShardRouter {
             }
         };
         let attempt = |channel, link| attempt(channel, link).inspect_err(note);
-        let result = self.attempts(deadline, attempt_timeout, attempt).await;
+        let result = self.call_with_retries(deadline, attempt_timeout, attempt).await;
         let transit = transit.into_inner();
         // An in-transit error proves the commit, so it takes precedence over the errors of later
         // retries.
@@ -215,7 +216,7 @@ impl ShardRouter {
         })
     }
 
-    async fn attempts<T, F, Fut>(
+    async fn call_with_retries<T, F, Fut>(
         &self,
         deadline: Instant,
         mut attempt_timeout: Duration,
@@ -232,7 +233,7 @@ impl ShardRouter {
         let lane = self.lane;
         loop {
             let maybe_applied = search.maybe_applied;
-            let (address, (channel, channel_made)) = self.pick().map_err(|error| Failed {
+            let (address, (channel, channel_made)) = self.pick_node().map_err(|error| Failed {
                 error,
                 maybe_applied,
             })?;
@@ -454,7 +455,7 @@ impl ShardRouter {
         }
     }
 
-    fn pick(&self) -> Result<(Address, TimedChannel), Error> {
+    fn pick_node(&self) -> Result<(Address, TimedChannel), Error> {
         let address = {
             let mut known = self.known.lock();
             match known
@@ -553,7 +554,7 @@ impl ShardRouter {
         if let Some(Some(answer)) =
             OptionFuture::from(channel.map(|channel| Box::pin(members(channel)))).await
         {
-            self.learn(&answer);
+            self.adopt_members(&answer);
         }
         let behind = Address::parse(&self.headers.redirects.unreachable()?).ok()?;
         if behind != *answered && self.headers.redirects.take_probe() {

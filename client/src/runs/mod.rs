@@ -21,7 +21,7 @@ use crate::partitioned::{each, retry_until_defined};
 pub use quorate_terms::workflows::RunState;
 pub use types::{EntryKind, RunDetails, RunInfo, RunPage, TimelineEntry};
 
-/// How long the partition of a run's id is asked alone, before the others are too.
+/// How long to wait for the partition that the run's id maps to, before also asking the others.
 const HEAD_START: Duration = Duration::from_millis(200);
 
 /// Names a run. A string converts to it.
@@ -40,7 +40,7 @@ pub struct RunId {
     pub id: String,
     /// The key with which it was started; empty if that is unknown or there was none.
     pub key: Bytes,
-    /// Where a search has found it.
+    /// The run's partition, if a search has found it.
     pub(crate) partition: Option<u32>,
 }
 
@@ -84,7 +84,7 @@ impl From<&String> for RunId {
     }
 }
 
-pub(crate) fn no_workflows() -> Error {
+pub(crate) fn unsupported_error() -> Error {
     Error::Protocol("this server has no workflows; upgrade it".into())
 }
 
@@ -108,7 +108,8 @@ pub(crate) async fn probe(
     }
 }
 
-/// Precedes the creation of a workflow, because an older server would create a plain queue instead.
+/// Fails if the server does not support workflows. Call it before creating one, because an older
+/// server would create a plain queue instead.
 pub(crate) async fn check_support(calls: &Caller, workflow: &str) -> Result<(), Error> {
     match probe(calls.unbound(), workflow, "", false).await {
         Err(error) if matches!(error, Error::Protocol(_)) || error.is_no_leader() => Err(error),
@@ -167,7 +168,7 @@ pub(crate) async fn locate(
 }
 
 /// The client of the partition that has a run. It searches only if that is not certain.
-pub(crate) async fn home(core: &Core, workflow: &str, run: &RunId) -> Result<Core, Error> {
+pub(crate) async fn run_partition_core(core: &Core, workflow: &str, run: &RunId) -> Result<Core, Error> {
     let partitions = core.counts().get(&core.calls, workflow).await?;
     let partition = match run.certain_partition(partitions) {
         Some(_) if partitions == 0 && !run.id.is_empty() => None,

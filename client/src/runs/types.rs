@@ -28,7 +28,7 @@ pub struct RunInfo {
     pub ended_at_ms: Option<u64>,
     /// What it waits for, in the state `Waiting`.
     pub waiting_for: Option<String>,
-    /// When it continues at the latest, in the state `Waiting`.
+    /// The latest time at which the run wakes up, in the state `Waiting`.
     pub wakes_at_ms: Option<u64>,
     /// Why it failed, is parked or is retried.
     pub error: Option<String>,
@@ -73,9 +73,9 @@ pub struct TimelineEntry {
     pub name: Option<String>,
     /// An input, a result or a signal's value, as JSON.
     pub value: Option<Bytes>,
-    /// The start of a step's argument.
+    /// The first bytes of a step's argument, for display.
     pub argument: Option<String>,
-    /// A failure.
+    /// The error message, if the entry records a failure.
     pub error: Option<String>,
     /// The stack trace of that failure.
     pub stack: Option<String>,
@@ -91,8 +91,8 @@ pub struct TimelineEntry {
     pub is_unread: bool,
 }
 
-/// A page of a workflow's runs: unfinished ones from the oldest, and then failed, cancelled and
-/// completed ones from the latest.
+/// A page of a workflow's runs: unfinished ones, oldest first, and then failed, cancelled and
+/// completed ones, newest first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RunPage {
@@ -104,7 +104,7 @@ pub struct RunPage {
     pub counts: Vec<(RunState, u64)>,
 }
 
-fn given<T: Default + PartialEq>(value: T) -> Option<T> {
+fn non_default<T: Default + PartialEq>(value: T) -> Option<T> {
     (value != T::default()).then_some(value)
 }
 
@@ -117,11 +117,11 @@ impl RunInfo {
             key: run.key,
             partition,
             started_at_ms: run.started_ms,
-            ended_at_ms: given(run.ended_ms),
-            waiting_for: given(run.waiting_for),
-            wakes_at_ms: given(run.wakes_ms),
-            error: given(run.error),
-            worker: given(run.worker),
+            ended_at_ms: non_default(run.ended_ms),
+            waiting_for: non_default(run.waiting_for),
+            wakes_at_ms: non_default(run.wakes_ms),
+            error: non_default(run.error),
+            worker: non_default(run.worker),
             unread: run.unread,
             cancel_requested: run.cancel_requested,
         })
@@ -135,9 +135,9 @@ impl RunDetails {
     ) -> Result<Self, Error> {
         Ok(Self {
             run: RunInfo::from_wire(found.run.unwrap_or_default(), partition)?,
-            result: given(found.result),
-            stack: given(found.stack),
-            behind: given(found.behind),
+            result: non_default(found.result),
+            stack: non_default(found.stack),
+            behind: non_default(found.behind),
             workers: found.workers,
             timeline: found
                 .entries
@@ -173,15 +173,15 @@ impl TimelineEntry {
             number: entry.number,
             at_ms: entry.time_ms,
             kind,
-            name: given(entry.name),
-            value: given(entry.value),
-            argument: given(entry.argument),
-            error: given(error.into()),
-            stack: given(stack.into()),
-            attempt: given(entry.attempt),
+            name: non_default(entry.name),
+            value: non_default(entry.value),
+            argument: non_default(entry.argument),
+            error: non_default(error.into()),
+            stack: non_default(stack.into()),
+            attempt: non_default(entry.attempt),
             duration: entry.duration_ms.map(Duration::from_millis),
-            queue: given(entry.queue),
-            id: given(entry.id),
+            queue: non_default(entry.queue),
+            id: non_default(entry.id),
             is_unread: kind == EntryKind::Signal && entry.link == 0,
         }
     }

@@ -11,14 +11,15 @@ use crate::error::{Error, Reason, Refusal};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Wait {
-    /// A worker's commit, whose result nobody reads.
+    /// Does not wait. Used for a worker's commit, whose result nobody reads.
     Never,
-    /// A transaction with a lease that the application commits itself. A target that is down or
-    /// full must not block its loop.
+    /// Waits unless the target is down or full. Used when the application itself commits a
+    /// transaction with a lease, so that its loop is not blocked.
     UnlessBlocked,
-    /// Until the timeout, and then it succeeds: the caller must learn which messages were skipped.
+    /// Waits until the timeout, and then succeeds: the caller must learn which messages were
+    /// skipped.
     UntilTimeout,
-    /// Until the timeout, and then it fails with [`Error::is_committed`].
+    /// Waits until the timeout, and then fails with [`Error::is_committed`].
     Required,
 }
 

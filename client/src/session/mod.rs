@@ -153,7 +153,7 @@ impl Session {
         let arrived = tokio::select! {
             biased;
             result = Box::pin(self.call(calls, &transaction, deadline, ATTEMPT_RELAYED)) => result.map_err(Some),
-            () = self.blocks_others(number.seq) => Err(None),
+            () = self.wait_until_blocking(number.seq) => Err(None),
         };
         match arrived {
             Err(error) if wait == Wait::Required => Err(arrival::not_arrived(error)),
@@ -162,7 +162,7 @@ impl Session {
     }
 
     /// Resolves when this sequence number prevents new ones from being assigned.
-    async fn blocks_others(&self, seq: u64) {
+    async fn wait_until_blocking(&self, seq: u64) {
         loop {
             let crowded = self.crowded.notified();
             if self.numbers.lock().last + 1 - seq >= SPAN_MAX {
@@ -279,8 +279,8 @@ impl Session {
             };
             let status = match sent {
                 Ok(response) => return Ok(response),
-                // An older server has waited anyway. A worker needs only to know that it is
-                // committed.
+                // An older server waits for the relay even if asked not to. A worker only needs to
+                // know that the transaction is committed.
                 Err(status) if wait == Wait::Never && in_transit(&status).is_some() => {
                     return Ok(v1::TransactResponse {
                         in_transit: true,

@@ -27,7 +27,7 @@ use crate::status::{Verdict, classify, status_of};
 
 /// A larger transaction uses a unary call, so that a full request stays within the server's limits.
 const BYTES_MAX: usize = 32 * 1024;
-/// The same limit, for the number of parts and messages.
+/// A transaction with more parts and messages than this also uses a unary call.
 const PARTS_MAX: usize = 16;
 /// An idle stream is closed after this long, before the server would close it.
 const IDLE: Duration = Duration::from_secs(20);
@@ -196,7 +196,7 @@ async fn exchange(
                 let results = response.ok_or_else(|| lost("closed by the server"))?.results;
                 let answers = sent.pop_front_if(|answers| answers.len() == results.len());
                 for (answer, result) in answers.ok_or_else(|| lost("unexpected response"))?.into_iter().zip(results) {
-                    let _ = answer.send(outcome(result)); // its caller may be gone
+                    let _ = answer.send(to_unary_result(result)); // its caller may be gone
                 }
             }
             job = waiting.recv(), if is_open && sent.len() < COMMIT_REQUESTS_MAX => match job {
@@ -228,8 +228,8 @@ async fn send_batch(
     Some(answers)
 }
 
-/// What a unary call would have returned.
-fn outcome(result: v1::CommitResult) -> Result<v1::TransactResponse, Status> {
+/// Converts a result from the stream to what a unary call would have returned.
+fn to_unary_result(result: v1::CommitResult) -> Result<v1::TransactResponse, Status> {
     match result.result {
         Some(Outcome::Committed(response)) => Ok(response),
         Some(Outcome::Refused(refusal)) => Err(status_of(refusal)),

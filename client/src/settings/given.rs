@@ -32,7 +32,7 @@ pub(super) fn nonzero<T: Default + PartialEq>(number: T) -> Option<T> {
     (number != T::default()).then_some(number)
 }
 
-/// The same for a duration in milliseconds.
+/// Converts a duration in milliseconds from the wire, where zero means unset.
 pub(super) fn nonzero_duration(ms: u64) -> Option<Duration> {
     nonzero(ms).map(Duration::from_millis)
 }

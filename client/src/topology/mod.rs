@@ -110,9 +110,9 @@ impl Topology {
             mut consumers,
             applied_index,
         } = all.next().unwrap_or_default();
-        let mut info = QueueInfo::expected(queue, applied_index)?;
+        let mut info = QueueInfo::from_required_wire(queue, applied_index)?;
         for other in all {
-            let stat = QueueInfo::expected(other.queue, 0)?
+            let stat = QueueInfo::from_required_wire(other.queue, 0)?
                 .stat
                 .unwrap_or_default();
             info.stat = info.stat.map(|sum| sum.plus(stat));
@@ -239,7 +239,7 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_EXCHANGE`, `UNKNOWN_QUEUE` or `LIMIT_REACHED`.
     pub async fn bind(&self, binding: Binding) -> Result<(), Error> {
-        self.set(binding, false).await
+        self.bind_or_unbind(binding, false).await
     }
 
     /// Removes a binding, if it exists.
@@ -247,7 +247,7 @@ impl Topology {
     /// # Errors
     /// [`Error::Refused`] with reason `INVALID`.
     pub async fn unbind(&self, binding: Binding) -> Result<(), Error> {
-        self.set(binding, true).await
+        self.bind_or_unbind(binding, true).await
     }
 
     /// Lists the bindings from an exchange.
@@ -275,7 +275,7 @@ impl Topology {
         self.bindings(queue, true, false).await
     }
 
-    async fn set(&self, binding: Binding, remove: bool) -> Result<(), Error> {
+    async fn bind_or_unbind(&self, binding: Binding, remove: bool) -> Result<(), Error> {
         let request = v1::BindRequest {
             namespace: self.calls.namespace(),
             binding: Some(binding.into_wire()),

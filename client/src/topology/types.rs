@@ -45,7 +45,7 @@ pub struct QueueOptions {
 pub struct ReadyLimit {
     /// A `max_length` of 1 stands for 0, which the settings cannot express.
     pub zero_length: bool,
-    /// The same for `max_bytes`.
+    /// A `max_bytes` of 1 stands for 0, which the settings cannot express.
     pub zero_bytes: bool,
 }
 
@@ -124,7 +124,7 @@ impl std::str::FromStr for ExchangeKind {
 pub struct Exchange {
     /// Its name.
     pub name: String,
-    /// How it matches.
+    /// How the exchange matches messages to bindings.
     pub kind: ExchangeKind,
     /// Deletes it with its last binding.
     pub auto_delete: bool,

@@ -9,7 +9,7 @@ use tracing::Instrument as _;
 use crate::consumer::PendingAck;
 use crate::error::{Error, Reason, Unmet};
 use crate::producer::Receipt;
-use crate::runs::no_workflows;
+use crate::runs::unsupported_error;
 use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
 /// The detail that marks an unmet [`Transaction::require_length_below`].
@@ -31,10 +31,10 @@ impl Transaction {
         let done = loop {
             let result = match self.needs_version_7() {
                 false => self.send(&self.parts).await,
-                true => Box::pin(self.send_guarded()).await,
+                true => Box::pin(self.send_with_version_check()).await,
             };
             match result {
-                Err(error) if self.follow_raise(&error) => {}
+                Err(error) if self.rebind_after_repartition(&error) => {}
                 result => break result?,
             }
         };
@@ -42,8 +42,8 @@ impl Transaction {
         Ok(done)
     }
 
-    /// Whether it has parts that an older server would silently ignore. A record needs no check,
-    /// because such a server has no runs.
+    /// Whether it has parts that an older server would silently ignore. A workflow journal record
+    /// needs no check, because such a server has no runs.
     fn needs_version_7(&self) -> bool {
         let parts = &self.parts;
         !parts.joins.is_empty() || self.concerns_runs() && parts.record.is_none()
@@ -53,7 +53,7 @@ impl Transaction {
         !self.parts.addresses.is_empty() || !self.parts.failures.is_empty()
     }
 
-    async fn send_guarded(&mut self) -> Result<v1::TransactResponse, Error> {
+    async fn send_with_version_check(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut parts = self.parts.clone();
         // An older server rejects this requirement.
         parts.require.push(v1::Require {
@@ -62,7 +62,7 @@ impl Transaction {
         match self.send(&parts).await {
             Err(Error::Refused(refusal)) if refusal.reason == Reason::Invalid => {
                 match refusal.details.get("field") {
-                    Some("require") if self.concerns_runs() => Err(no_workflows()),
+                    Some("require") if self.concerns_runs() => Err(unsupported_error()),
                     Some("version") if self.concerns_runs() => Err(Error::Refused(refusal)),
                     Some("require" | "version") => self.commit_legacy_joins().await,
                     Some(STEP_FIELD) => Err(Error::Config(refusal.message)),

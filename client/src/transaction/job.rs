@@ -47,7 +47,7 @@ impl Transaction {
     pub(crate) async fn commit_for_jobs(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut jobs = std::mem::take(&mut self.jobs);
         // A handler that has acknowledged its message itself has not lost it.
-        jobs.retain(|job| !job.lease.is_committed() && !self.settles(job));
+        jobs.retain(|job| !job.lease.is_committed() && !self.acks_job(job));
         if jobs.is_empty() {
             self.try_commit().await
         } else {
@@ -115,7 +115,7 @@ impl Transaction {
         })
     }
 
-    fn settles(&self, job: &JobLease) -> bool {
+    fn acks_job(&self, job: &JobLease) -> bool {
         self.acks.iter().any(|ack| ack.is(&job.lease))
     }
 }

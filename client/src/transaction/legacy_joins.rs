@@ -46,7 +46,7 @@ enum Record {
         done: String,
     },
     Waiting(Continuation),
-    /// The event came first.
+    /// The event was signalled before anything waited for it.
     Early(String),
     /// The event came after the timeout.
     Late(String),
@@ -94,7 +94,7 @@ impl Transaction {
         self.check_timers_are_local().await?;
         self.move_to_record_partition().await?;
         loop {
-            let (parts, outcomes) = self.resolved(checks_timers).await?;
+            let (parts, outcomes) = self.build_request(checks_timers).await?;
             let error = match self.send(&parts).await {
                 Err(error) if Instant::now() < deadline => error,
                 done => return done.map(|done| v1::TransactResponse { outcomes, ..done }),
@@ -115,7 +115,8 @@ impl Transaction {
         }
     }
 
-    /// A signal cancels the waiter's timer, so that must be in the partition of the record.
+    /// Checks that each waiter's timeout message is in its record's partition, since a signal has
+    /// to cancel that message.
     async fn check_timers_are_local(&self) -> Result<(), Error> {
         let here = self.core.calls.bound();
         for join in self
@@ -163,7 +164,7 @@ impl Transaction {
             if home == here {
                 continue;
             }
-            if join.kind() == JoinKind::Wait || self.changes() + self.parts.require.len() > 1 {
+            if join.kind() == JoinKind::Wait || self.change_count() + self.parts.require.len() > 1 {
                 let why = format!(
                     "{:?} belongs to partition {home}, but the transaction runs in {here}",
                     join.key
@@ -194,7 +195,7 @@ impl Transaction {
 
     /// The request with the operations that follow from the current records, and the outcome of
     /// each step.
-    async fn resolved(
+    async fn build_request(
         &self,
         checks_timers: bool,
     ) -> Result<(v1::TransactRequest, Vec<i32>), Error> {
@@ -256,7 +257,7 @@ fn apply(
     let v1::Join { key, event, .. } = join;
     let then = Continuation::of(join);
     Ok(match (join.kind(), record) {
-        (JoinKind::Child, record) => child(join, record, ttl, parts)?,
+        (JoinKind::Child, record) => apply_fan_in_child(join, record, ttl, parts)?,
         (JoinKind::Wait, None) => {
             let timeout = Duration::from_millis(join.timeout_ms.max(1));
             then.publish(parts, |meta| meta.delay = Some(timeout));
@@ -292,7 +293,7 @@ fn apply(
     })
 }
 
-fn child(
+fn apply_fan_in_child(
     join: &v1::Join,
     record: Option<Record>,
     ttl: &mut Option<Duration>,

@@ -74,14 +74,14 @@ pub struct Transaction {
     pub(crate) forgotten: Option<Arc<AtomicBool>>,
     /// The leases that an explicit commit requires.
     pub(crate) jobs: Vec<JobLease>,
-    /// The signals whose runs are located before the commit.
+    /// Signals whose target run's partition must be looked up before the commit.
     unlocated: Vec<workflow::Unlocated>,
 }
 
 impl Drop for Transaction {
     fn drop(&mut self) {
         if let Some(forgotten) = &self.forgotten
-            && (self.changes() > 0 || self.build_error.is_some())
+            && (self.change_count() > 0 || self.build_error.is_some())
         {
             forgotten.store(true, Ordering::Relaxed);
         }
@@ -193,8 +193,8 @@ impl Transaction {
         self.forgotten = None;
     }
 
-    /// The number of its parts that change something.
-    fn changes(&self) -> usize {
+    /// The number of the transaction's parts that change something.
+    fn change_count(&self) -> usize {
         let v1::TransactRequest {
             settle,
             cancel,

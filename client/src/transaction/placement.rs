@@ -88,7 +88,7 @@ impl Transaction {
 
     /// Binds the transaction to partition 0 if its leases were taken before their queue got
     /// partitions. Returns whether it is to be sent again.
-    pub(super) fn follow_raise(&mut self, error: &Error) -> bool {
+    pub(super) fn rebind_after_repartition(&mut self, error: &Error) -> bool {
         let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else {
             return false;
         };

@@ -21,7 +21,7 @@ const LOCATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A signal whose message does not name its run's partition yet.
 pub(super) struct Unlocated {
-    /// The index of its address.
+    /// Index of the signal's entry in the request's `addresses`.
     address: usize,
     run: RunId,
 }
@@ -48,7 +48,7 @@ impl Transaction {
         all
     }
 
-    /// Makes it the record of a run that the delivery's lease holds.
+    /// Makes the transaction append `record` to the journal of the run that `delivery` has leased.
     pub(crate) fn with_record<T>(mut self, delivery: &Delivery<T>, record: v1::RunRecord) -> Self {
         self.leases.add(delivery);
         self.jobs.clear();
@@ -171,11 +171,11 @@ impl Transaction {
         match timeout(LOCATE_TIMEOUT, found).await {
             Ok(Ok(found)) => Ok(found.unwrap_or(0)),
             Ok(Err(error)) if !error.is_no_leader() && !error.is_out_of_time() => Err(error),
-            _ => certain.ok_or_else(|| held_up(workflow, &signal.run)),
+            _ => certain.ok_or_else(|| held_up_error(workflow, &signal.run)),
         }
     }
 
-    /// Whether it may run in the partition of its signal's run.
+    /// Whether the transaction is just one signal, and so may run in the target run's partition.
     fn has_only_one_signal(&self) -> bool {
         let parts = &self.parts;
         let others = parts.require.len()
@@ -191,8 +191,8 @@ impl Transaction {
     }
 }
 
-/// Makes a worker set its message aside, and continue with others.
-fn held_up(workflow: &str, run: &RunId) -> Error {
+/// The error that makes a worker postpone its message and continue with others.
+fn held_up_error(workflow: &str, run: &RunId) -> Error {
     Error::Refused(Refusal {
         reason: Reason::QueueFull,
         message: format!(

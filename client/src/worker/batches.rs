@@ -138,14 +138,14 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     {
         tokio::pin!(stop);
         loop {
-            self.report();
+            self.log_failed_settles();
             let mut batch = Vec::new();
             let gathered = tokio::select! {
                 biased;
                 _ = &mut stop => Ok(false),
                 gathered = async {
                     self.consumer.renewing_prefetched(self.reruns.pace.wait()).await;
-                    self.gather(&mut batch, size, linger).await
+                    self.fill_batch(&mut batch, size, linger).await
                 } => gathered.map(|()| true),
             };
             if !matches!(gathered, Ok(true)) {
@@ -172,7 +172,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 
     /// Waits for the first message of a batch. Those of a stalled partition stay in the buffer
     /// meanwhile.
-    async fn first(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
+    async fn next_batch_start(&mut self) -> Option<Result<Delivery<T>, ReceiveError>> {
         while !self.background.is_empty() {
             self.consumer.extend_untaken();
             let renewal = Instant::now() + (self.consumer.lease() / 4).max(RENEWAL_MIN);
@@ -184,7 +184,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Waits for the first message, then up to `linger` for more.
-    async fn gather(
+    async fn fill_batch(
         &mut self,
         batch: &mut Vec<Arc<Delivery<T>>>,
         size: usize,
@@ -195,7 +195,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         while batch.len() < size {
             let next = match until {
                 None => self
-                    .first()
+                    .next_batch_start()
                     .await
                     .inspect(|_| self.consumer.extend_untaken()),
                 Some(until) => {
@@ -270,7 +270,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         renewing_leases(std::slice::from_ref(delivery), self.reruns.pace.acquire()).await;
         let mut message = Some(WorkItem {
             delivery: delivery.clone(),
-            conflicts: self.reruns.resume(delivery),
+            conflicts: self.reruns.take_conflicts(delivery),
         });
         while let Some(again) = message {
             let stalls = Stalls::new(1);
@@ -285,7 +285,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         }
         // Wait for the settle, so that messages revoked with this one are known to be lost and are
         // not started.
-        self.report_all(self.consumer.settled().await.unwrap_or_default());
+        self.log_failures(self.consumer.settled().await.unwrap_or_default());
         Some(())
     }
 
@@ -322,7 +322,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Err(panic) => resume_unwind(panic),
             }
         };
-        let work = AssertUnwindSafe(timeout::within(self.rules.timeout, work)).catch_unwind();
+        let work = AssertUnwindSafe(timeout::run_with_timeout(self.rules.timeout, work)).catch_unwind();
         let kept = batch
             .iter()
             .map(|delivery| Box::pin(delivery.while_held(pending::<()>())));
@@ -340,7 +340,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             }
             Ok(Handled::Commit(transaction)) => {
                 let stalls = Stalls::new(1);
-                let work = commit_watched(
+                let work = commit_or_release(
                     *transaction,
                     batch.to_vec(),
                     stalls.clone(),
@@ -383,7 +383,7 @@ fn release<T>(reruns: &Reruns, batch: &[Arc<Delivery<T>>]) {
 }
 
 /// Like [`commit`], but releases the batch if the commit stalls and is then refused.
-async fn commit_watched<T>(
+async fn commit_or_release<T>(
     transaction: Transaction,
     batch: Vec<Arc<Delivery<T>>>,
     stalls: Stalls,

@@ -21,7 +21,7 @@ use crate::transaction::Transaction;
 
 /// Maximum consecutive conflicts before a message is postponed.
 const CONFLICTS_MAX: u32 = 20;
-/// How long it is postponed.
+/// How long a message is postponed after too many conflicts.
 const SNOOZE: Duration = Duration::from_secs(1);
 /// Bounds of the random backoff before a rerun. It doubles with each conflict, from the first value
 /// to the last.
@@ -246,7 +246,8 @@ pub(super) fn with_acks<T>(
     transaction
 }
 
-/// A handler that returns its transaction cannot read the outcomes.
+/// Warns if a fan-in or event step came too late, since a handler that returns its transaction
+/// cannot read the outcomes.
 pub(super) fn warn_if_late(done: &v1::TransactResponse) {
     if done
         .outcomes()

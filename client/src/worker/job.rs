@@ -36,7 +36,8 @@ pub struct Job<T> {
     forgotten: Arc<AtomicBool>,
     /// Dropped when the handler returns, or else with the last clone.
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
-    /// Only a run of a partitioned workflow has one, while its handler runs.
+    /// The handler's concurrency slot. Set only for a run of a partitioned workflow, while its
+    /// handler runs.
     slot: Weak<Slot>,
 }
 

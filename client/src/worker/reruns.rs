@@ -33,7 +33,7 @@ pub(super) struct Conflicts {
 /// A message's position, partition and attempt.
 type Attempt = (u64, Option<u32>, u32);
 
-fn attempt<T>(delivery: &Delivery<T>) -> Attempt {
+fn attempt_key<T>(delivery: &Delivery<T>) -> Attempt {
     (delivery.position, delivery.partition(), delivery.attempt)
 }
 
@@ -85,19 +85,19 @@ impl Reruns {
         if released.len() == RELEASED_MAX {
             released.pop_first();
         }
-        released.insert(attempt(delivery), conflicts);
+        released.insert(attempt_key(delivery), conflicts);
         delivery.settle_shared(Outcome::release());
     }
 
     pub(super) fn was_released<T>(&self, delivery: &Delivery<T>) -> bool {
-        self.released.lock().contains_key(&attempt(delivery))
+        self.released.lock().contains_key(&attempt_key(delivery))
     }
 
     /// Takes the conflict history of a message that has just arrived.
-    pub(super) fn resume<T>(&self, delivery: &Delivery<T>) -> Conflicts {
+    pub(super) fn take_conflicts<T>(&self, delivery: &Delivery<T>) -> Conflicts {
         self.released
             .lock()
-            .remove(&attempt(delivery))
+            .remove(&attempt_key(delivery))
             .unwrap_or_default()
     }
 }

@@ -180,7 +180,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                     }
                 }
                 _ = stalled.changed(), if !has_slot => {}
-                _ = failures.tick() => self.report(),
+                _ = failures.tick() => self.log_failed_settles(),
                 _ = renewal.tick() => self.consumer.extend_untaken(),
                 next = next_paced(&self.reruns.pace, &mut self.consumer), if has_slot => {
                     if let Some(delivery) = self.triage(next)? {
@@ -219,7 +219,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     {
         let lane = delivery.occupy();
         delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
-        let conflicts = self.reruns.resume(&delivery);
+        let conflicts = self.reruns.take_conflicts(&delivery);
         self.handle(
             WorkItem {
                 delivery: Arc::new(delivery),
@@ -306,7 +306,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             reruns: self.reruns.clone(),
             stalls: stalls.clone(),
         };
-        let work = timeout::within(rules.timeout, work);
+        let work = timeout::run_with_timeout(rules.timeout, work);
         (handling.run(work).instrument(span), ending)
     }
 
@@ -327,11 +327,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 
     /// Logs the failures of background settles, which nobody awaits.
-    pub(super) fn report(&self) {
-        self.report_all(self.consumer.failures());
+    pub(super) fn log_failed_settles(&self) {
+        self.log_failures(self.consumer.failures());
     }
 
-    pub(super) fn report_all(&self, failures: Vec<FailedSettle>) {
+    pub(super) fn log_failures(&self, failures: Vec<FailedSettle>) {
         for failed in failures {
             let position = failed.position;
             let error = failed.error;
@@ -359,7 +359,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         self.consumer.renewing_prefetched(handlers).await;
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // `detach` reports a closed consumer
-            self.report();
+            self.log_failed_settles();
         }
         ended.and(self.consumer.detach().await)
     }

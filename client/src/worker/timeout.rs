@@ -15,7 +15,7 @@ const WARN_AFTER: Duration = Duration::from_secs(60);
 const BLOCKED: Duration = Duration::from_millis(500);
 
 /// Runs a handler, and fails it if it exceeds `timeout`.
-pub(super) async fn within(
+pub(super) async fn run_with_timeout(
     timeout: Option<Duration>,
     work: impl Future<Output = Handled>,
 ) -> Handled {

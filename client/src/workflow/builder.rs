@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use super::engine::{Call, StepSpec};
 use super::error::RunError;
 use super::run::Run;
-use super::step::{Body, body};
+use super::step::{Body, make_step_body};
 use crate::codec::Codec;
 use crate::message::Message;
 use crate::queue::Queue;
@@ -35,7 +35,7 @@ pub enum Queued {}
 
 /// A step that this worker executes; see [`Run::step`].
 pub type LocalStep<A, O> = StepBuilder<Local, A, O>;
-/// A step that a queue or a child serves; see [`Run::call`].
+/// A step that a queue's consumer or a child workflow executes; see [`Run::call`].
 pub type QueueStep<A, O> = StepBuilder<Queued, A, O>;
 
 /// A step that can be issued.
@@ -113,7 +113,7 @@ impl<K, A, O> StepBuilder<K, A, O> {
     {
         self.undo = Some(Ok(Prepared::local(
             "undo",
-            body(function, self.argument.clone()),
+            make_step_body(function, self.argument.clone()),
             None,
         )));
         self
@@ -189,7 +189,8 @@ impl<A, O> StepBuilder<Queued, A, O> {
         self.with_call(|call| call.message.meta.priority = priority)
     }
 
-    /// Sets the subscription whose outcome counts. Default `default`.
+    /// Sets the subscription whose handling of the message decides the step's result. Default
+    /// `default`.
     pub fn subscription(self, name: impl Into<String>) -> Self {
         self.with_call(|call| call.subscription = name.into())
     }

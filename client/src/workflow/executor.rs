@@ -24,7 +24,7 @@ use crate::worker::panic_reason;
 /// A workflow's function, without its types.
 pub(super) type Code = Arc<dyn Fn(Run, Bytes) -> BoxFuture<'static, Ending> + Send + Sync>;
 
-pub(super) fn erase<I, O, F>(
+pub(super) fn erase_types<I, O, F>(
     function: impl FnOnce(Run, I) -> F + Clone + Send + Sync + 'static,
 ) -> Code
 where

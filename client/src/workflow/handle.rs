@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 use super::engine::uuid;
 use super::error::RunError;
-use super::executor::{Code, erase};
+use super::executor::{Code, erase_types};
 use super::run::Run;
 use crate::answers::CreatedQueue;
 use crate::codec::Json;
@@ -26,7 +26,7 @@ use crate::runs::{self, RunDetails, RunId, RunPage, RunState};
 use crate::settings::QueueSpec;
 use crate::transaction::Transaction;
 
-/// How many workflows a client remembers to exist.
+/// Maximum number of workflows whose existence a client caches.
 const KNOWN_MAX: usize = 1024;
 
 /// A handle to a workflow with the input `I` and the result `O`, both in JSON. Cheap to clone.
@@ -125,7 +125,7 @@ impl<I, O> Workflow<I, O> {
         O: Serialize,
         F: Future<Output = Result<O, RunError>> + Send + 'static,
     {
-        self.code = Some(erase(function));
+        self.code = Some(erase_types(function));
         self
     }
 
@@ -156,8 +156,8 @@ impl<I, O> Workflow<I, O> {
         Queue::new(self.core.clone(), self.name.clone(), Json)
     }
 
-    /// Creates the workflow with these settings. Idempotent. Workers and starts create a missing
-    /// workflow with the defaults.
+    /// Creates the workflow with these settings. Idempotent. If it does not exist, starting a
+    /// worker or a run creates it with the defaults.
     ///
     /// # Errors
     /// Same as [`Queues::create_from`].
@@ -169,7 +169,8 @@ impl<I, O> Workflow<I, O> {
             .await
     }
 
-    /// Prepares the creation of the workflow. An older server would create a plain queue instead.
+    /// Fails if the server does not support workflows. Call it before creating one, because an
+    /// older server would create a plain queue instead.
     #[doc(hidden)]
     pub async fn check_support(&self) -> Result<(), Error> {
         self.core.counts().forget(&self.name);
@@ -363,7 +364,8 @@ impl<I, O> Workflow<I, O> {
             .map(drop)
     }
 
-    /// Returns whether it changed anything.
+    /// Sends a control message, such as a cancel or resume, to a run. Returns whether it changed
+    /// anything.
     async fn send(
         &self,
         run: RunId,
@@ -371,7 +373,7 @@ impl<I, O> Workflow<I, O> {
         address: v1::RunAddress,
         value: Bytes,
     ) -> Result<bool, Error> {
-        let core = runs::home(&self.core, &self.name, &run).await?;
+        let core = runs::run_partition_core(&self.core, &self.name, &run).await?;
         let message = Message::new(value).partition(core.calls.bound().unwrap_or(0));
         let address = v1::RunAddress {
             kind: kind.into(),
@@ -422,7 +424,7 @@ impl<I, O> Workflow<I, O> {
         at_most: Duration,
         with_timeline: bool,
     ) -> Result<RunDetails, Error> {
-        let core = runs::home(&self.core, &self.name, &run).await?;
+        let core = runs::run_partition_core(&self.core, &self.name, &run).await?;
         let found = runs::show(&core.calls, &self.name, &run.id, at_most, with_timeline).await;
         found.inspect_err(|_| self.core.counts().forget(&self.name))
     }

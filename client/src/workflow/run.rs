@@ -21,7 +21,7 @@ use super::builder::{LocalStep, Prepared, QueueStep};
 use super::engine::{Action, Ending, Execution, OpId, Rejection, Resolution};
 use super::error::RunError;
 use super::handle::Workflow;
-use super::step::{Body, body};
+use super::step::{Body, make_step_body};
 use crate::codec::Codec;
 use crate::json;
 use crate::queue::Queue;
@@ -116,7 +116,7 @@ impl Run {
     {
         let argument = argument.borrow().clone();
         let encoded = json::encode(&argument).ok();
-        let step = Prepared::local(name, body(function, argument.clone()), encoded);
+        let step = Prepared::local(name, make_step_body(function, argument.clone()), encoded);
         LocalStep::new(self, Ok(step), argument)
     }
 

@@ -99,7 +99,7 @@ impl Step {
 /// A step's function with its argument. Each call makes one attempt.
 pub(super) type Body = Arc<dyn Fn() -> BoxFuture<'static, Result<Bytes, StepResult>> + Send + Sync>;
 
-pub(super) fn body<A, O, E, F>(
+pub(super) fn make_step_body<A, O, E, F>(
     function: impl Fn(A) -> F + Send + Sync + 'static,
     argument: A,
 ) -> Body
@@ -113,12 +113,12 @@ where
         let unstorable = |problem| {
             StepResult::Unstorable(format!("its result cannot be encoded: {problem}"), None)
         };
-        json::encode(&result.map_err(classify)?).map_err(unstorable)
+        json::encode(&result.map_err(error_to_result)?).map_err(unstorable)
     };
     Arc::new(move || function(argument.clone()).map(encode).boxed())
 }
 
-fn classify(error: impl Display + 'static) -> StepResult {
+fn error_to_result(error: impl Display + 'static) -> StepResult {
     // The alternate format of some errors includes their causes.
     let text = format!("{error:#}");
     if downcast::<Fail>(&error).is_some() || matches!(downcast(&error), Some(RunError::Fail(_))) {

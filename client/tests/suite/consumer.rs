@@ -8,7 +8,7 @@ use crate::fake::Fake;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A queue of `count` messages, all leased to whoever attaches.
-async fn leased(count: u64) -> Fake {
+async fn fake_with_leases(count: u64) -> Fake {
     let fake = Fake::start().await;
     let mut state = fake.state.lock();
     for position in 1..=count {
@@ -19,7 +19,7 @@ async fn leased(count: u64) -> Fake {
     fake
 }
 
-async fn attached(fake: &Fake) -> Consumer<Bytes, Raw> {
+async fn attach_consumer(fake: &Fake) -> Consumer<Bytes, Raw> {
     fake.client(WAIT_TIMEOUT)
         .raw_queue("q")
         .consumer()
@@ -39,8 +39,8 @@ async fn take(consumer: &mut Consumer<Bytes, Raw>, count: usize) -> Vec<Delivery
 
 #[tokio::test]
 async fn acks_are_sent_as_ranges_and_all_complete() {
-    let fake = leased(1000).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(1000).await;
+    let mut consumer = attach_consumer(&fake).await;
     for delivery in take(&mut consumer, 1000).await {
         delivery.ack_later();
     }
@@ -60,8 +60,8 @@ async fn acks_are_sent_as_ranges_and_all_complete() {
 
 #[tokio::test]
 async fn stale_lease_fails_only_its_own_ack() {
-    let fake = leased(2).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(2).await;
+    let mut consumer = attach_consumer(&fake).await;
     let mut taken = take(&mut consumer, 2).await.into_iter();
     fake.state.lock().leases.remove(&101);
     let first = taken.next().unwrap();
@@ -77,8 +77,8 @@ async fn stale_lease_fails_only_its_own_ack() {
 
 #[tokio::test]
 async fn reconnected_consumer_resends_pending_acks() {
-    let fake = leased(4).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(4).await;
+    let mut consumer = attach_consumer(&fake).await;
     let mut taken = take(&mut consumer, 3).await.into_iter();
     let first = taken.next().unwrap();
     let second = taken.next().unwrap();
@@ -99,8 +99,8 @@ async fn reconnected_consumer_resends_pending_acks() {
 /// Returns the first position delivered after a resume, once a transaction has acknowledged
 /// position 2.
 async fn next_after_a_commit(late_leases: bool) -> u64 {
-    let fake = leased(3).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(3).await;
+    let mut consumer = attach_consumer(&fake).await;
     let [first, second] = take(&mut consumer, 2).await.try_into().unwrap();
     let transaction = fake
         .client(WAIT_TIMEOUT)
@@ -129,8 +129,8 @@ async fn acking_a_message_in_a_transaction_drops_its_in_flight_redelivery() {
 
 #[tokio::test]
 async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
-    let fake = leased(1).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(1).await;
+    let mut consumer = attach_consumer(&fake).await;
     let delivery = take(&mut consumer, 1).await.remove(0);
     fake.state.lock().cut_settle = Some(true); // applied, but the response is lost
     let answer = delivery.ack().await;
@@ -142,8 +142,8 @@ async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
 
 #[tokio::test]
 async fn failed_background_ack_is_reported_exactly_once() {
-    let fake = leased(2).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(2).await;
+    let mut consumer = attach_consumer(&fake).await;
     let taken = take(&mut consumer, 2).await;
     fake.state.lock().leases.remove(&102);
     taken.into_iter().for_each(Delivery::ack_later);
@@ -155,8 +155,8 @@ async fn failed_background_ack_is_reported_exactly_once() {
 
 #[tokio::test]
 async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() {
-    let silent = leased(0).await;
-    let next = leased(1).await;
+    let silent = fake_with_leases(0).await;
+    let next = fake_with_leases(1).await;
     let endpoints = [&silent, &next].map(|fake| format!("http://{}", fake.address));
     let client = quorate_client::Client::builder()
         .endpoints(endpoints)
@@ -177,9 +177,9 @@ async fn idle_consumer_moves_to_another_node_when_the_leader_stops_responding() 
 #[tokio::test]
 async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messages() {
     for wait in [false, true] {
-        let fake = leased(5).await;
+        let fake = fake_with_leases(5).await;
         fake.state.lock().total = true;
-        let mut consumer = attached(&fake).await;
+        let mut consumer = attach_consumer(&fake).await;
         let mut taken = take(&mut consumer, 2).await.into_iter();
         let first = taken.next().unwrap();
         let second = taken.next().unwrap();
@@ -204,8 +204,8 @@ async fn totally_ordered_queue_redelivers_a_requeued_message_before_later_messag
 
 #[tokio::test]
 async fn unanswered_request_to_detach_a_consumer_is_retried() {
-    let fake = leased(1).await;
-    let consumer = attached(&fake).await;
+    let fake = fake_with_leases(1).await;
+    let consumer = attach_consumer(&fake).await;
     fake.state.lock().lose_ends = 1;
     consumer.detach().await.unwrap();
     assert_eq!(fake.state.lock().attaches.len(), 2);
@@ -214,7 +214,7 @@ async fn unanswered_request_to_detach_a_consumer_is_retried() {
 /// Only a response confirms a detach; a stream that ends cleanly does not.
 #[tokio::test]
 async fn detaching_a_consumer_reports_an_unknown_outcome_if_the_server_never_answers() {
-    let fake = leased(1).await;
+    let fake = fake_with_leases(1).await;
     let client = fake.client(Duration::from_millis(400));
     let consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     fake.state.lock().lose_ends = usize::MAX;
@@ -225,7 +225,7 @@ async fn detaching_a_consumer_reports_an_unknown_outcome_if_the_server_never_ans
 /// With no pending settles, `settled` returns without a leader.
 #[tokio::test]
 async fn waiting_for_acks_needs_no_leader_if_none_are_pending() {
-    let fake = leased(1).await;
+    let fake = fake_with_leases(1).await;
     let client = fake.client(Duration::from_millis(400));
     let mut consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     let delivery = take(&mut consumer, 1).await.remove(0);
@@ -261,8 +261,8 @@ async fn dropping_an_unsettled_delivery_logs_a_warning() {
         .with_writer(move || writer.clone())
         .finish();
     let _guard = tracing::subscriber::set_default(subscriber);
-    let fake = leased(4).await;
-    let mut consumer = attached(&fake).await;
+    let fake = fake_with_leases(4).await;
+    let mut consumer = attach_consumer(&fake).await;
     let mut taken = take(&mut consumer, 4).await.into_iter();
     let mut next = || taken.next().unwrap();
     next().ack().await.unwrap();

@@ -22,11 +22,11 @@ async fn send_all(producer: &Producer<Bytes, Raw>, bodies: &[String]) -> Vec<Pen
     pending
 }
 
-fn numbered(count: usize) -> Vec<String> {
+fn numbered_bodies(count: usize) -> Vec<String> {
     (0..count).map(|i| format!("m{i}")).collect()
 }
 
-async fn until(mut condition: impl FnMut() -> bool) {
+async fn wait_until(mut condition: impl FnMut() -> bool) {
     let waiting = async {
         while !condition() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -45,13 +45,13 @@ async fn producer_messages_are_stored_in_the_order_sent() {
         .open()
         .await
         .unwrap();
-    let pending = send_all(&producer, &numbered(500)).await;
+    let pending = send_all(&producer, &numbered_bodies(500)).await;
     for (i, pending) in pending.into_iter().enumerate() {
         let receipt = pending.await.unwrap();
         assert_eq!((receipt.position, receipt.duplicate), (i as u64 + 1, false));
     }
     producer.close().await.unwrap();
-    assert_eq!(fake.bodies(), numbered(500));
+    assert_eq!(fake.bodies(), numbered_bodies(500));
     assert!(fake.state.lock().closed);
 }
 
@@ -67,7 +67,7 @@ async fn publishing_blocks_while_the_in_flight_window_is_full() {
         .open()
         .await
         .unwrap();
-    let mut pending = send_all(&producer, &numbered(100)).await;
+    let mut pending = send_all(&producer, &numbered_bodies(100)).await;
     assert!(
         producer
             .send(Bytes::from_static(b"one too many"))
@@ -111,7 +111,7 @@ async fn busy_producer_sends_large_batches_before_its_window_fills() {
         .await
         .unwrap();
     tokio::task::yield_now().await;
-    let _pending = send_all(&producer, &numbered(1000)).await;
+    let _pending = send_all(&producer, &numbered_bodies(1000)).await;
     producer.flush().await.unwrap();
     let batches = fake.state.lock().batches.clone();
     assert!((100..1000).contains(&batches[0].1), "{batches:?}");
@@ -122,13 +122,13 @@ async fn broken_stream_causes_no_loss_or_duplicates() {
     let fake = Fake::start().await;
     let queue = fake.client(WAIT_TIMEOUT).raw_queue("q");
     let producer = queue.producer().batch_messages(5).open().await.unwrap();
-    let bodies = numbered(300);
+    let bodies = numbered_bodies(300);
     let mut pending = Vec::new();
     for part in bodies.chunks(60) {
         // Three batches are stored and their receipts lost with the stream.
         fake.state.lock().cut_after = Some(3);
         pending.extend(send_all(&producer, part).await);
-        until(|| fake.state.lock().cut_after.is_none()).await;
+        wait_until(|| fake.state.lock().cut_after.is_none()).await;
     }
     let mut duplicates = 0;
     for (i, pending) in pending.into_iter().enumerate() {
@@ -237,7 +237,7 @@ async fn confirmation_timeout_fails_all_pending_publishes_with_an_unknown_outcom
     fake.state.lock().hold = true;
     let client = fake.client(Duration::from_millis(300));
     let producer = client.raw_queue("q").producer().open().await.unwrap();
-    let pending = send_all(&producer, &numbered(3)).await;
+    let pending = send_all(&producer, &numbered_bodies(3)).await;
     for pending in pending {
         assert!(matches!(pending.await, Err(Error::Unknown { .. })));
     }
@@ -256,7 +256,7 @@ async fn stored_and_refused(
         state.refuse_after_cut = Some(reason);
     }
     let pending = producer.send(Bytes::from_static(b"a")).await.unwrap();
-    until(|| fake.state.lock().batches.len() >= 2).await;
+    wait_until(|| fake.state.lock().batches.len() >= 2).await;
     pending
 }
 
@@ -364,17 +364,17 @@ async fn messages_linger_to_fill_a_batch() {
         .await
         .unwrap();
     let sent_at = tokio::time::Instant::now();
-    for body in numbered(5) {
+    for body in numbered_bodies(5) {
         let pending = producer.send(Bytes::from(body)).await.unwrap();
         tokio::time::sleep(Duration::from_millis(10)).await;
         drop(pending);
     }
     assert!(fake.state.lock().batches.is_empty());
-    until(|| !fake.state.lock().batches.is_empty()).await;
+    wait_until(|| !fake.state.lock().batches.is_empty()).await;
     assert!(sent_at.elapsed() >= linger, "{:?}", sent_at.elapsed());
     assert_eq!(fake.state.lock().batches, [(1, 5)], "all in one");
-    drop(send_all(&producer, &numbered(10)).await);
-    drop(send_all(&producer, &numbered(3)).await);
+    drop(send_all(&producer, &numbered_bodies(10)).await);
+    drop(send_all(&producer, &numbered_bodies(3)).await);
     let flushed_at = tokio::time::Instant::now();
     producer.flush().await.unwrap();
     assert!(flushed_at.elapsed() < linger, "{:?}", flushed_at.elapsed());
@@ -398,7 +398,7 @@ async fn idle_producer_keeps_its_session_alive() {
         .unwrap()
         .await
         .unwrap();
-    until(|| fake.state.lock().opens >= 4).await;
+    wait_until(|| fake.state.lock().opens >= 4).await;
     assert_eq!(
         producer
             .send(Bytes::from("b"))

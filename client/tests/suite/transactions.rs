@@ -6,7 +6,7 @@ use quorate_client::Error;
 use crate::fake::pipes::{in_memory, unanswered};
 
 /// The sizes of the requests that 20 concurrent transactions arrive in.
-async fn requests(no_commit_stream: bool) -> Vec<usize> {
+async fn request_sizes(no_commit_stream: bool) -> Vec<usize> {
     let ([fake], client) = in_memory(Duration::from_secs(10));
     fake.state.lock().no_commit_stream = no_commit_stream;
     let commits = (0..20).map(|key| client.transaction().put(&key.to_string(), "").commit());
@@ -18,12 +18,12 @@ async fn requests(no_commit_stream: bool) -> Vec<usize> {
 
 #[tokio::test(start_paused = true)]
 async fn concurrent_transactions_share_a_request() {
-    assert_eq!(requests(false).await, [20]);
+    assert_eq!(request_sizes(false).await, [20]);
 }
 
 #[tokio::test(start_paused = true)]
 async fn transactions_are_sent_one_per_request_to_an_older_server() {
-    assert_eq!(requests(true).await, [1; 20]);
+    assert_eq!(request_sizes(true).await, [1; 20]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use crate::fake::Fake;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for the first settle and returns its first range.
-async fn settled(fake: &Fake) -> v1::SettleRange {
+async fn first_settled_range(fake: &Fake) -> v1::SettleRange {
     let waiting = async {
         loop {
             let first = fake
@@ -45,7 +45,7 @@ async fn immediate_handler_panic_fails_the_message_but_not_the_worker() {
         .raw_queue("q")
         .worker()
         .start(handler);
-    let range = settled(&fake).await;
+    let range = first_settled_range(&fake).await;
     assert_eq!(
         (range.outcome(), &*range.reason),
         (v1::Outcome::Retry, "the handler panicked: at once")
@@ -64,7 +64,7 @@ async fn long_handler_error_is_truncated() {
         .raw_queue("q")
         .worker()
         .start(handler);
-    assert_eq!(settled(&fake).await.reason, "no".repeat(128));
+    assert_eq!(first_settled_range(&fake).await.reason, "no".repeat(128));
     worker.stop().await.unwrap();
 }
 

@@ -88,8 +88,8 @@ fn current() -> Step {
     Step::current().expect("only steps call this")
 }
 
-/// Serves the step on the queue of parcels. Without an address it always fails, so its message is
-/// parked, and the run waits.
+/// Handles the shipping step, which arrives on the parcels queue. Without an address it always
+/// fails, so its message is parked, and the run waits.
 ///
 /// # Errors
 /// The order has no address or does not exist, or the cluster is unavailable.

@@ -37,8 +37,8 @@ pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
     let client = job.client();
     let seen = client.kv().get(KEY).await?;
     let last = seen.as_ref().map(KvEntry::json::<Report>).transpose()?;
-    let from = last.map_or(Start::Earliest, |last| Start::Time(time(last.until_ms)));
-    let events = replay(&client, &job.value, from, time(until_ms)).await?;
+    let from = last.map_or(Start::Earliest, |last| Start::Time(from_unix_ms(last.until_ms)));
+    let events = replay(&client, &job.value, from, from_unix_ms(until_ms)).await?;
     let count = |status| events.iter().filter(|event| event.status == status).count();
     let report = Report {
         until_ms,
@@ -92,7 +92,7 @@ pub async fn replay(
         let Some(event) = consumer.next().await.transpose()? else {
             break;
         };
-        if time(event.published_at_ms) >= until {
+        if from_unix_ms(event.published_at_ms) >= until {
             event.leave(); // deleting the subscription releases it
             break;
         }
@@ -107,6 +107,6 @@ pub async fn replay(
     Ok(events)
 }
 
-fn time(ms: u64) -> SystemTime {
+fn from_unix_ms(ms: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_millis(ms)
 }

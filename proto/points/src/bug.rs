@@ -79,11 +79,11 @@ bugs! {
     HeirIgnored = "heir-ignored", "P9";
     /// A dead letter or forwarded copy that its target cannot accept now is dropped.
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
-    /// A stopped binding misses the dead letters that another binding takes.
+    /// A binding whose owner lost a permission misses the dead letters that another binding takes.
     StoppedBindingSkipped = "stopped-binding-skipped", "P9";
     /// A rate limit's whole burst is available again as soon as one delivery is.
     BurstRefilledEarly = "burst-refilled-early", "P12";
-    /// The status of a message says that it was acknowledged, however it left.
+    /// A finished message's status says that it was acknowledged, even if it ended another way.
     CancelledShownAsDone = "cancelled-shown-as-done", "P7";
     /// A follower redirects every client, also one that cannot reach the leader.
     FollowerNeverForwards = "follower-never-forwards", "P8";
@@ -153,7 +153,8 @@ bugs! {
     LaggardHoldsLog = "laggard-holds-log", "P12";
     /// A follower that the quorum does not need is sent entries until its disk is completely full.
     FullFollowerFed = "full-follower-fed", "P11";
-    /// A follower that is nearly full stores all that arrives before its leader has its report.
+    /// A nearly full follower stores every entry that arrives before the leader learns of its disk
+    /// state.
     FullFollowerHurries = "full-follower-hurries", "P11";
     /// Of two nearly full followers, the one with more disk space gets the entries, however far
     /// behind it is.
@@ -183,7 +184,7 @@ bugs! {
     RefusedStepPublishes = "refused-step-publishes", "P6";
     /// A transaction that is repeated in another entry does not find its receipt in the page.
     RegroupedStepRepeated = "regrouped-step-repeated", "P6";
-    /// One of the acknowledgements that an entry has deferred is not written.
+    /// One of the acknowledgements whose write was deferred within a log entry is lost.
     DeferredRunLost = "deferred-run-lost", "P6";
     /// A producer session that was taken over still accepts requests from its previous holder.
     EpochNotChecked = "epoch-not-checked", "P5";
@@ -267,7 +268,7 @@ bugs! {
     SnapshotBeginsAgain = "snapshot-begins-again", "P8";
     /// A node starts in a directory whose restore was interrupted.
     HalfRestoreStarts = "half-restore-starts", "P14";
-    /// A member that is starting answers that it is a new node.
+    /// An existing member that is still starting up tells its peers that it is a new node.
     MemberSaysNew = "member-says-new", "P8";
     /// After a restore or a recovery, numbering continues where the surviving data ends.
     LostNumbersReused = "lost-numbers-reused", "P4";
@@ -337,7 +338,8 @@ bugs! {
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
     /// A partition drops relayed messages for a queue whose definition has not arrived yet.
     RelayOvertakesDefinition = "relay-overtakes-definition", "P9";
-    /// Partition 0 forgets which relayed messages it has taken when their queue is deleted.
+    /// Partition 0 forgets which relayed messages it has already accepted when their queue is
+    /// deleted.
     MarkerDiesWithQueue = "marker-dies-with-queue", "P5";
     /// A source sends nothing new while partition 0 still has to pass an earlier message on.
     OnwardBlocksSource = "onward-blocks-source", "P8";
@@ -365,7 +367,7 @@ bugs! {
     DecisionDuringBackup = "decision-during-backup", "P15";
     /// A partition that cannot reach a relay's target does not send it through partition 0.
     NoDetour = "no-detour", "P8";
-    /// A request for a whole queue leaves out its last partition.
+    /// A request that must go to all of a queue's partitions skips the last one.
     LastPartitionUnasked = "last-partition-unasked", "P7";
 
     // Workflows.
@@ -373,15 +375,15 @@ bugs! {
     SuspendIgnoresSeen = "suspend-ignores-seen", "P16";
     /// Replay expires waits by the current time, instead of the times of the entries.
     ReplayUsesCurrentTime = "replay-uses-current-time", "P16";
-    /// Replay gives a wait the signal that has the time of its deadline.
+    /// Replay delivers a signal to a wait although the signal's time equals the wait's deadline.
     ReplayBreaksTiesLate = "replay-breaks-ties-late", "P16";
     /// A cancelled run skips a step that a crash may have interrupted.
     CancelSkipsInterruptedStep = "cancel-skips-interrupted-step", "P16";
-    /// A worker that has lost its lease can still record.
+    /// A worker that has lost its lease can still append to the run's journal.
     StaleLeaseRecords = "stale-lease-records", "P16";
     /// The next run of a key starts while the earlier one is suspended.
     SuspendFreesKey = "suspend-frees-key", "P16";
-    /// The id of a finished run starts another one.
+    /// Reusing the id of a finished run starts a new run.
     FinishedIdRestarts = "finished-id-restarts", "P16";
     /// The outcome of a finished run's step goes to a later run.
     OutcomeReachesLaterRun = "outcome-reaches-later-run", "P16";

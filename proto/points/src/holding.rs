@@ -5,11 +5,11 @@
 pub enum Component {
     /// Client requests that were read and are awaiting a response, as admission counts them.
     Admitted,
-    /// Commands that wait for an entry.
+    /// Commands waiting to be packed into a log entry.
     Waiting,
     /// Entries that were proposed and are not decided.
     Proposed,
-    /// Frames for consumers.
+    /// Frames queued for sending to consumers.
     Outbox,
     /// Messages that a client has received and the application has not taken yet.
     Client,

@@ -8,14 +8,14 @@ pub const EVENT_PREFIX: &str = "event/";
 pub const EVENT_HEADER: &str = "quorate-event";
 /// The header of a message that a timeout has published. Its value says what was missing.
 pub const TIMEOUT_HEADER: &str = "quorate-timeout";
-/// The field that the refusal names when a step does not fit its record.
+/// The `field` detail of the error for a step that conflicts with the stored fan-in or event.
 pub const STEP_FIELD: &str = "step";
 
-/// Children of one fan-in.
+/// Maximum children of one fan-in.
 pub const CHILDREN_MAX: u32 = 100_000;
-/// An event's JSON, in bytes. It has to fit in a header.
+/// Maximum size of an event's JSON, in bytes. It has to fit in a header.
 pub const EVENT_BYTES_MAX: usize = 4096;
-/// An encoded message that a record keeps until its event or timeout, in bytes.
+/// Maximum encoded size of a message that is stored until its event or timeout, in bytes.
 pub const KEPT_MESSAGE_BYTES_MAX: usize = 48 * 1024;
 /// How long a finished record recognises repeats, and how long an event waits for its waiter.
 pub const KEPT_MS: u64 = 7 * 86_400_000;

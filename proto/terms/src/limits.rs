@@ -84,8 +84,9 @@ pub const FORWARD_HEADERS: [&str; 9] = [
 ];
 /// Headers that a schedule adds: its name, and the time of the occurrence in Unix milliseconds.
 pub const SCHEDULE_HEADERS: [&str; 2] = ["quorate-schedule", "quorate-schedule-due-ms"];
-/// One header of each of those names does not count against a message's limits, if its value has at
-/// most this many bytes. A message that the cluster has stored can therefore be published again.
+/// One header of each name in `FORWARD_HEADERS` and `SCHEDULE_HEADERS` does not count against a
+/// message's limits, if its value has at most this many bytes. A message that the cluster has
+/// stored can therefore be published again.
 pub const OWN_HEADER_BYTES_MAX: usize = 2048;
 /// Most queues in a chain of forwards.
 pub const FORWARD_THROUGH_MAX: usize = 8;
@@ -121,9 +122,9 @@ pub const SETTLE_REQUEST_MESSAGES_MAX: u64 = 262_144;
 /// Most requirements of a transaction, most batches that it publishes, and most keys that it
 /// writes.
 pub const TRANSACTION_PARTS_MAX: usize = 256;
-/// Transactions in one request of a commit stream.
+/// Most transactions in one request of a commit stream.
 pub const COMMIT_TRANSACTIONS_MAX: usize = 128;
-/// Requests of a commit stream that are processed at a time.
+/// Most requests of a commit stream that are processed at a time.
 pub const COMMIT_REQUESTS_MAX: usize = 8;
 /// Most messages that a transaction publishes.
 pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
@@ -139,14 +140,15 @@ pub const KV_KEY_BYTES_MAX: usize = 200;
 pub const KV_VALUE_BYTES_MAX: usize = 64 * 1024;
 /// Most keys in the KV of a namespace that has no quota for them.
 pub const KV_KEYS_MAX: u64 = 1_000_000;
-/// Keys and values in the KV of a namespace, in bytes, unless [`KV_BYTES_PER_KEY`] allows more.
+/// Maximum total size of a namespace's KV keys and values, in bytes, unless [`KV_BYTES_PER_KEY`]
+/// allows more.
 pub const KV_BYTES_MAX: u64 = 1 << 30;
 /// Bytes that the KV may hold for each key of a namespace's quota.
 pub const KV_BYTES_PER_KEY: u64 = 1024;
 /// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24
 /// hours.
 pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;
-/// Length of a lease, in milliseconds.
+/// Limits and default of a lease's duration, in milliseconds.
 pub const LEASE_MS_MIN: u64 = 100;
 /// See [`LEASE_MS_MIN`].
 pub const LEASE_MS_MAX: u64 = 12 * 60 * 60 * 1000;
@@ -188,11 +190,11 @@ pub fn burst_default(rate: u32, period_ms: u64) -> u32 {
 }
 /// Failures of a message that are remembered.
 pub const FAILURES_MAX: usize = 8;
-/// Backoff and retry delay, in milliseconds.
+/// Longest backoff or retry delay, in milliseconds.
 pub const BACKOFF_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
-/// Backoff after the first failure, in milliseconds.
+/// Default backoff after the first failure, in milliseconds.
 pub const BACKOFF_FIRST_MS_DEFAULT: u64 = 1_000;
-/// The longest backoff, in milliseconds.
+/// Default upper limit of the backoff, in milliseconds.
 pub const BACKOFF_LAST_MS_DEFAULT: u64 = 60_000;
 /// How far in the future a subscription's or reader's start time may be, in milliseconds. It allows
 /// for clock skew.

@@ -3,9 +3,9 @@
 //! Partition `k` of the namespace `shop` is addressed as `shop@k`. A request to plain `shop` names
 //! no partition. It reaches partition 0, and is refused if it would act on only a part of a queue.
 
-/// Partitions of a namespace, and of a queue.
+/// Maximum partitions of a namespace, and of a queue.
 pub const PARTITIONS_MAX: u32 = 1024;
-/// Distinct shards that the partitions of a namespace use.
+/// Maximum distinct shards that the partitions of a namespace use.
 pub const SHARDS_MAX: u32 = 64;
 /// The reply to a request is stored under a KV key that starts with this.
 pub const REPLY_PREFIX: &str = "reply/";

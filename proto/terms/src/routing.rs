@@ -6,7 +6,7 @@ pub const EXCHANGES: &str = "$exchanges";
 pub const EXCHANGE_HEADER: &str = "quorate-exchange";
 /// A routing key; may be repeated. Without it, the subject is the routing key.
 pub const ROUTING_KEY_HEADER: &str = "quorate-routing-key";
-/// One [`Death`] each, the latest first.
+/// The dead-letter history header. It is repeated, with one [`Death`] per value, latest first.
 pub const DEATH_HEADER: &str = "quorate-death";
 
 /// On an exchange that delays messages: the delay in milliseconds.
@@ -102,9 +102,9 @@ pub struct Death<'a> {
     pub queue: &'a str,
     /// `parked`, `exhausted`, `expired` or `dropped`.
     pub reason: &'a str,
-    /// How often.
+    /// How many times the message was dead-lettered.
     pub count: u64,
-    /// How many other records the message had.
+    /// How many other `Death` records the message had when this one was added.
     pub nth: u64,
     /// When, in Unix milliseconds.
     pub time_ms: u64,

@@ -19,23 +19,23 @@ pub const SIGNAL_HEADER: &str = "quorate-signal";
 /// The words by which `quorate chaos` recognizes that a run does not match its journal.
 pub const MISMATCH: &str = ": the journal has ";
 
-/// An input, a result or a signal's value, in bytes.
+/// Maximum size of an input, a result or a signal's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
-/// The name of a step, an event or a patch, in bytes.
+/// Longest name of a step, an event or a patch, in bytes.
 pub const STEP_NAME_BYTES_MAX: usize = 256;
-/// The text in a journal entry, or the description of what a run waits for, in bytes.
+/// Longest text in a journal entry, or description of what a run waits for, in bytes.
 pub const TEXT_BYTES_MAX: usize = 512;
-/// Entries that one transaction appends to a journal.
+/// Maximum entries that one transaction appends to a journal.
 pub const RECORD_ENTRIES_MAX: usize = 256;
-/// The total size of those entries.
+/// Maximum total size of the entries that one transaction appends, in bytes.
 pub const RECORD_BYTES_MAX: u64 = 8 << 20;
-/// Runs or journal entries in one page.
+/// Maximum runs or journal entries in one page.
 pub const PAGE_MAX: u32 = 1000;
 /// The default limit on a journal's entries.
 pub const JOURNAL_ENTRIES_DEFAULT: u64 = 25_000;
 /// The default limit on a journal's size.
 pub const JOURNAL_BYTES_DEFAULT: u64 = 64 << 20;
-/// What an entry counts against the limits and the quota, in addition to its contents.
+/// Bytes charged to the limits and the quota per journal entry, in addition to its contents.
 pub const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// How long a finished run is kept by default.
 pub const KEEP_RUNS_MS_DEFAULT: u64 = 7 * 86_400_000;
@@ -226,8 +226,8 @@ pub fn likely_partition(id: &str, partitions: u32) -> u32 {
         .unwrap_or(0)
 }
 
-/// A run's place in the list of all partitions: unfinished runs from the oldest, and then each
-/// finished state from the latest.
+/// A run's place in the list of all partitions: unfinished runs, oldest first, and then each
+/// finished state, newest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Cursor {
     /// See [`RunState::section`].

@@ -47,7 +47,7 @@ impl Acceptor {
         cluster: String,
         protocol: &'static [u8],
     ) -> Result<Self, Error> {
-        Self::verifying(
+        Self::with_client_verifier(
             identity,
             client_ca,
             cluster,
@@ -66,7 +66,7 @@ impl Acceptor {
         cluster: String,
         protocol: &'static [u8],
     ) -> Result<Self, Error> {
-        Self::verifying(
+        Self::with_client_verifier(
             identity,
             client_ca,
             cluster,
@@ -75,7 +75,7 @@ impl Acceptor {
         )
     }
 
-    fn verifying(
+    fn with_client_verifier(
         identity: Identity,
         client_ca: Option<PathBuf>,
         cluster: String,

@@ -11,7 +11,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 /// The permission bits for users other than the owner and the group.
 const WORLD_PERMISSIONS: u32 = 0o007;
 
-/// Far above the largest bundle of CA certificates.
+/// Maximum file size; far above the largest bundle of CA certificates.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// A file that cannot be used.
@@ -59,7 +59,7 @@ pub fn text_file(path: &Path) -> Result<String, Error> {
 }
 
 /// The text of a PEM file. Comments around its blocks may be in any 8-bit encoding.
-fn pem(path: &Path) -> Result<String, Error> {
+fn read_pem(path: &Path) -> Result<String, Error> {
     let Err(text::Error::NotUtf8 { .. }) = read(path) else {
         return text_file(path);
     };
@@ -82,7 +82,7 @@ fn pem(path: &Path) -> Result<String, Error> {
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |problem| Error::of(path, problem);
     // Concatenated files may each have a byte order mark.
-    let text = pem(path)?.replace('\u{feff}', "");
+    let text = read_pem(path)?.replace('\u{feff}', "");
     let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     match found.map_err(failed)? {
         none if none.is_empty() => Err(Error::of(path, "no certificate found in the file")),
@@ -113,7 +113,7 @@ pub fn secret(path: &Path) -> Result<String, Error> {
     text_file(path)
 }
 
-/// The first line of such a file.
+/// The first line of a secret file, such as a token or a password.
 ///
 /// # Errors
 /// Same as [`secret`], or it is empty.
@@ -129,7 +129,7 @@ pub fn secret_line(path: &Path) -> Result<String, Error> {
 /// Same as [`secret`], or it has no unencrypted key.
 pub fn key(path: &Path) -> Result<PrivateKeyDer<'static>, Error> {
     check_mode(path)?;
-    let text = pem(path)?;
+    let text = read_pem(path)?;
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(Error::of(
             path,

@@ -15,7 +15,7 @@ use crate::names;
 
 /// Rejects a certificate that names no member of the cluster, such as a client's, or one from
 /// another cluster with the same CA.
-fn check(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
+fn check_member_name(cluster: &str, certificate: &CertificateDer<'_>) -> Result<(), Error> {
     let uris = names::uris(certificate).unwrap_or_default();
     if uris
         .iter()
@@ -52,7 +52,7 @@ impl ClientCertVerifier for MemberClientVerifier {
         let verified = self
             .chain
             .verify_client_cert(end_entity, intermediates, now)?;
-        check(&self.cluster, end_entity).map(|()| verified)
+        check_member_name(&self.cluster, end_entity).map(|()| verified)
     }
 
     fn verify_tls12_signature(
@@ -101,7 +101,7 @@ impl ServerCertVerifier for MemberServerVerifier {
         let parsed = ParsedCertificate::try_from(end_entity)?;
         let all = self.algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, all)?;
-        check(&self.cluster, end_entity).map(|()| ServerCertVerified::assertion())
+        check_member_name(&self.cluster, end_entity).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

@@ -34,15 +34,15 @@ pub fn cluster(uri: &str) -> Option<&str> {
 
 /// Cluster and name of a member.
 pub fn node(uri: &str) -> Option<(&str, &str)> {
-    parts(uri, "/node/")
+    split_uri(uri, "/node/")
 }
 
 /// Cluster and name of a user.
 pub fn user(uri: &str) -> Option<(&str, &str)> {
-    parts(uri, "/user/")
+    split_uri(uri, "/user/")
 }
 
-fn parts<'a>(uri: &'a str, kind: &str) -> Option<(&'a str, &'a str)> {
+fn split_uri<'a>(uri: &'a str, kind: &str) -> Option<(&'a str, &'a str)> {
     let (cluster, name) = uri.strip_prefix(SCHEME)?.split_once(kind)?;
     let is_whole =
         !cluster.is_empty() && !name.is_empty() && !cluster.contains('/') && !name.contains('/');

@@ -41,9 +41,9 @@ pub(super) enum Action {
     Pause,
     Resume,
     Seek(Start),
-    /// The keys of `Queue` that change.
+    /// Changes the given fields of the queue's settings (`Queue`).
     UpdateQueue(Changes),
-    /// The keys of `Subscription` that change.
+    /// Changes the given fields of the subscription's settings (`Subscription`).
     UpdateSubscription(Changes),
     Redrive,
     /// Redrives or discards some parked messages, at most `per_second` of them per second unless
@@ -133,32 +133,32 @@ pub(super) async fn run(
                 .await?
                 .into()
         }
-        Action::Redrive => unparked(subs.redrive(&sub, &Selector::default(), 0).await?),
+        Action::Redrive => unparked_json(subs.redrive(&sub, &Selector::default(), 0).await?),
         Action::Unpark {
             which,
             discard: false,
             per_second,
-        } => unparked(
+        } => unparked_json(
             subs.redrive(&sub, &which.selector(&data)?, per_second)
                 .await?,
         ),
         Action::Unpark {
             which, per_second, ..
-        } => unparked(
+        } => unparked_json(
             subs.discard(&sub, &which.selector(&data)?, per_second)
                 .await?,
         ),
         Action::Cancel(id) => state.client.raw_queue(&queue).cancel(&id).await?.into(),
-        Action::Stats => stats(queues.stat_details(&queue, &sub).await?),
+        Action::Stats => stats_json(queues.stat_details(&queue, &sub).await?),
     };
     Ok(Reply::of(&value))
 }
 
-fn unparked(done: Unparked) -> Value {
+fn unparked_json(done: Unparked) -> Value {
     json!({ "messages": done.messages, "continues": done.job.is_some() })
 }
 
-fn stats(
+fn stats_json(
     StatDetails {
         stat,
         in_transit,

@@ -1,8 +1,8 @@
 //! Consumers.
 //!
 //! Messages stay in the Rust consumer until the application asks for them, so that it can still
-//! drop those behind a retry (guarantee P3). The host must not take messages ahead. `take` never
-//! waits and `wait` never takes, so cancelling a call loses nothing.
+//! drop those behind a retry (guarantee P3). The host must not prefetch messages itself. `take`
+//! never waits and `wait` never takes, so cancelling a call loses nothing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl Open {
             .as_ref()
             .and_then(|it| it.as_ref())
             .map(inspect)
-            .ok_or_else(|| stale(lease))
+            .ok_or_else(|| stale_lease_error(lease))
     }
 
     pub(super) fn forget(&self, (_, token, partition): Lease) -> Option<Slot> {
@@ -107,11 +107,11 @@ impl Open {
             .by_token
             .get(&(lease.2, lease.1.0))
             .cloned()
-            .ok_or_else(|| stale(lease))
+            .ok_or_else(|| stale_lease_error(lease))
     }
 
     /// Takes a delivery in order to settle it. `None` if there is nothing left to settle.
-    async fn claim(
+    async fn take_for_settle(
         &self,
         lease: Lease,
         outcome: &Outcome,
@@ -119,12 +119,12 @@ impl Open {
         match self.forget(lease) {
             Some(slot) => Ok(slot.write().await.take()),
             None if *outcome == Outcome::Ack && self.held.lock().is_auto_ack => Ok(None),
-            None => Err(stale(lease)),
+            None => Err(stale_lease_error(lease)),
         }
     }
 }
 
-fn stale((position, ..): Lease) -> Error {
+fn stale_lease_error((position, ..): Lease) -> Error {
     Error::StaleLease {
         position: position.0,
     }
@@ -225,13 +225,13 @@ pub(super) async fn settle(
     let open = &state.consumers.get(id)?;
     let outcome = &Outcome::from(how);
     let one = |lease: Lease| async move {
-        let result = match open.claim(lease, outcome).await {
+        let result = match open.take_for_settle(lease, outcome).await {
             Ok(Some(delivery)) => delivery.settle(outcome.clone()).await,
             other => other.map(drop),
         };
         result.err().map(|error| (lease, error))
     };
-    Ok(failures(
+    Ok(failures_reply(
         join_all(leases.into_iter().map(one))
             .await
             .into_iter()
@@ -245,12 +245,12 @@ pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)
     let open = state.consumers.get(id)?;
     let mut failed = Vec::new();
     for lease in leases {
-        match open.claim(lease, &Outcome::Ack).await {
+        match open.take_for_settle(lease, &Outcome::Ack).await {
             Ok(delivery) => delivery.into_iter().for_each(Delivery::ack_later),
             Err(error) => failed.push((lease, error)),
         }
     }
-    Ok(failures(failed))
+    Ok(failures_reply(failed))
 }
 
 pub(super) async fn extend(
@@ -260,7 +260,7 @@ pub(super) async fn extend(
     let delivery = state.consumers.get(id)?.slot(lease)?.read_owned().await;
     delivery
         .as_ref()
-        .ok_or_else(|| stale(lease))?
+        .ok_or_else(|| stale_lease_error(lease))?
         .extend(duration(by))
         .await
         .map(empty_reply)
@@ -290,7 +290,7 @@ pub(super) async fn flush(state: Arc<State>, id: u64) -> Answer {
 /// Flushes, and releases the messages that are not settled. Replies with the failures.
 pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
     let Some(open) = state.consumers.remove(id) else {
-        return Ok(failures([]));
+        return Ok(failures_reply([]));
     };
     open.readable.set(true);
     let consumer = open
@@ -308,14 +308,14 @@ pub(super) async fn close(state: Arc<State>, id: u64) -> Answer {
 
 /// Describes failed background settles. The Rust consumer does not report their partitions.
 fn late_failures(failed: Vec<FailedSettle>) -> Reply {
-    failures(
+    failures_reply(
         failed
             .into_iter()
             .map(|it| ((Big(it.position), Big(it.token), None), it.error)),
     )
 }
 
-fn failures(failed: impl IntoIterator<Item = (Lease, Error)>) -> Reply {
+fn failures_reply(failed: impl IntoIterator<Item = (Lease, Error)>) -> Reply {
     let describe = |((position, token, partition), error): (Lease, Error)| {
         let error = failure::describe(&error);
         json!({ "position": position, "token": token, "partition": partition, "error": error })

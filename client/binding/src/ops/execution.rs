@@ -20,7 +20,7 @@ use crate::wire::{Blob, ContentType, Millis, Outgoing, Reply, duration};
 /// How long a step waits after an error that is not its fault.
 const TRANSIENT_DELAY: Duration = Duration::from_secs(1);
 
-/// A worker and the number of its job, or a check and 0.
+/// Identifies an execution: a worker's handle and a job number, or a replay check's handle and 0.
 #[derive(Clone, Copy, Deserialize)]
 pub(super) struct Handle(u64, u64);
 
@@ -55,7 +55,7 @@ pub(super) enum Request {
     Sleep(Millis),
     SleepUntil(u64),
     Event(String, Option<Millis>),
-    /// Replies with the time that was left.
+    /// Withdraws a pending operation, and replies with the time that it had left.
     Withdraw(OpId),
     Patched(String),
     Now,
@@ -63,7 +63,7 @@ pub(super) enum Request {
     Uuid,
     Complete(OpId, Attempt),
     End(End),
-    /// Ends a check, and replies with its problem.
+    /// Ends a replay check, and replies with the problem that it found, if any.
     Close,
 }
 
@@ -91,16 +91,16 @@ struct NewCall {
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Attempt {
-    /// Its result, and the steps of its transaction.
+    /// The step succeeded. Holds its result and the operations of its transaction.
     Done(Blob, Vec<Step>),
-    /// Why its result cannot be encoded, and the steps of its transaction.
+    /// The step's result cannot be encoded. Holds the reason and the operations of its transaction.
     Unstorable(String, Vec<Step>),
     Retry(Failure, Option<Millis>),
     Fail(Failure),
     Park(Failure),
     Snooze(Millis),
     Conflict(String),
-    /// It got `NO_LEADER`.
+    /// The step failed with `NO_LEADER` and must run again.
     Again(String),
     Backpressure(String),
 }
@@ -129,7 +129,7 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
                 out,
             ));
         }
-        Request::Step(name, step) => execution.issue(&name, step.action(data)?).map(Into::into),
+        Request::Step(name, step) => execution.issue(&name, step.into_action(data)?).map(Into::into),
         Request::Sleep(time) => execution.issue("", Action::Sleep(time.0)).map(Into::into),
         Request::SleepUntil(until_ms) => execution
             .issue("", Action::SleepUntil(until_ms))
@@ -143,7 +143,7 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
         Request::Random => Ok(execution.random().into()),
         Request::Uuid => Ok(execution.uuid().into()),
         Request::Complete(op, attempt) => {
-            let result = attempt.result(state, &execution, data);
+            let result = attempt.into_step_result(state, &execution, data);
             execution.complete(
                 op,
                 result.unwrap_or_else(|error| StepResult::Retry(error.to_string(), None)),
@@ -151,7 +151,7 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
             Ok(Value::Null)
         }
         Request::End(end) => {
-            execution.end(end.ending(data)?);
+            execution.end(end.into_ending(data)?);
             Ok(Value::Null)
         }
         Request::Close => {
@@ -168,7 +168,7 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
 }
 
 impl NewStep {
-    fn action(self, data: &Bytes) -> Result<Action, Error> {
+    fn into_action(self, data: &Bytes) -> Result<Action, Error> {
         let call = self.call.map(|call| {
             Ok::<_, Error>(Call {
                 queue: call.queue,
@@ -192,7 +192,7 @@ impl NewStep {
 }
 
 impl Attempt {
-    fn result(
+    fn into_step_result(
         self,
         state: &State,
         execution: &Execution,
@@ -220,7 +220,7 @@ impl Attempt {
 }
 
 impl End {
-    fn ending(self, data: &Bytes) -> Result<Ending, Error> {
+    fn into_ending(self, data: &Bytes) -> Result<Ending, Error> {
         Ok(match self {
             Self::Return(value) => Ending::Return(value.bytes(data)?),
             Self::Restart(value) => Ending::Restart(value.bytes(data)?),

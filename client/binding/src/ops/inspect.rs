@@ -49,7 +49,7 @@ pub(super) async fn run(
                 .raw_queue(queue)
                 .wait_in(&sub, &id, wait_ms.0)
                 .await?;
-            found.map(|found| status(&found, &mut data)).into()
+            found.map(|found| status_json(&found, &mut data)).into()
         }
         Look::Parked { which, from } => {
             let which = which.selector(&given)?;
@@ -68,12 +68,12 @@ pub(super) async fn run(
     Ok(Reply::with(&value, data))
 }
 
-fn failures(all: &[MessageFailure]) -> Value {
+fn failures_json(all: &[MessageFailure]) -> Value {
     let one = |it: &MessageFailure| json!({ "failed_at_ms": it.failed_at_ms, "attempt": it.attempt, "reason": it.reason });
     all.iter().map(one).collect()
 }
 
-fn status(status: &MessageStatus, data: &mut Vec<u8>) -> Value {
+fn status_json(status: &MessageStatus, data: &mut Vec<u8>) -> Value {
     let mut blob = |bytes: &Bytes| (!bytes.is_empty()).then(|| Blob::span(bytes, data));
     json!({
         "position": Big(status.position),
@@ -82,7 +82,7 @@ fn status(status: &MessageStatus, data: &mut Vec<u8>) -> Value {
         "published_at_ms": status.published_at_ms,
         "due_at_ms": status.due_at_ms,
         "consumer": status.consumer,
-        "failures": failures(&status.failures),
+        "failures": failures_json(&status.failures),
         "stack": status.stack,
         "progress": blob(&status.progress),
         "outcome": status.outcome.map(snake_case),
@@ -122,12 +122,12 @@ async fn parked_page(
     let messages: Value = page
         .messages
         .iter()
-        .map(|it| parked(it, client.bound_partition(), data))
+        .map(|it| parked_json(it, client.bound_partition(), data))
         .collect();
     Ok(json!({ "messages": messages, "next": next }))
 }
 
-fn parked(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Value {
+fn parked_json(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Value {
     let info = DeliveryInfo {
         position: one.position,
         token: 0,
@@ -136,5 +136,5 @@ fn parked(one: &PeekedMessage, partition: Option<u32>, data: &mut Vec<u8>) -> Va
     };
     let message =
         Incoming::new(info, &one.meta, &one.content_type, &one.body, data).in_partition(partition);
-    json!({ "message": message, "with_key": one.with_key, "failures": failures(&one.failures) })
+    json!({ "message": message, "with_key": one.with_key, "failures": failures_json(&one.failures) })
 }

@@ -25,7 +25,7 @@ pub(super) struct Page {
     id: u64,
     /// The `number` of the last reply, or 0. It counts the pages of a reader that stays open.
     number: u64,
-    /// The `next` of the last reply that had one.
+    /// Where the page starts: the most recent `next` value that a reply contained.
     start: Start,
     count: u64,
     follow: bool,
@@ -42,7 +42,7 @@ pub(super) struct OpenReader {
     /// The latest page, kept because the host requests it again if it cancelled the call.
     latest: Found,
     number: u64,
-    /// The error that cut that page short.
+    /// The error that ended the `latest` page early, if any.
     error: Option<Error>,
 }
 
@@ -52,7 +52,7 @@ pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
         let is_one_log =
             client.bound_partition().is_some() || matches!(page.start, Start::Position(_));
         if is_one_log || client.queues().partitions(queue).await? == 0 {
-            return by_position(client, queue, page).await;
+            return read_by_position(client, queue, page).await;
         }
         let reader = client
             .queues()
@@ -74,10 +74,10 @@ pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
         let wait = page
             .follow
             .then(|| page.wait_ms.unwrap_or(Millis(Duration::ZERO)));
-        (kept.latest, kept.error) = take(&mut kept.reader, page.count, wait).await?;
+        (kept.latest, kept.error) = read_page(&mut kept.reader, page.count, wait).await?;
         kept.number += 1;
     }
-    Ok(reply(&kept.latest, None, kept.number))
+    Ok(page_reply(&kept.latest, None, kept.number))
 }
 
 pub(super) fn close(state: &State, id: u64) -> Reply {
@@ -85,7 +85,7 @@ pub(super) fn close(state: &State, id: u64) -> Reply {
     empty_reply(())
 }
 
-async fn by_position(
+async fn read_by_position(
     client: &Client,
     queue: &str,
     Page {
@@ -114,8 +114,8 @@ async fn by_position(
         .queues()
         .read(queue, start.into(), count, wait_ms.is_some());
     // A persistent error recurs in the next call.
-    let (found, _) = take(&mut reader, count, wait_ms).await?;
-    Ok(reply(
+    let (found, _) = read_page(&mut reader, count, wait_ms).await?;
+    Ok(page_reply(
         &found,
         found
             .last()
@@ -127,7 +127,7 @@ async fn by_position(
 
 /// Reads a page. Waits only for the first message, so cancelling loses none. A later error is
 /// returned with the page.
-async fn take(
+async fn read_page(
     reader: &mut Reader,
     count: u64,
     wait: Option<Millis>,
@@ -156,7 +156,7 @@ async fn take(
     Ok((found, None))
 }
 
-fn reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
+fn page_reply(found: &Found, next: Option<Big>, number: u64) -> Reply {
     let mut messages = Vec::new();
     let mut data = Vec::new();
     for (partition, stored) in found {

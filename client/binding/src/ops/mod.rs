@@ -40,7 +40,7 @@ pub(crate) struct Resources {
     consumers: Handles<consumer::Open>,
     workers: Handles<worker::Open>,
     readers: Handles<log::Open>,
-    /// The runs that are being replayed for a check.
+    /// Workflow runs that are being replayed to check the code against their journals.
     checks: Handles<Execution>,
 }
 

@@ -12,7 +12,7 @@ use super::{Answer, State, empty_reply};
 use crate::failure;
 use crate::wire::{Big, ContentType, Millis, Outgoing, Reply, With as _};
 
-/// The lock is fair, so calls that wait for the window keep their order.
+/// An open producer. The lock is fair, so calls waiting for room in the send window stay in order.
 pub(super) type Open = Mutex<Option<Producer<Bytes, ContentType>>>;
 
 #[derive(Deserialize)]

@@ -1,4 +1,4 @@
-//! Transactions, which the host sends as a list of steps, and requests.
+//! Transactions, which the host sends as a list of steps, and request-reply calls.
 
 use std::sync::Arc;
 
@@ -67,7 +67,8 @@ pub(super) enum Step {
         workflow: String,
         signal: workflow::Signal,
     },
-    /// Child `index` of `of` is done. The last one publishes the message.
+    /// Marks child `index` of a fan-in with `of` children as done. The last child to finish
+    /// publishes the message.
     FanIn {
         name: String,
         index: u32,
@@ -292,7 +293,7 @@ fn signal_run(
     data: &Bytes,
 ) -> Result<Transaction, Error> {
     let workflow = state.client.workflow_ref::<(), ()>(workflow);
-    let (run, event, value) = signal.parts(data)?;
+    let (run, event, value) = signal.into_parts(data)?;
     Ok(tx.signal_run(&workflow, run, event, &value))
 }
 

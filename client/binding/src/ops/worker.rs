@@ -41,7 +41,7 @@ struct Jobs {
     /// The highest call number that the host has taken.
     taken: u64,
     cancelled: Vec<u64>,
-    /// The last job had no lease.
+    /// Whether the most recent job was auto-acknowledged, and so had no lease.
     is_auto_ack: bool,
     ending: BTreeMap<u64, Ending>,
     /// In a workflow: the execution of each running job.
@@ -53,7 +53,7 @@ struct Ending {
     /// The worker keeps these jobs' keys blocked until they are dropped.
     _jobs: Vec<Job<Bytes>>,
     since: Instant,
-    /// Its leases ended because it acknowledged them itself.
+    /// Whether the leases ended because the handler acknowledged its own messages.
     has_acked: bool,
 }
 
@@ -102,7 +102,8 @@ impl Open {
             .cloned()
     }
 
-    /// The jobs whose leases a handler's own commit needs. `None` if it has lost them.
+    /// The jobs whose leases must be valid when a handler commits its own transaction. `None` if
+    /// the handler has lost those leases.
     pub(super) fn batch(&self, number: u64) -> Option<Vec<Job<Bytes>>> {
         let jobs = self.jobs.lock();
         if let Some((batch, _)) = jobs.running.get(&number) {
@@ -300,7 +301,7 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     tokio::select! {
         biased;
         () = open.changed.notified() => {}
-        () = state.logs.added() => {}
+        () = state.logs.wait_for_lines() => {}
     }
     Ok(empty_reply(()))
 }
@@ -319,7 +320,7 @@ pub(super) enum Finished {
     Conflict(String),
     /// The handler got an error that has `backpressure` set.
     Backpressure(String),
-    /// The execution of a run has stopped, and knows how to settle it.
+    /// A workflow run's execution has stopped; the `Execution` decides how to settle the run.
     Executed,
 }
 

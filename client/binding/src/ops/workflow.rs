@@ -18,7 +18,7 @@ use crate::wire::{Blob, Millis, Outgoing, Reply};
 pub(super) struct Named(String, Option<Blob>);
 
 impl Named {
-    fn id(self, data: &Bytes) -> Result<RunId, Error> {
+    fn into_run_id(self, data: &Bytes) -> Result<RunId, Error> {
         let key = self.1.map(|key| key.bytes(data)).transpose()?;
         Ok(RunId::from(self.0).key(key.unwrap_or_default()))
     }
@@ -34,12 +34,12 @@ pub(super) struct Signal {
 }
 
 impl Signal {
-    pub(super) fn parts(
+    pub(super) fn into_parts(
         self,
         data: &Bytes,
     ) -> Result<(RunId, quorate_client::Signal, Box<RawValue>), Error> {
         let event = quorate_client::Signal::from(&*self.event).id(self.id.unwrap_or_default());
-        Ok((self.run.id(data)?, event, raw_json(self.json)?))
+        Ok((self.run.into_run_id(data)?, event, raw_json(self.json)?))
     }
 }
 
@@ -71,7 +71,8 @@ pub(super) enum Action {
     },
     /// Lists a page of the unfinished runs, after this cursor.
     Unfinished(String),
-    /// Opens a run's execution for a check, under the number `check`. Replies whether there is one.
+    /// Opens a run for a replay check, with `check` as its handle. Replies whether an execution was
+    /// opened.
     OpenCheck {
         check: u64,
         id: String,
@@ -96,23 +97,23 @@ pub(super) async fn run(
             json!({ "id": started.run.id, "duplicate": started.duplicate })
         }
         Action::Signal(signal) => {
-            let (run, event, value) = signal.parts(&data)?;
+            let (run, event, value) = signal.into_parts(&data)?;
             workflow.signal(run, event, &value).await?.into()
         }
-        Action::Cancel { run, force: false } => workflow.cancel(run.id(&data)?).await?.into(),
-        Action::Cancel { run, .. } => workflow.force_cancel(run.id(&data)?).await?.into(),
+        Action::Cancel { run, force: false } => workflow.cancel(run.into_run_id(&data)?).await?.into(),
+        Action::Cancel { run, .. } => workflow.force_cancel(run.into_run_id(&data)?).await?.into(),
         Action::Resume {
             run,
             ignore_arguments: false,
-        } => workflow.resume(run.id(&data)?).await?.into(),
+        } => workflow.resume(run.into_run_id(&data)?).await?.into(),
         Action::Resume { run, .. } => workflow
-            .resume_ignoring_arguments(run.id(&data)?)
+            .resume_ignoring_arguments(run.into_run_id(&data)?)
             .await?
             .into(),
-        Action::Show(run) => details(&workflow.show(run.id(&data)?).await?, &mut out),
+        Action::Show(run) => run_details_json(&workflow.show(run.into_run_id(&data)?).await?, &mut out),
         Action::Result { run, timeout_ms } => {
             out = workflow
-                .wait(run.id(&data)?, timeout_ms.0)
+                .wait(run.into_run_id(&data)?, timeout_ms.0)
                 .await?
                 .into_result()?
                 .into();
@@ -127,7 +128,7 @@ pub(super) async fn run(
                 .map(|name| name.parse::<RunState>().map_err(Error::Config))
                 .transpose()?;
             let page = workflow.list(state, &after, limit).await?;
-            let runs: Value = page.runs.iter().map(|run| info(run, &mut out)).collect();
+            let runs: Value = page.runs.iter().map(|run| run_info_json(run, &mut out)).collect();
             let counts = page
                 .counts
                 .iter()
@@ -157,7 +158,7 @@ pub(super) async fn run(
     Ok(Reply::with(&value, out))
 }
 
-fn info(run: &RunInfo, data: &mut Vec<u8>) -> Value {
+fn run_info_json(run: &RunInfo, data: &mut Vec<u8>) -> Value {
     json!({
         "id": run.id,
         "key": Blob::span(&run.key, data),
@@ -174,16 +175,16 @@ fn info(run: &RunInfo, data: &mut Vec<u8>) -> Value {
     })
 }
 
-fn details(found: &RunDetails, data: &mut Vec<u8>) -> Value {
-    let mut all = info(&found.run, data);
+fn run_details_json(found: &RunDetails, data: &mut Vec<u8>) -> Value {
+    let mut all = run_info_json(&found.run, data);
     all["result"] = json!(found.result.as_ref().map(|json| Blob::span(json, data)));
     all["stack"] = json!(found.stack);
     all["behind"] = json!(found.behind);
-    all["timeline"] = found.timeline.iter().map(|one| entry(one, data)).collect();
+    all["timeline"] = found.timeline.iter().map(|one| timeline_entry_json(one, data)).collect();
     all
 }
 
-fn entry(entry: &TimelineEntry, data: &mut Vec<u8>) -> Value {
+fn timeline_entry_json(entry: &TimelineEntry, data: &mut Vec<u8>) -> Value {
     json!({
         "number": entry.number,
         "at_ms": entry.at_ms,

@@ -1,4 +1,5 @@
-//! Decides which of the rows that were read are published together, and which are held.
+//! Decides which of the rows that were read are published together, and which are held back for a
+//! retry.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -12,16 +13,16 @@ const BEHIND: &str = "waits for an earlier row that has failed";
 /// Which rows a failure concerns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// All rows of its queue, which is missing or full.
+    /// All rows for the failed row's queue, which is missing or full.
     Queue,
-    /// Those of its key, for a reason that usually passes.
+    /// All rows with the failed row's key; the cause is usually temporary.
     Key,
-    /// Only itself. The rows of its key wait to keep their order.
+    /// Only the failed row. Later rows with its key wait, to keep their order.
     Row,
 }
 
 impl Scope {
-    fn longest_delay(self) -> Duration {
+    fn max_retry_delay(self) -> Duration {
         Duration::from_secs(match self {
             Self::Queue => 1,
             Self::Key => 5,
@@ -31,13 +32,13 @@ impl Scope {
 }
 
 pub(super) struct Batch {
-    /// Each with its message, or the reason why it has none.
+    /// The remaining rows, each with its message or the reason why none could be built.
     rows: VecDeque<(Row, Result<Part, String>)>,
-    /// The lists that have rows, among those that these rows could join.
+    /// The non-empty retry lists that rows of this batch might have to join.
     existing: HashSet<List>,
     /// The lists in which a row has failed during this batch.
     stopped: HashSet<List>,
-    /// Halved after a refusal, to find the row that causes it.
+    /// Maximum rows per transaction. Halved after a rejection, to find the row that causes it.
     size: usize,
     pub(super) holds: Vec<Hold>,
 }
@@ -60,10 +61,11 @@ impl Batch {
             && let Some((row, part)) = self.rows.pop_front()
         {
             match (self.list_ahead_of(&row), part) {
-                (Some(list), _) => self.follow(&row, list),
+                (Some(list), _) => self.hold_behind(&row, list),
                 (None, Ok(part)) => taken.push((row, part)),
                 (None, Err(problem)) if taken.is_empty() => self.fail(&row, Scope::Row, problem),
-                // It must not start a list while earlier rows of its key may still fail.
+                // Defer this invalid row: it must not start a retry list while earlier rows with
+                // its key may still fail.
                 (None, problem) => {
                     self.rows.push_front((row, problem));
                     break;
@@ -73,19 +75,19 @@ impl Batch {
         taken
     }
 
-    pub(super) fn published(&mut self) {
+    pub(super) fn double_size(&mut self) {
         self.size = self.size.saturating_mul(2);
     }
 
-    /// Takes back several rows whose transaction was refused.
-    pub(super) fn split(&mut self, refused: Vec<(Row, Part)>) {
+    /// Requeues the rows of a rejected transaction, and halves the transaction size.
+    pub(super) fn requeue_and_halve(&mut self, refused: Vec<(Row, Part)>) {
         self.size = refused.len() / 2;
         for (row, part) in refused.into_iter().rev() {
             self.rows.push_front((row, Ok(part)));
         }
     }
 
-    /// Holds a row. All rows before it must be published or held.
+    /// Holds a failed row back for a retry. All earlier rows must already be published or held.
     pub(super) fn fail(&mut self, row: &Row, scope: Scope, error: String) {
         let list = match row.queue_list() {
             Some(list) if scope == Scope::Queue && row.list != row.key_list() => list,
@@ -100,12 +102,12 @@ impl Batch {
             list,
             error,
             attempts: row.attempts.saturating_add(1),
-            delay: Some(delay.min(scope.longest_delay())),
+            delay: Some(delay.min(scope.max_retry_delay())),
         });
     }
 
-    /// Holds a row, and without an attempt the later ones that are `alike`. Rows of one key must
-    /// all be alike or not.
+    /// Holds back a failed row and, without trying them, the later rows that match `alike`. `alike`
+    /// must give the same answer for all rows with the same key.
     pub(super) fn fail_all(
         &mut self,
         row: &Row,
@@ -117,7 +119,7 @@ impl Batch {
         for (other, part) in std::mem::take(&mut self.rows) {
             match self.list_ahead_of(&other) {
                 _ if !alike(&other) => self.rows.push_back((other, part)),
-                Some(list) => self.follow(&other, list),
+                Some(list) => self.hold_behind(&other, list),
                 None => self.fail(&other, scope, error.into()),
             }
         }
@@ -134,7 +136,7 @@ impl Batch {
         })
     }
 
-    fn follow(&mut self, row: &Row, list: List) {
+    fn hold_behind(&mut self, row: &Row, list: List) {
         if list != row.list {
             self.holds.push(Hold {
                 serial: row.id.serial,

@@ -58,13 +58,13 @@ impl Table {
                 ([(row, _)], 4) => batch.fail_all(row, Scope::Key, "", |other| {
                     (other.key == "0") == (row.key == "0")
                 }),
-                ([_, _, ..], 2..) => batch.split(rows),
+                ([_, _, ..], 2..) => batch.requeue_and_halve(rows),
                 _ => {
                     for (row, _) in rows {
                         let stored = self.rows.remove(&row.id.serial).unwrap();
                         self.published.push((stored.key, row.id.serial));
                     }
-                    batch.published();
+                    batch.double_size();
                 }
             }
         }

@@ -12,7 +12,8 @@ const LEASE_SECONDS: u32 = 5;
 const RENEWAL: Duration = Duration::from_secs(1);
 
 pub(super) struct Lease {
-    /// Differs in each term, so that a late statement of an earlier one has no effect.
+    /// The lease holder's id. It is new for each term, so a late statement from an earlier term has
+    /// no effect.
     pub(super) owner: String,
     /// Names the outbox. A copy of the table in another database or schema has another name.
     pub(super) outbox: String,
@@ -58,7 +59,7 @@ impl Lease {
     }
 
     /// Renews the lease until that fails.
-    pub(super) async fn keep(&self, connection: &Connection) -> Error {
+    pub(super) async fn renew_until_failure(&self, connection: &Connection) -> Error {
         let statement = format!(
             "UPDATE quorate_outbox_relay SET expires_at = now() + interval '{LEASE_SECONDS} s'
             WHERE owner = $1 RETURNING owner"
@@ -74,7 +75,8 @@ impl Lease {
         }
     }
 
-    /// Unless the term ends cleanly, the next relay needs the marker in the same namespace.
+    /// Releases the lease. Unless `is_clean`, the namespace stays recorded, because the next relay
+    /// must read the progress marker there.
     pub(super) async fn release(
         &self,
         connection: &Connection,

@@ -9,10 +9,11 @@ use std::collections::HashSet;
 use tokio_postgres::types::Type;
 
 use super::row::{Row, RowId};
-use super::table::{ROWS_MAX, Table, range_of};
+use super::table::{ROWS_MAX, Table, serial_range_sql};
 use crate::Error;
 
-/// The sequence of the row `stored`. It has at least the rows of a key's list.
+/// SQL for the id of the sequence that the row `stored` belongs to. A sequence includes at least
+/// all rows of one key's retry list.
 pub(super) const SEQUENCE: &str = "hashtextextended((
     stored.queue, coalesce(nullif(stored.run, ''), nullif(stored.key, ''), stored.serial::text)
 )::text, 0)";
@@ -23,12 +24,12 @@ const IS_PUBLISHED: &str = "EXISTS (
         AND note.sequence IS NULL
 )";
 
-/// Ends an insertion of notes. A row's sequence changes if it is corrected.
+/// The last clause of an `INSERT` of notes. Editing a row can change its sequence.
 pub(super) const ON_CONFLICT: &str = "ON CONFLICT (serial, created_at)
     DO UPDATE SET sequence = excluded.sequence WHERE quorate_outbox_locked.sequence IS NOT NULL";
 
-/// A condition on the row `stored`: no note makes reads skip it.
-pub(super) fn is_unaffected() -> String {
+/// An SQL condition that is true unless a lock note makes reads skip the row `stored`.
+pub(super) fn not_skipped_sql() -> String {
     format!(
         "NOT {IS_PUBLISHED} AND NOT EXISTS (
             SELECT FROM quorate_outbox_locked AS note
@@ -58,9 +59,9 @@ impl Table<'_> {
         Ok(rows)
     }
 
-    /// Notes those of the rows that are locked.
+    /// Adds a note for each of these rows that another transaction has locked.
     pub(super) async fn note_locked(&mut self, serials: &[i64]) -> Result<(), Error> {
-        let wanted = format!("serial = ANY($1) AND serial {}", range_of(serials));
+        let wanted = format!("serial = ANY($1) AND serial {}", serial_range_sql(serials));
         let note = format!(
             "WITH free AS (SELECT serial FROM quorate_outbox WHERE {wanted} FOR UPDATE SKIP LOCKED)
             INSERT INTO quorate_outbox_locked

@@ -30,7 +30,8 @@ impl Marker {
         table.delete(&rows.unwrap_or_default()).await?;
         let version = found.map_or(0, |found| found.version);
         let mut marker = Self { key, version };
-        // It never gets smaller than one row, so a signal that the byte quota admits still passes.
+        // The marker never shrinks below the size of one row, so a signal that the byte quota
+        // admits can still be committed.
         marker
             .commit(client.transaction(), &[RowId::default()])
             .await?;

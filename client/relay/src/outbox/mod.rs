@@ -117,7 +117,7 @@ pub async fn run(
         has_started: false,
     };
     loop {
-        let ended = Box::pin(relay.take_turn()).await;
+        let ended = Box::pin(relay.run_term()).await;
         relay.metrics.active.set(0);
         let Err(error) = ended else { return Ok(()) };
         if !relay.has_started && !error.is_transient() {
@@ -150,13 +150,14 @@ struct Relay<'a> {
 }
 
 impl Relay<'_> {
-    /// Waits for the lease, and works until it is stopped or fails.
-    async fn take_turn(&mut self) -> Result<(), Error> {
+    /// Waits for the lease, then relays rows until the relay is stopped or fails.
+    async fn run_term(&mut self) -> Result<(), Error> {
         let stop = self.stop;
-        let Some(acquired) = stop.run_until_cancelled(self.stand_by()).await else {
+        let Some(acquired) = stop.run_until_cancelled(self.wait_for_lease()).await else {
             return Ok(());
         };
-        // A slow statement on the rows must not delay the renewals, so they have this connection.
+        // A slow statement on the rows must not delay the renewals, so the lease has its own
+        // connection.
         let (control, lease) = acquired?;
         self.last_owner.clone_from(&lease.owner);
         let is_too_late = async {
@@ -165,8 +166,8 @@ impl Relay<'_> {
         };
         let ended = tokio::select! {
             biased;
-            ended = self.work(&control, &lease) => Some(ended),
-            error = lease.keep(&control) => Some(Err(error)),
+            ended = self.relay_rows(&control, &lease) => Some(ended),
+            error = lease.renew_until_failure(&control) => Some(Err(error)),
             () = is_too_late => None,
         };
         let is_clean = matches!(ended, Some(Ok(())));
@@ -175,7 +176,7 @@ impl Relay<'_> {
         ended.unwrap_or(Ok(()))
     }
 
-    async fn stand_by(&mut self) -> Result<(Connection, Lease), Error> {
+    async fn wait_for_lease(&mut self) -> Result<(Connection, Lease), Error> {
         let control = Connection::open(self.server).await?;
         // A relay that cannot use the cluster must not take the lease.
         let probe = format!("{}probe", marker::KEY_PREFIX);
@@ -190,7 +191,7 @@ impl Relay<'_> {
         }
     }
 
-    async fn work(&mut self, control: &Connection, lease: &Lease) -> Result<(), Error> {
+    async fn relay_rows(&mut self, control: &Connection, lease: &Lease) -> Result<(), Error> {
         if self.settings.listens {
             control.script("LISTEN quorate_outbox").await?;
         }

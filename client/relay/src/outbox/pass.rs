@@ -11,23 +11,23 @@ use super::row::List;
 const PASS_PAUSE: Duration = Duration::from_millis(200);
 const PAGE_PAUSE: Duration = Duration::from_millis(20);
 
-/// Goes through a range of lists, one page at a time. Its pages alternate with new rows, so that
-/// neither starves.
+/// A scan over a range of retry lists, one page at a time. Its pages alternate with new rows, so
+/// that neither starves.
 pub(super) struct Pass {
     range: Range<List>,
     /// Where the next page begins.
     from: List,
-    /// `None` while the range has no rows.
+    /// When the next page is due; `None` while the range has no rows.
     pub(super) due: Option<Instant>,
     has_published: bool,
 }
 
-/// What the retries of one page have done.
+/// The result of retrying one page of lists.
 pub(super) struct Page {
     pub(super) is_empty: bool,
     pub(super) had_due_rows: bool,
     pub(super) has_published: bool,
-    /// Its last list, unless it ends the range.
+    /// The page's last list; `None` if the page reaches the end of the range.
     pub(super) last: Option<List>,
 }
 
@@ -41,13 +41,13 @@ impl Pass {
         }
     }
 
-    /// The range may have got rows.
+    /// Schedules a pass unless one is scheduled, because rows may have been added to the range.
     pub(super) fn wake(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + PASS_PAUSE);
     }
 
     /// The rest of the range, if its next page is due.
-    pub(super) fn rest(&self) -> Option<Range<List>> {
+    pub(super) fn remaining_if_due(&self) -> Option<Range<List>> {
         let is_due = self.due? <= Instant::now();
         is_due.then_some(self.from..self.range.end)
     }

@@ -9,10 +9,10 @@ use quorate_terms::limits::{BODY_BYTES_MAX, HEADER_BYTES_MAX, PRIORITY_MAX};
 use ring::digest::{SHA256, digest};
 use serde_json::value::RawValue;
 
-/// Longer headers are not read. JSON may need six bytes for one.
+/// Maximum size of the headers' JSON that is read. Escaping can turn one byte into six.
 pub(super) const HEADERS_JSON_MAX: usize = 6 * HEADER_BYTES_MAX;
 
-/// Later due times are cut to this, in Unix seconds. The cluster still refuses them.
+/// Due times are capped at this value, in Unix seconds. The cluster still rejects a capped time.
 const LATEST: f64 = 1e11;
 
 /// Names a sequence of rows that are published in the order of their serial numbers.
@@ -24,7 +24,7 @@ pub(super) type List = i64;
 
 /// The list of new rows.
 pub(super) const FRESH: List = 0;
-/// How many lists there are of either kind.
+/// The number of list ids for queues, and likewise for keys.
 const LISTS: List = 1 << 61;
 pub(super) const QUEUE_LISTS: Range<List> = -LISTS..FRESH;
 pub(super) const KEY_LISTS: Range<List> = -2 * LISTS..-LISTS;
@@ -37,7 +37,7 @@ pub(super) struct RowId {
     pub(super) created_at: f64,
 }
 
-/// Missing text is empty.
+/// A row of the outbox table. `NULL` text columns are read as empty strings.
 #[derive(Default)]
 pub(super) struct Row {
     pub(super) id: RowId,
@@ -51,7 +51,7 @@ pub(super) struct Row {
     pub(super) namespace: String,
     pub(super) key: String,
     pub(super) run: String,
-    /// The run of a signal, if its partition has been found.
+    /// For a signal, the target workflow run, once its partition has been found.
     pub(super) located: Option<RunId>,
     pub(super) event: String,
     pub(super) message_id: String,
@@ -97,7 +97,7 @@ impl Row {
         !self.event.is_empty() || !self.run.is_empty()
     }
 
-    /// `None` if any partition may get it.
+    /// The partition that the row's message goes to; `None` if it may go to any.
     pub(super) fn partition(&self, count: u32) -> Option<u32> {
         let name = [&self.key, &self.message_id]
             .into_iter()
@@ -110,7 +110,8 @@ impl Row {
         self.located.clone().unwrap_or_else(given)
     }
 
-    /// Signals have none, because they end the runs that a full workflow waits for.
+    /// The retry list of the row's queue. Signals have none: they must not wait for a full workflow
+    /// queue, since they let its runs finish.
     pub(super) fn queue_list(&self) -> Option<List> {
         (!self.is_signal()).then(|| QUEUE_LISTS.start + self.hash("queue", ""))
     }
@@ -150,7 +151,7 @@ impl Row {
         if self.headers_size > HEADERS_JSON_MAX {
             return Err(format!("the headers exceed {HEADER_BYTES_MAX} bytes"));
         }
-        let meta = self.meta()?;
+        let meta = self.build_meta()?;
         let (body, guess) = match (self.body.take(), self.body_bytes.take()) {
             (Some(_), Some(_)) => return Err("it has both body and body_bytes".into()),
             (Some(text), None) if serde_json::from_str::<&RawValue>(&text).is_ok() => {
@@ -160,7 +161,7 @@ impl Row {
             (None, bytes) => (bytes.unwrap_or_default(), ""),
         };
         if self.is_signal() {
-            return self.signal(&meta, &body);
+            return self.build_signal(&meta, &body);
         }
         let content_type = self.content_type.take().unwrap_or_else(|| guess.into());
         let value = body.into();
@@ -170,7 +171,7 @@ impl Row {
         ))
     }
 
-    fn meta(&self) -> Result<Meta, String> {
+    fn build_meta(&self) -> Result<Meta, String> {
         let priority = u8::try_from(self.priority)
             .map_err(|_| format!("the priority must be 0 to {PRIORITY_MAX}"))?;
         // A due time, unlike a delay, does not depend on how long the row's batch takes.
@@ -184,14 +185,14 @@ impl Row {
             id: self.message_id.clone(),
             key: self.key.clone().into(),
             subject: self.subject.clone(),
-            headers: self.headers.as_deref().map_or(Ok(Vec::new()), headers)?,
+            headers: self.headers.as_deref().map_or(Ok(Vec::new()), parse_headers)?,
             deliver_at: due.map(|due| UNIX_EPOCH + due),
             priority,
             ..Meta::default()
         })
     }
 
-    fn signal(&self, meta: &Meta, body: &[u8]) -> Result<Part, String> {
+    fn build_signal(&self, meta: &Meta, body: &[u8]) -> Result<Part, String> {
         if self.run.is_empty() || self.event.is_empty() {
             return Err("a signal needs both run and event; use id to start a run".into());
         }
@@ -220,8 +221,8 @@ impl Row {
     }
 }
 
-/// Numbers and booleans keep their text, and nulls are left out.
-fn headers(json: &str) -> Result<Vec<(String, Bytes)>, String> {
+/// Parses a JSON object as headers. Numbers and booleans become text, and nulls are omitted.
+fn parse_headers(json: &str) -> Result<Vec<(String, Bytes)>, String> {
     type Object<'a> = std::collections::BTreeMap<String, Option<&'a RawValue>>;
     let object = serde_json::from_str::<Option<Object<'_>>>(json)
         .map_err(|_| "the headers must be a JSON object")?;

@@ -10,20 +10,20 @@ use std::time::Duration;
 use quorate_terms::limits::{BODY_BYTES_MAX, MESSAGE_KEY_BYTES_MAX};
 use tokio_postgres::types::{ToSql, Type};
 
-use super::locked::{ON_CONFLICT, SEQUENCE, is_unaffected};
+use super::locked::{ON_CONFLICT, SEQUENCE, not_skipped_sql};
 use super::row::{HEADERS_JSON_MAX, KEY_LISTS, List, Row, RowId};
 use crate::Error;
 use crate::postgres::Connection;
 
-/// The rows of one read.
+/// Maximum rows per read.
 pub(super) const ROWS_MAX: usize = 1000;
-/// Their size, unless the first one is larger.
+/// Maximum bytes per read. The first row may exceed it.
 const BYTES_MAX: usize = 4 << 20;
-/// The lists of one page.
+/// Maximum retry lists per page.
 pub(super) const LISTS_MAX: usize = 100;
 /// Counts stop here, which bounds their cost.
 const COUNT_MAX: usize = 100_000;
-/// Longer text is read as this many dots, which the cluster also refuses.
+/// Overlong text is read as this many dots, which the cluster rejects as it would the original.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
 
 const TEXT_COLUMNS: [&str; 8] = [
@@ -36,7 +36,8 @@ const TEXT_COLUMNS: [&str; 8] = [
     "content_type",
     "namespace",
 ];
-/// Changes when an operator gives a row another queue, key or run. A signal follows only its run.
+/// SQL for a hash that changes when an operator edits a row's queue, key or run. A signal's key is
+/// left out, because signals are ordered by run.
 const TARGET: &str = "hashtext((queue, run, CASE WHEN coalesce(run, '') = '' THEN key END)::text)";
 /// Makes the statement's commit durable. A deletion that a crash rolls back would publish its rows
 /// again.
@@ -76,8 +77,8 @@ pub(super) struct Table<'a> {
 }
 
 impl Table<'_> {
-    /// Reads up to so many rows of each list. It always starts at the beginning, because a
-    /// transaction with an early serial number may commit late.
+    /// Reads up to the given number of rows from each list. It always starts at the beginning,
+    /// because a transaction with an early serial number may commit late.
     pub(super) async fn read(&self, wanted: &[(List, usize)]) -> Result<Vec<Row>, Error> {
         let bounded = |name| {
             let dots = format!("repeat('.', {TEXT_MAX})");
@@ -87,7 +88,7 @@ impl Table<'_> {
         // The disjunction keeps the planner from a join, which could lose the order of the index.
         let is_mixed = wanted.iter().all(|(list, _)| !KEY_LISTS.contains(list));
         let filter = match self.has_notes && is_mixed {
-            true => format!("AND (list <> wanted OR {})", is_unaffected()),
+            true => format!("AND (list <> wanted OR {})", not_skipped_sql()),
             false => String::new(),
         };
         let statement = format!(
@@ -145,7 +146,7 @@ impl Table<'_> {
         // Not pipelined: if BEGIN failed, the deletion would commit on its own.
         self.connection.script(BEGIN).await?;
         let deleted = self
-            .delete_free(&serials, "xmin::text = ANY($2)", &parameters)
+            .delete_unlocked(&serials, "xmin::text = ANY($2)", &parameters)
             .await?;
         if deleted < rows.len() {
             self.end_claim(false).await?;
@@ -178,13 +179,13 @@ impl Table<'_> {
             (&serials as _, Type::INT8_ARRAY),
             (&times as _, Type::FLOAT8_ARRAY),
         ];
-        if !rows.is_empty() && self.delete_free(&serials, IS_SAME, &parameters).await? < rows.len()
+        if !rows.is_empty() && self.delete_unlocked(&serials, IS_SAME, &parameters).await? < rows.len()
         {
             let note = format!(
                 "INSERT INTO quorate_outbox_locked SELECT serial, created_at FROM quorate_outbox
                 WHERE serial = ANY($1) AND serial {} AND {IS_SAME}
                 {ON_CONFLICT} RETURNING {SYNCHRONOUS}",
-                range_of(&serials)
+                serial_range_sql(&serials)
             );
             self.connection.query(&note, &parameters).await?;
             self.has_notes = true;
@@ -194,13 +195,13 @@ impl Table<'_> {
 
     /// Deletes the rows that meet a condition and are not locked, and returns their number. The
     /// first parameter is `serials`.
-    async fn delete_free(
+    async fn delete_unlocked(
         &self,
         serials: &[i64],
         condition: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<usize, Error> {
-        let range = range_of(serials);
+        let range = serial_range_sql(serials);
         let delete = format!(
             "WITH free AS (
                 SELECT serial FROM quorate_outbox
@@ -233,11 +234,12 @@ impl Table<'_> {
         }
     }
 
-    /// Skips a row whose target was corrected since the read, and one that is locked. If that one
-    /// should change its list, it gets a note, and the rest of its sequence stays too.
+    /// Moves rows to their retry lists. Skips rows that are locked, or whose target was edited
+    /// since the read. A locked row that should move gets a note, and the rest of its sequence
+    /// stays too.
     pub(super) async fn hold(&mut self, holds: &[Hold]) -> Result<(), Error> {
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
-        let range = range_of(&serials);
+        let range = serial_range_sql(&serials);
         let wanted = format!(
             "stored.serial = ANY($2) AND stored.serial {range}
                 AND EXISTS (SELECT FROM quorate_outbox_relay WHERE owner = $1 FOR SHARE)"
@@ -286,7 +288,7 @@ impl Table<'_> {
     }
 
     /// Returns those of the lists that have rows.
-    pub(super) async fn existing(&self, lists: &[List]) -> Result<HashSet<List>, Error> {
+    pub(super) async fn non_empty_lists(&self, lists: &[List]) -> Result<HashSet<List>, Error> {
         const EXISTING: &str = "
             SELECT list FROM unnest($1) AS wanted, LATERAL (
                 SELECT list FROM quorate_outbox WHERE list BETWEEN wanted AND wanted
@@ -298,7 +300,7 @@ impl Table<'_> {
     }
 
     /// Returns a page of the lists of held rows.
-    pub(super) async fn heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
+    pub(super) async fn list_heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
         // The recursion skips from one list to the next, however long they are.
         let statement = format!(
             "WITH RECURSIVE heads (list, retry_at, attempts) AS (
@@ -349,7 +351,7 @@ impl Table<'_> {
 }
 
 /// A condition that makes the planner use the index for these numbers.
-pub(super) fn range_of(serials: &[i64]) -> String {
+pub(super) fn serial_range_sql(serials: &[i64]) -> String {
     let first = serials.iter().min().unwrap_or(&0);
     format!(
         "BETWEEN {first} AND {}",

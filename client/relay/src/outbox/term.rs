@@ -18,8 +18,8 @@ use super::table::{LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
 use crate::postgres::Connection;
 
-/// After any activity, the pause doubles between these before it returns to the usual one, because
-/// concurrent commits send only one notification.
+/// After any activity, the poll interval doubles from `POLL_FIRST` to `POLL_LAST` before it returns
+/// to the configured one, because concurrent commits send only one notification.
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
@@ -35,7 +35,8 @@ pub(super) struct Term<'a> {
     metrics: &'a Metrics,
     table: Table<'a>,
     marker: Marker,
-    /// Queues have a pass of their own, because any number of keys may be held for good.
+    /// Separate retry scans for queue lists and key lists, because any number of keys may be held
+    /// back forever.
     passes: [Pass; 2],
 }
 
@@ -77,7 +78,7 @@ impl<'a> Term<'a> {
             let is_idle = rows.is_empty();
             self.relay(rows).await?;
             for index in 0..self.passes.len() {
-                if let Some(lists) = self.passes[index].rest() {
+                if let Some(lists) = self.passes[index].remaining_if_due() {
                     let page = self.retry_page(lists).await?;
                     self.passes[index].advance(&page);
                 }
@@ -114,7 +115,7 @@ impl<'a> Term<'a> {
 
     async fn retry_page(&mut self, lists: Range<List>) -> Result<Page, Error> {
         let is_of_keys = KEY_LISTS.contains(&lists.start);
-        let heads = self.table.heads(lists).await?;
+        let heads = self.table.list_heads(lists).await?;
         let due = Vec::from_iter(heads.iter().filter(|head| head.is_due));
         let mut page = Page {
             is_empty: heads.is_empty(),
@@ -145,7 +146,7 @@ impl<'a> Term<'a> {
     /// Publishes or holds each row. Returns whether it has published any.
     async fn relay(&mut self, rows: Vec<Row>) -> Result<bool, Error> {
         let existing = self.lists_ahead_of(&rows).await?;
-        let rows = join_all(rows.into_iter().map(|row| prepare(self.client, row))).await;
+        let rows = join_all(rows.into_iter().map(|row| build_part(self.client, row))).await;
         let mut batch = Batch::new(rows, existing);
         let mut has_published = false;
         loop {
@@ -158,12 +159,12 @@ impl<'a> Term<'a> {
                 (Ok(false), _) => break,
                 (Ok(true), _) => {
                     has_published = true;
-                    batch.published();
+                    batch.double_size();
                 }
                 (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
                     self.fail(&mut batch, row, &error).await;
                 }
-                (Err(Error::Cluster(error)), _) if is_refusal(&error) => batch.split(rows),
+                (Err(Error::Cluster(error)), _) if is_refusal(&error) => batch.requeue_and_halve(rows),
                 (Err(error), _) => return Err(error),
             }
         }
@@ -179,7 +180,7 @@ impl<'a> Term<'a> {
             .iter()
             .flat_map(|row| [row.queue_list(), Some(row.key_list())]);
         let lists = Vec::from_iter(HashSet::<List>::from_iter(lists.flatten()));
-        self.table.existing(&lists).await
+        self.table.non_empty_lists(&lists).await
     }
 
     /// Returns false if one of the rows is locked or has changed.
@@ -218,7 +219,7 @@ impl<'a> Term<'a> {
         ) {
             return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
-        // What else the namespace stores may leave no space for such a row, however long it waits.
+        // The namespace's other data may never leave enough quota for a row of this size.
         let quota = byte_quota(error).unwrap_or(usize::MAX);
         let is_large = row.body_size + row.headers_size + ROW_OVERHEAD > quota / 2;
         if !error.is_backpressure() && !error.retryable() || is_large || row.is_signal() {
@@ -261,7 +262,7 @@ impl<'a> Term<'a> {
 
 /// Builds a row's message. A signal fails here if its run's partition does not answer, because the
 /// transaction would wait for it.
-async fn prepare(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
+async fn build_part(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
     let mut part = row.take_part();
     if !row.namespace.is_empty() && row.namespace != client.namespace() {
         part = Err(format!(

@@ -72,13 +72,13 @@ impl Connection {
         statement: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, Error> {
-        self.bounded(self.client.query_typed(statement, parameters))
+        self.with_statement_timeout(self.client.query_typed(statement, parameters))
             .await
     }
 
     /// Runs several statements in one transaction.
     pub(crate) async fn script(&self, statements: &str) -> Result<(), Error> {
-        self.bounded(self.client.batch_execute(statements)).await
+        self.with_statement_timeout(self.client.batch_execute(statements)).await
     }
 
     /// Waits for a notification, unless one has arrived since the last call.
@@ -86,7 +86,7 @@ impl Connection {
         self.notified.notified().await;
     }
 
-    async fn bounded<T>(
+    async fn with_statement_timeout<T>(
         &self,
         statement: impl Future<Output = Result<T, tokio_postgres::Error>>,
     ) -> Result<T, Error> {

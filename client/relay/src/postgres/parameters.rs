@@ -31,7 +31,7 @@ const VARIABLES: [(&str, &str); 18] = [
     ("PGUSER", "user"),
 ];
 
-/// Parameters without a variable.
+/// Supported parameters that have no `PG…` environment variable.
 const OTHERS: [&str; 3] = ["keepalives", "keepalives_idle", "keepalives_interval"];
 
 /// Ignoring these would connect elsewhere, or less securely than asked.
@@ -65,10 +65,10 @@ pub(super) fn parse(
     let mut found = match url {
         // SQLAlchemy adds its driver to the scheme.
         Some((scheme, rest)) => match scheme.split('+').next() {
-            Some("postgres" | "postgresql") => of_url(rest)?,
+            Some("postgres" | "postgresql") => parse_url(rest)?,
             _ => return Err(invalid("it must start with postgres://")),
         },
-        None => of_pairs(text)?,
+        None => parse_pairs(text)?,
     };
     found.retain(|_, value| !value.is_empty());
     for (name, parameter) in VARIABLES {
@@ -91,12 +91,12 @@ pub(super) fn invalid(problem: &str) -> Error {
     Error::Config(format!("invalid PostgreSQL connection: {problem}"))
 }
 
-fn decode(text: &str) -> Result<String, Error> {
+fn percent_decode(text: &str) -> Result<String, Error> {
     let decoded = percent_decode_str(text).decode_utf8();
     Ok(decoded.map_err(|_| invalid("it is not UTF-8"))?.into())
 }
 
-fn of_url(url: &str) -> Result<Parameters, Error> {
+fn parse_url(url: &str) -> Result<Parameters, Error> {
     let (url, query) = url.split_once('?').unwrap_or((url, ""));
     let (login, place) = url.rsplit_once('@').unwrap_or(("", url));
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
@@ -122,23 +122,23 @@ fn of_url(url: &str) -> Result<Parameters, Error> {
         ("dbname", database),
     ];
     let options = query.split('&').filter(|pair| !pair.is_empty());
-    let options = options.map(|pair| pair.split_once('=').ok_or_else(no_value));
+    let options = options.map(|pair| pair.split_once('=').ok_or_else(syntax_error));
     let mut found = Parameters::new();
     for pair in given.into_iter().map(Ok).chain(options) {
         let (name, value) = pair?;
-        found.insert(name.into(), decode(value)?);
+        found.insert(name.into(), percent_decode(value)?);
     }
     Ok(found)
 }
 
-fn no_value() -> Error {
+fn syntax_error() -> Error {
     invalid("expected a URL such as postgres://user@host/database, or name=value pairs")
 }
 
-fn of_pairs(mut text: &str) -> Result<Parameters, Error> {
+fn parse_pairs(mut text: &str) -> Result<Parameters, Error> {
     let mut found = Parameters::new();
     while !text.is_empty() {
-        let (name, rest) = text.split_once('=').ok_or_else(no_value)?;
+        let (name, rest) = text.split_once('=').ok_or_else(syntax_error)?;
         let rest = rest.trim_start();
         let quoted = rest.strip_prefix('\'');
         let mut characters = quoted.unwrap_or(rest).chars();

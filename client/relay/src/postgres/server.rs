@@ -68,7 +68,7 @@ impl Server {
         let file = parameters
             .remove("passfile")
             .map(PathBuf::from)
-            .or_else(|| in_home(".pgpass"));
+            .or_else(|| existing_home_file(".pgpass"));
         let file = file.filter(|file| file.exists() && !parameters.contains_key("password"));
         let passwords = file.as_deref().map(quorate_tls::secret).transpose()?;
         let configure = |mut own: Parameters| {
@@ -80,16 +80,16 @@ impl Server {
                 .parse()
                 .map_err(|error| invalid(&with_causes(&error)))
         };
-        let configs = by_host(&parameters)?.into_iter().map(configure);
+        let configs = split_by_host(&parameters)?.into_iter().map(configure);
         Ok((configs.collect::<Result<_, _>>()?, tls))
     }
 }
 
-fn in_home(name: &str) -> Option<PathBuf> {
+fn existing_home_file(name: &str) -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(name)).filter(|path| path.exists())
 }
 
-fn by_host(parameters: &Parameters) -> Result<Vec<Parameters>, Error> {
+fn split_by_host(parameters: &Parameters) -> Result<Vec<Parameters>, Error> {
     let lists = ["host", "hostaddr", "port"]
         .into_iter()
         .filter_map(|name| Some((name, Vec::from_iter(parameters.get(name)?.split(',')))));
@@ -134,7 +134,7 @@ fn look_up_password(file: &str, parameters: &Parameters) -> Option<String> {
 fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
     let mut file = |name, default: &str| {
         let given = parameters.remove(name).map(PathBuf::from);
-        given.or_else(|| in_home(&format!(".postgresql/{default}")))
+        given.or_else(|| existing_home_file(&format!(".postgresql/{default}")))
     };
     let trusted = file("sslrootcert", "root.crt");
     let identity = match (
@@ -145,7 +145,7 @@ fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
         (None, None) => None,
         _ => return Err(invalid("sslcert and sslkey must be given together")),
     };
-    if trusted.is_some() && in_home(".postgresql/root.crl").is_some() {
+    if trusted.is_some() && existing_home_file(".postgresql/root.crl").is_some() {
         return Err(invalid(
             "the revocation list ~/.postgresql/root.crl is not supported",
         ));

@@ -28,14 +28,14 @@ pub struct Endpoint {
     pub(super) timeout: Duration,
 }
 
-/// The outcome of a request. Each text is the reason of a failure.
+/// The outcome of a request. Each `String` is a failure reason.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
     /// A 2xx with its body, and whether that is declared as plain text.
     Accepted(Bytes, bool),
     /// A 2xx whose body did not arrive.
     Truncated(String),
-    /// The handler has decided against the message.
+    /// The endpoint's handler has declined the message.
     Declined(String),
     /// Repeating the request cannot help.
     Rejected(String, StatusCode),
@@ -89,7 +89,7 @@ impl Endpoint {
             .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect::Policy::none())
             .retry(retry::never())
-            // Shorter than the request's, so that an absent host is known as such.
+            // Shorter than the request timeout, so that an unreachable host gives a connect error.
             .connect_timeout(CONNECT_TIMEOUT.min(timeout / 2))
             .pool_idle_timeout(IDLE_TIMEOUT)
             .build()
@@ -111,7 +111,7 @@ impl Endpoint {
         let request = self.client.post(self.url.clone()).timeout(self.timeout);
         let request = request.headers(headers).headers(self.headers.clone());
         match request.body(body).send().await {
-            Ok(response) => self.read(response).await,
+            Ok(response) => self.read_reply(response).await,
             Err(error) if error.is_connect() => Reply::Unreachable(describe(error)),
             Err(error) if error.is_timeout() => {
                 Reply::Unanswered(format!("no response within {:?}", self.timeout))
@@ -139,9 +139,9 @@ impl Endpoint {
         status.is_some_and(|status| !matches!(status.as_u16(), 502..=504 | 520..=530))
     }
 
-    async fn read(&self, mut response: Response) -> Reply {
+    async fn read_reply(&self, mut response: Response) -> Reply {
         let status = response.status();
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(delay);
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(parse_retry_after);
         let mut body = BytesMut::new();
         while body.len() <= RESULT_BYTES_MAX {
             match response.chunk().await {
@@ -182,7 +182,7 @@ fn classify(status: StatusCode, given: Option<Duration>, body: &[u8]) -> Reply {
 }
 
 /// Parses `Retry-After`, which has seconds or a date.
-fn delay(value: &HeaderValue) -> Option<Duration> {
+fn parse_retry_after(value: &HeaderValue) -> Option<Duration> {
     let text = value.to_str().ok()?.trim();
     let delay = match text.parse::<f64>() {
         Ok(seconds) => Duration::try_from_secs_f64(seconds.clamp(0.0, u32::MAX.into())).ok()?,

@@ -14,7 +14,8 @@ use serde_json::value::RawValue;
 
 use super::signature::Secrets;
 
-/// Servers read other bytes as Latin-1, or refuse them.
+/// Bytes to percent-encode in a header value, in addition to non-ASCII ones, which servers read as
+/// Latin-1 or reject.
 const IN_VALUE: &AsciiSet = &CONTROLS.add(b'%');
 const IN_NAME: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
@@ -32,14 +33,14 @@ pub(super) fn webhook_id(delivery: &Delivery<Bytes>) -> String {
     format!("msg_{}", URL_SAFE_NO_PAD.encode(&hash.as_ref()[..18]))
 }
 
-/// Whether the command sets this header itself.
+/// Whether the relay sets this header itself.
 pub(super) fn is_reserved(name: &HeaderName) -> bool {
     let name = name.as_str();
     let frames_body = ["content-length", "transfer-encoding"].contains(&name);
     frames_body || name.starts_with("webhook-") || name.starts_with("quorate-")
 }
 
-pub(super) fn of(delivery: &Delivery<Bytes>, id: &str, secrets: &Secrets) -> HeaderMap {
+pub(super) fn for_delivery(delivery: &Delivery<Bytes>, id: &str, secrets: &Secrets) -> HeaderMap {
     let meta = &delivery.meta;
     let timestamp = wall_clock()
         .duration_since(UNIX_EPOCH)

@@ -1,4 +1,4 @@
-//! Remembers recent failures, to tell those of a message from those of the endpoint.
+//! Remembers recent failures, to tell whether a message or the endpoint is at fault.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
@@ -8,7 +8,7 @@ use tokio::time::Instant;
 const POSTPONED_MAX: usize = 100_000;
 /// How many messages in a row may be blamed for a failure that the endpoint could also cause.
 const BLAMED_MAX: usize = 5;
-/// One more is blamed after this time, or an ordered subscription would stop for good.
+/// After this time one more message may be blamed, or an ordered subscription would stall forever.
 const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The most that a message waits if it is refused again and again while others succeed.
@@ -23,11 +23,11 @@ pub(super) struct Postponed {
     /// How often it was refused while others succeeded.
     pub(super) times: u32,
     last: Option<Instant>,
-    /// It was unanswered as the endpoint went down, and may have crashed it.
+    /// The endpoint went down without answering this message, so the message may have crashed it.
     pub(super) is_suspect: bool,
 }
 
-/// Messages are named by their `webhook-id`.
+/// Recent request outcomes. Messages are identified by their `webhook-id`.
 #[derive(Default)]
 pub(super) struct History {
     /// When the latest successful request was sent.
@@ -37,14 +37,14 @@ pub(super) struct History {
     refused: BTreeMap<u32, u64>,
     /// What `refused` was when `postponed` last overflowed.
     forgotten: BTreeMap<u32, u64>,
-    /// Until then, messages that were refused before leave the requests to the others.
+    /// Until this time, previously refused messages are not sent, so that others get a turn.
     pub(super) yield_until: Option<Instant>,
-    /// Since the last success.
+    /// The messages blamed since the last successful request, with the time of each.
     blamed: VecDeque<(String, Instant)>,
 }
 
 impl History {
-    pub(super) fn succeeded(&mut self, sent: Instant) {
+    pub(super) fn record_success(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
         self.blamed.clear();
         if self.postponed.is_empty() {
@@ -84,24 +84,24 @@ impl History {
     }
 
     /// Whether the message may have been refused since the last success.
-    pub(super) fn is_repeat(&self, id: &str, place: Place) -> bool {
+    pub(super) fn was_refused_before(&self, id: &str, place: Place) -> bool {
         let (partition, position) = place;
         match self.postponed.get(id) {
-            Some(state) => !self.is_singled_out(*state),
+            Some(state) => !self.others_succeeded_since(*state),
             None => self.forgotten.get(&partition) >= Some(&position),
         }
     }
 
-    /// How long a repeat is postponed without a request, if it is the turn of other messages.
-    pub(super) fn try_yield(&self, id: &str, place: Place) -> Option<Duration> {
+    /// How long to postpone a previously refused message unsent, while other messages have a turn.
+    pub(super) fn yield_delay(&self, id: &str, place: Place) -> Option<Duration> {
         let left = self.yield_until?.checked_duration_since(Instant::now())?;
         let times = self.postponed.get(id).map_or(0, |state| state.times);
-        (!left.is_zero() && self.is_repeat(id, place))
+        (!left.is_zero() && self.was_refused_before(id, place))
             .then(|| left.min(BACKOFF_MAX) + backoff(times))
     }
 
     /// Whether the endpoint has accepted a request that began after its last refusal of a message.
-    pub(super) fn is_singled_out(&self, state: Postponed) -> bool {
+    pub(super) fn others_succeeded_since(&self, state: Postponed) -> bool {
         state.last.is_some() && state.last < self.success
     }
 
@@ -154,7 +154,7 @@ mod tests {
         }
         history.yield_until = Some(Instant::now() + BACKOFF_MAX);
         let yields = |position: u64| {
-            let wait = history.try_yield(&position.to_string(), (3, position));
+            let wait = history.yield_delay(&position.to_string(), (3, position));
             wait.is_some()
         };
         assert_eq!([1, count, count + 1].map(yields), [true, true, false]);
@@ -170,9 +170,9 @@ mod tests {
         history.postpone("a".into(), (0, 1), 1, false);
         let state = history.take("a");
         tokio::time::advance(Duration::from_secs(1)).await;
-        history.succeeded(early);
-        assert!(!history.is_singled_out(state));
-        history.succeeded(Instant::now());
-        assert!(history.is_singled_out(state));
+        history.record_success(early);
+        assert!(!history.others_succeeded_since(state));
+        history.record_success(Instant::now());
+        assert!(history.others_succeeded_since(state));
     }
 }

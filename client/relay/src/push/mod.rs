@@ -30,11 +30,11 @@ pub struct Settings {
     pub queue: String,
     /// Its subscription.
     pub subscription: String,
-    /// The most requests at once.
+    /// Maximum number of concurrent requests.
     pub concurrency: usize,
-    /// Their target.
+    /// The endpoint that receives the requests.
     pub endpoint: Endpoint,
-    /// Their signing keys.
+    /// The keys that sign the requests.
     pub secrets: Secrets,
 }
 
@@ -86,7 +86,8 @@ async fn push(
     Ok(worker.run_until(stop.cancelled(), handler).await?)
 }
 
-/// The defaults if the subscription is missing, which the worker reports.
+/// Reads the subscription's settings. Returns the defaults if it is missing; the worker reports
+/// that error.
 async fn subscription_settings(
     partition: &Client,
     settings: &Settings,
@@ -117,7 +118,8 @@ async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), 
     Ok(())
 }
 
-/// Follows the subscription's rate limit. The command is ready while the cluster answers.
+/// Tracks changes to the subscription's rate limit, and reports the relay as ready while the
+/// cluster responds.
 async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -> T {
     let settings = &pusher.settings;
     let client = client.with_timeout(READINESS_INTERVAL);
@@ -126,7 +128,7 @@ async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -
         let options = Box::pin(subscriptions.options()).await;
         if let Ok(all) = &options {
             let own = all.get(&settings.subscription).cloned();
-            pusher.slots.lock().follow(&own.unwrap_or_default());
+            pusher.slots.lock().set_rate_limit(&own.unwrap_or_default());
         }
         let failure = options.err().map(Error::from);
         monitor.report(

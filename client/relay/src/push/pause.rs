@@ -27,8 +27,8 @@ impl Pause {
         Some(self.until).filter(|until| *until > Instant::now())
     }
 
-    /// A request that was sent at `sent` found the endpoint unavailable. Concurrent requests count
-    /// as one.
+    /// Starts a pause, because a request sent at `sent` found the endpoint unavailable. Concurrent
+    /// requests count as one.
     pub(super) fn begin(&mut self, sent: Instant, retry_after: Option<Duration>) {
         let now = Instant::now();
         if self.since.is_none_or(|since| since < sent) {
@@ -41,7 +41,7 @@ impl Pause {
         self.until = self.until.max(now + retry_after.unwrap_or_default());
     }
 
-    /// A handler has answered.
+    /// Resets the backoff, once the endpoint's handler has responded.
     pub(super) fn reset(&mut self) {
         self.next = FIRST;
     }

@@ -23,8 +23,8 @@ use super::slots::Slots;
 use super::{Settings, headers};
 use crate::Monitor;
 
-/// After the pause that a repeated refusal begins, other messages have this long to be sent.
-/// Otherwise retries, which are delivered first, could take every request between the pauses.
+/// After a pause caused by a message's repeated refusal, only other messages are sent for this
+/// long. Otherwise retries, which are delivered first, could take every request between the pauses.
 const TURN: Duration = Duration::from_secs(1);
 
 pub(super) struct Pusher {
@@ -61,24 +61,25 @@ impl Pusher {
         let id = headers::webhook_id(&job);
         let place = place_of(&job);
         let paused_until = self.pause.lock().until();
-        let yielded = self.history.lock().try_yield(&id, place);
+        let yielded = self.history.lock().yield_delay(&id, place);
         if let Some(wait) = yielded {
             return self.snooze(&job, wait);
         }
         if let Some(until) = paused_until {
-            // Other commands get their turn during a long pause. Detaching instead could delete a
-            // queue that expires without consumers.
+            // Other relay processes get their turn during a long pause. Detaching instead could
+            // delete a queue that expires without consumers.
             stop.run_until_cancelled(sleep_until(until.min(Instant::now() + LONGEST)))
                 .await;
-            // It is leased again, so that the end of a pause keeps to the rate limit.
+            // Release the message to be leased again, so that the rate limit also holds after a
+            // pause.
             return Outcome::release().into();
         }
-        let is_repeat = self.history.lock().is_repeat(&id, place);
+        let is_repeat = self.history.lock().was_refused_before(&id, place);
         let before = self.history.lock().take(&id);
         let sent = Instant::now();
         let (outcome, handled) = match self.send(&job, &id, before).await {
             Reply::Accepted(body, is_text) => {
-                self.history.lock().succeeded(sent);
+                self.history.lock().record_success(sent);
                 match Box::pin(accept(&job, &body, is_text)).await {
                     Ok(handled) => ("acknowledged", handled),
                     Err(reason) => Box::pin(self.give_up(&job, reason)).await,
@@ -95,9 +96,9 @@ impl Pusher {
                 ("retried", Outcome::Retry { after, reason }.into())
             }
             reply => {
-                self.count("postponed");
+                self.count_request("postponed");
                 // The first refusal of a message says little about an endpoint that answers.
-                let is_brief = !is_repeat && Box::pin(self.answers_otherwise(&reply)).await;
+                let is_brief = !is_repeat && Box::pin(self.serves_probe_despite(&reply)).await;
                 if is_brief {
                     self.pause.lock().reset();
                 }
@@ -116,12 +117,12 @@ impl Pusher {
         if self.is_down.set(0) == 1 {
             tracing::info!("the endpoint is available again");
         }
-        self.count(outcome);
+        self.count_request(outcome);
         handled
     }
 
-    /// Whether a refusal without `Retry-After` does not also apply to a `HEAD` request.
-    async fn answers_otherwise(&self, reply: &Reply) -> bool {
+    /// Whether the refusal has no `Retry-After` and the endpoint still serves a `HEAD` request.
+    async fn serves_probe_despite(&self, reply: &Reply) -> bool {
         let is_served =
             |status: StatusCode| !matches!(status.as_u16(), 429 | 502..=504 | 520..=530);
         matches!(reply, Reply::Busy(_, None))
@@ -132,7 +133,8 @@ impl Pusher {
         Outcome::snooze(wait + self.slots.lock().reserve(&job.meta)).into()
     }
 
-    /// Parks a message. If it must hold up later ones, only its last attempt parks it in its place.
+    /// Parks a message. If it must block later messages, it is retried instead, because only
+    /// exhausting its attempts parks it in a way that blocks them.
     async fn give_up(&self, job: &Job<Bytes>, reason: String) -> (&'static str, Handled) {
         // The setting may have changed since the command started.
         let partition = self.client.partition(place_of(job).0);
@@ -144,19 +146,20 @@ impl Pusher {
         ("parked", Outcome::park(reason).into())
     }
 
-    fn count(&self, outcome: &'static str) {
+    fn count_request(&self, outcome: &'static str) {
         self.requests.get_or_create(&[("outcome", outcome)]).inc();
     }
 
-    /// Posts a message, and decides between it and the endpoint where either may be the cause.
+    /// Posts a message. After an ambiguous failure, decides whether the message or the endpoint is
+    /// at fault.
     async fn send(&self, job: &Job<Bytes>, id: &str, before: Postponed) -> Reply {
         let Settings {
             endpoint, secrets, ..
         } = &self.settings;
-        let is_singled_out = || self.history.lock().is_singled_out(before);
+        let is_singled_out = || self.history.lock().others_succeeded_since(before);
         let blame = || self.history.lock().blame(id);
         let was_alive = before.is_suspect && endpoint.is_alive().await;
-        let headers = headers::of(job, id, secrets);
+        let headers = headers::for_delivery(job, id, secrets);
         match endpoint.post(headers, job.value.clone()).await {
             Reply::Unanswered(reason) if (was_alive || endpoint.is_alive().await) && blame() => {
                 Reply::Failed(reason, None)
@@ -190,7 +193,7 @@ impl Pusher {
         let (reason, retry_after) = reply.failure();
         let mut history = self.history.lock();
         let mut pause = self.pause.lock();
-        let is_singled_out = history.is_singled_out(before);
+        let is_singled_out = history.others_succeeded_since(before);
         if !(matches!(reply, Reply::Busy(..)) && is_singled_out) {
             pause.begin(sent, retry_after);
             if self.is_down.set(1) == 0 {
@@ -225,7 +228,7 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
     if body.is_empty() || job.meta.id.is_empty() {
         return Ok(().into());
     }
-    match result_of(body, is_text) {
+    match body_to_result(body, is_text) {
         Some(result) if is_step(job) => return Ok(job.result(&result).into()),
         Some(result) => {
             // At the byte quota, the message must leave without its result, or none ever would.
@@ -246,7 +249,7 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
 
 /// JSON stays as it is, and other text becomes a string. Servers often declare JSON as text, but a
 /// bare number there may be an id.
-fn result_of(body: &[u8], is_text: bool) -> Option<Box<RawValue>> {
+fn body_to_result(body: &[u8], is_text: bool) -> Option<Box<RawValue>> {
     let text = str::from_utf8(body)
         .ok()
         .filter(|text| text.len() <= RESULT_BYTES_MAX)?;

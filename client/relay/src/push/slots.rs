@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_client::{Meta, SubscriptionOptions};
 use tokio::time::Instant;
 
-/// How often refused messages are leased, unless a rate limit needs less.
+/// Interval between leases of refused messages, unless a rate limit requires a longer one.
 const LEASE_INTERVAL: Duration = Duration::from_millis(2);
 const TENANTS_MAX: usize = 100_000;
 
@@ -22,7 +22,7 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn follow(&mut self, options: &SubscriptionOptions) {
+    pub(super) fn set_rate_limit(&mut self, options: &SubscriptionOptions) {
         let pace = options.rate_period.checked_div(options.rate);
         self.pace = pace.unwrap_or_default();
         self.limit_per.clone_from(&options.limit_per);
@@ -54,15 +54,15 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn limited(limit_per: &str) -> Slots {
+    fn rate_limited_slots(limit_per: &str) -> Slots {
         let mut options = SubscriptionOptions::default().limit_per(limit_per);
         (options.rate, options.rate_period) = (1, SECOND);
         let mut slots = Slots::default();
-        slots.follow(&options);
+        slots.set_rate_limit(&options);
         slots
     }
 
-    fn of_tenant(name: &'static str) -> Meta {
+    fn tenant_meta(name: &'static str) -> Meta {
         Meta {
             headers: vec![("tenant".into(), name.into())],
             ..Meta::default()
@@ -71,21 +71,21 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn refused_messages_use_half_of_a_rate_limit() {
-        let mut slots = limited("");
-        let waits = ["a", "b", "c"].map(|name| slots.reserve(&of_tenant(name)));
+        let mut slots = rate_limited_slots("");
+        let waits = ["a", "b", "c"].map(|name| slots.reserve(&tenant_meta(name)));
         assert_eq!(waits, [Duration::ZERO, 2 * SECOND, 4 * SECOND]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_tenant_waits_only_for_its_own_limit() {
-        let mut slots = limited("tenant");
-        let waits = ["a", "b", "a"].map(|name| slots.reserve(&of_tenant(name)));
+        let mut slots = rate_limited_slots("tenant");
+        let waits = ["a", "b", "a"].map(|name| slots.reserve(&tenant_meta(name)));
         assert_eq!(waits, [Duration::ZERO, LEASE_INTERVAL, 2 * SECOND]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn messages_that_never_return_delay_no_later_one() {
-        let mut slots = limited("");
+        let mut slots = rate_limited_slots("");
         for _ in 0..30 {
             slots.reserve(&Meta::default());
         }

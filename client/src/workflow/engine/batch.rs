@@ -8,28 +8,29 @@ use std::time::Duration;
 use quorate_proto::v1::{self, JournalEntry, JournalKind, RunAddressKind};
 use quorate_terms::workflows::RECORD_ENTRIES_MAX;
 
-use super::host::{oversize, step_entry};
+use super::host::{oversize_error, step_entry};
 use super::operation::{Call, Ending, OpId, StepResult};
-use super::state::{Replay, Stage, Step, bounded_error, new_entry, size};
+use super::state::{Replay, Stage, Step, bounded_error, new_entry, entry_size};
 use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
 /// No more is added to a record of this size. One more value still fits in a request.
 const RECORD_BYTES: u64 = 2 << 20;
-/// Notes are recorded on their own once there are this many, so that a settlement can take all.
+/// Once this many `Replay::notes` are pending, they get their own record, so that the record that
+/// ends the lease always has room for the rest.
 const NOTES_MAX: usize = RECORD_ENTRIES_MAX - 1;
 /// How long a step waits after its queue or its transaction has met backpressure.
 const BACKPRESSURE_DELAY: Duration = Duration::from_secs(2);
-/// How often that delay doubles.
+/// Maximum number of times that the backpressure delay doubles.
 const DOUBLINGS_MAX: u32 = 5;
 
 #[derive(Default)]
 pub(super) struct Batch {
     pub(super) entries: Vec<JournalEntry>,
     bytes: u64,
-    /// How many of the waiting completions it has.
+    /// How many of the pending step results (`Replay::completions`) the batch includes.
     completions: usize,
-    /// The transaction of the last of them.
+    /// The transaction of the last step result in the batch, if it has one.
     pub(super) transaction: Option<Box<Transaction>>,
     pub(super) messages: Vec<(OpId, Call, v1::RunAddress)>,
 }
@@ -40,7 +41,7 @@ impl Batch {
     }
 
     fn push(&mut self, entry: JournalEntry) {
-        self.bytes += size(&entry);
+        self.bytes += entry_size(&entry);
         self.entries.push(entry);
     }
 
@@ -57,8 +58,8 @@ impl Batch {
 impl Replay {
     /// A batch with just the notes.
     pub(super) fn notes_batch(&self) -> Batch {
-        // Corrected code may not withdraw the waits that a bug has. A patch still explains the
-        // steps that have run under it.
+        // After a bug, keep only patch notes: the fixed code might not withdraw the same waits, but
+        // a patch still explains the steps that ran under it.
         let is_valid =
             |note: &&JournalEntry| self.broken.is_none() || note.kind() == JournalKind::Patched;
         let mut batch = Batch::default();
@@ -66,8 +67,9 @@ impl Replay {
         batch
     }
 
-    /// The next record, if one is needed. Unless it `proceeds`, it has only the results of steps.
-    pub(super) fn batch(&mut self, proceeds: bool) -> Option<Batch> {
+    /// Builds the next record, if one is needed. Unless `proceeds` is set, it has step results but
+    /// no new operations.
+    pub(super) fn next_batch(&mut self, proceeds: bool) -> Option<Batch> {
         if proceeds {
             self.fail_oversized_calls();
         }
@@ -94,7 +96,7 @@ impl Replay {
                 .call
                 .as_ref()
                 .filter(|_| step.stage == Stage::New)?;
-            Some((id, oversize("the argument", &call.message.value)?))
+            Some((id, oversize_error("the argument", &call.message.value)?))
         };
         for (id, error) in Vec::from_iter(self.steps().filter_map(too_large)) {
             self.fail_call(id, StepResult::Fail(error));
@@ -116,7 +118,7 @@ impl Replay {
             ..new_entry(JournalKind::Waiting, name)
         }));
         let is_dropped = |step: &Step| {
-            self.abandons(step) && step.stage != Stage::Running && !step.is_published()
+            self.is_abandoned_step(step) && step.stage != Stage::Running && !step.is_published()
         };
         let dropped = self.steps().filter(|(.., step)| is_dropped(step));
         batch.extend(
@@ -155,13 +157,13 @@ impl Replay {
             if !batch.has_space() || batch.messages.len() >= self.calls_per_record {
                 return;
             }
-            let is_wanted = step.stage == Stage::Recall || !self.abandons(step);
+            let is_wanted = step.stage == Stage::Recall || !self.is_abandoned_step(step);
             let mut call = Call {
                 queue: queue.clone(),
                 ..call.clone()
             };
             let mut address = v1::RunAddress::default();
-            if is_wanted && step.is_ready(self.clock_ms) && self.held_up(step).is_none() {
+            if is_wanted && step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none() {
                 batch.bytes += call.message.value.len() as u64;
                 batch.push(JournalEntry {
                     id: call.message.meta.id.clone(),
@@ -172,7 +174,7 @@ impl Replay {
                 address.id.clone_from(&step.id);
                 address.subscription.clone_from(&call.subscription);
                 address.republishes = step.called.is_some();
-            } else if self.cancels_child(step) && self.held_up(step).is_none() {
+            } else if self.cancels_child(step) && self.queue_backpressure(step).is_none() {
                 batch.push(new_entry(JournalKind::CancelSent, name));
                 address.set_kind(RunAddressKind::CancelChild);
                 if let Some((_, id)) = &step.called {
@@ -202,17 +204,18 @@ impl Replay {
             && self.is_failing()
     }
 
-    /// The batch is committed. Its entries take effect when they are applied.
-    pub(super) fn recorded(&mut self, batch: &Batch) {
+    /// Call once the batch is committed. Its entries take effect when they are applied.
+    pub(super) fn on_recorded(&mut self, batch: &Batch) {
         self.completions.drain(..batch.completions);
         if !batch.messages.is_empty() {
             self.calls_per_record = RECORD_ENTRIES_MAX.min(2 * self.calls_per_record);
         }
     }
 
-    /// The run whose refusal of a step's signal would keep this one from being undone. An unknown
-    /// run may be about to start, so the step is tried twice.
-    pub(super) fn ended_receiver<'a>(&self, batch: &Batch, error: &'a Error) -> Option<&'a str> {
+    /// If this run is ending and a step's signal was refused because its target run is gone,
+    /// returns the target's id: that refusal would block this run's undo. An unknown run may be
+    /// about to start, so it counts as gone only from the step's second attempt.
+    pub(super) fn ended_signal_target<'a>(&self, batch: &Batch, error: &'a Error) -> Option<&'a str> {
         let completion = self.completions.get(batch.completions.checked_sub(1)?)?;
         let is_gone = match error.reason()? {
             Reason::RunFinished => true,
@@ -223,9 +226,9 @@ impl Replay {
         error.details()?.get("id").filter(|_| is_gone && is_ending)
     }
 
-    /// The batch was refused. Returns false if neither its transaction nor its messages can be the
-    /// cause.
-    pub(super) fn refused(&mut self, batch: &Batch, error: &Error) -> bool {
+    /// Handles the batch's refusal. Returns false if neither its transaction nor its messages can
+    /// be the cause.
+    pub(super) fn on_refused(&mut self, batch: &Batch, error: &Error) -> bool {
         let text = error.to_string();
         if batch.transaction.is_some() {
             let Some(completion) = self.completions.remove(batch.completions - 1) else {
@@ -245,7 +248,7 @@ impl Replay {
                 }
                 _ => StepResult::Retry(text, None),
             };
-            // A failed requirement is the step's own verdict, like an exception.
+            // A failed requirement counts as the step's own failure, like an exception.
             let has_returned = !matches!(result, StepResult::Conflict(_));
             self.conclude_attempt(completion.op, result, has_returned);
             return true;

@@ -24,12 +24,14 @@ use crate::error::{Error, Reason};
 use crate::transaction::Transaction;
 use crate::worker::{Handled, Job};
 
-/// How long a run keeps its lease for an outcome or a deadline. It is at least as long as the
-/// run's replay took, so that replays take at most half of a long run's time.
+/// How long a run keeps its lease while waiting for a step's outcome or a deadline. It is at least
+/// as long as the run's replay took, so that replays take at most half of a long run's time.
 const LINGER: Duration = Duration::from_millis(100);
-/// A run that waits only for signals lingers if its replay took at least this long.
+/// A run that waits only for signals keeps its lease for a while if its replay took at least this
+/// long.
 const SLOW_REPLAY: Duration = Duration::from_millis(20);
-/// After this long, a run no longer lingers, so that one which polls does not keep its worker.
+/// After executing this long, a run suspends as soon as it waits, so that a polling run does not
+/// monopolize its worker.
 const TURN: Duration = Duration::from_secs(1);
 /// The longest wait of one read.
 const POLL_MAX: Duration = Duration::from_secs(1);
@@ -52,7 +54,7 @@ pub struct Controls {
 pub struct Execution {
     /// Bound to the run's partition.
     core: Core,
-    /// `None` if the run is only checked.
+    /// `None` in a read-only replay that checks the code against the journal.
     job: Option<Job<Bytes>>,
     controls: Arc<Controls>,
     replay: Mutex<Replay>,
@@ -306,8 +308,8 @@ impl Execution {
             .map(|problem| failure::split(problem).0.into())
     }
 
-    /// Waits for the next event. The code must be blocked. Dropping the future ends the execution's
-    /// use.
+    /// Waits for the next event. The code must be blocked. If the future is dropped, the execution
+    /// must not be used again.
     pub async fn next(&self) -> Event {
         if let Some(event) = self.replayed_event() {
             return event;
@@ -378,7 +380,7 @@ impl Execution {
                     let limit = match waiting.is_busy {
                         true => Instant::now() + POLL_MAX,
                         false if opened.elapsed() > TURN.max(10 * replay_time) => since,
-                        false => since + progress.linger(&waiting, replay_time),
+                        false => since + progress.linger_time(&waiting, replay_time),
                     };
                     if Instant::now() < limit {
                         self.wait(job, progress, &waiting, limit).await?;
@@ -387,7 +389,7 @@ impl Execution {
                     self.replay.lock().suspend()
                 }
             };
-            return Ok(self.stop(Some(self.settle(job, progress, settlement).into())));
+            return Ok(self.stop(Some(self.settle_transaction(job, progress, settlement).into())));
         }
     }
 
@@ -398,7 +400,7 @@ impl Execution {
     }
 
     /// The transaction that ends the lease. The worker commits it.
-    fn settle(&self, job: &Job<Bytes>, progress: &Progress, settlement: Settlement) -> Transaction {
+    fn settle_transaction(&self, job: &Job<Bytes>, progress: &Progress, settlement: Settlement) -> Transaction {
         let Settlement {
             then,
             entries,
@@ -456,7 +458,7 @@ impl Execution {
                 job.await_partition(Duration::ZERO, commit).await
             };
             let refusal = committed.as_ref().err();
-            let ended = refusal.and_then(|it| self.replay.lock().ended_receiver(&batch, it));
+            let ended = refusal.and_then(|it| self.replay.lock().ended_signal_target(&batch, it));
             match ended {
                 Some(run) if transaction.remove_signal(run) => {
                     tracing::warn!("a signal is left out, because the run {run:?} is gone");
@@ -469,7 +471,7 @@ impl Execution {
             Err(error) if is_final(&error) => return Err(error),
             Err(error) => {
                 batch.transaction = has_transaction.then(|| Box::new(transaction));
-                let is_handled = self.replay.lock().refused(&batch, &error);
+                let is_handled = self.replay.lock().on_refused(&batch, &error);
                 return if is_handled { Ok(()) } else { Err(error) };
             }
         };
@@ -477,9 +479,9 @@ impl Execution {
         progress.replays |=
             journaled.replays || self.controls.replays_always.load(Ordering::Relaxed);
         progress.clock = (Instant::now(), journaled.time_ms);
-        self.replay.lock().recorded(&batch);
+        self.replay.lock().on_recorded(&batch);
         if journaled.first != progress.seen {
-            return self.read_on(job, progress, Duration::ZERO).await;
+            return self.read_new_entries(job, progress, Duration::ZERO).await;
         }
         for entry in &mut batch.entries {
             entry.number = progress.seen;
@@ -491,7 +493,7 @@ impl Execution {
     }
 
     /// Loads the entries that have arrived, or waits for one.
-    async fn read_on(
+    async fn read_new_entries(
         &self,
         job: &Job<Bytes>,
         progress: &mut Progress,
@@ -545,7 +547,7 @@ impl Execution {
         tokio::select! {
             biased;
             () = self.completed.notified() => Ok(()),
-            loaded = self.read_on(job, progress, wait), if watches => loaded,
+            loaded = self.read_new_entries(job, progress, wait), if watches => loaded,
             () = sleep_until(end), if !watches => Ok(()),
         }
     }
@@ -564,14 +566,14 @@ impl Progress {
         }
     }
 
-    /// When the cluster's clock is expected to reach a time. Far times are cut to an hour.
+    /// When the cluster's clock is expected to reach a time. At most an hour from now.
     fn instant_of(&self, time_ms: u64) -> Instant {
         let (read_at, clock_ms) = self.clock;
         read_at + Duration::from_millis(time_ms.saturating_sub(clock_ms).clamp(1, 3_600_000))
     }
 
     /// How long an idle run keeps its lease.
-    fn linger(&self, waiting: &Waiting, replay_time: Duration) -> Duration {
+    fn linger_time(&self, waiting: &Waiting, replay_time: Duration) -> Duration {
         let longest = replay_time.max(LINGER);
         let is_near = |until_ms| self.instant_of(until_ms) < Instant::now() + longest;
         if waiting.awaits_outcome || waiting.until_ms.is_some_and(is_near) {
@@ -610,7 +612,7 @@ async fn commit(
     }
 }
 
-/// Whether an execution cannot go on after this error of a record.
+/// Whether the execution must stop after committing a record has failed with this error.
 fn is_final(error: &Error) -> bool {
     is_uncertain(error) || error.reason() == Some(&Reason::StaleLease)
 }

@@ -38,7 +38,7 @@ fn check_name(what: &str, name: &str) -> Result<(), Rejection> {
 }
 
 /// The error for a value that is too large for a journal, if it is.
-pub(super) fn oversize(what: &str, value: &Bytes) -> Option<String> {
+pub(super) fn oversize_error(what: &str, value: &Bytes) -> Option<String> {
     let bytes = value.len();
     (bytes > VALUE_BYTES_MAX).then(|| {
         format!(
@@ -68,7 +68,8 @@ impl Replay {
             Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
         };
         if base != "sleep" {
-            // Only a sleep that is inserted right before another is mistaken for it.
+            // Clear the pending sleep mismatch: an inserted sleep can only be mistaken for the one
+            // right after it.
             self.changed_arguments.remove("sleep");
         }
         let is_undo = undo.is_some();
@@ -223,7 +224,8 @@ impl Replay {
         left_ms.map(Duration::from_millis)
     }
 
-    /// The first answer for a name holds for the whole run.
+    /// Whether the run takes the patch's new branch. The first answer for a name holds for the
+    /// whole run.
     pub(super) fn patched(&mut self, name: &str) -> Result<bool, Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);
@@ -251,7 +253,7 @@ impl Replay {
         self.identity.random(&self.last_result, kind, *count)
     }
 
-    /// What an ending amounts to in a cancelled run. A child that has done all its work and has no
+    /// Adjusts the code's ending for a cancellation. A child that has done all its work and has no
     /// undo still returns, because only then does its parent undo it.
     pub(super) fn after_cancel(&self, ending: Ending) -> Ending {
         match ending {
@@ -271,8 +273,8 @@ impl Replay {
         }
         let ending = self.after_cancel(ending);
         let too_large = match &ending {
-            Ending::Return(value) => oversize("the run's result", value),
-            Ending::Restart(value) => oversize("the input of the restart", value),
+            Ending::Return(value) => oversize_error("the run's result", value),
+            Ending::Restart(value) => oversize_error("the input of the restart", value),
             _ => None,
         };
         match (too_large.map_or(ending, Ending::Bug), &self.ending) {
@@ -301,7 +303,7 @@ impl Replay {
     /// `has_returned` is set if the function succeeded, and its transaction was refused.
     pub(super) fn conclude_attempt(&mut self, id: OpId, result: StepResult, has_returned: bool) {
         let result = match result {
-            StepResult::Done(value, transaction) => match oversize("the result", &value) {
+            StepResult::Done(value, transaction) => match oversize_error("the result", &value) {
                 Some(error) => StepResult::Unstorable(error, transaction),
                 None => StepResult::Done(value, transaction),
             },
@@ -372,7 +374,7 @@ impl Replay {
         });
     }
 
-    /// Makes a step run again at once, or else returns what its conflict amounts to.
+    /// Counts a conflict. Returns `None` if the step reruns at once, or else the result to record.
     fn count_conflict(&mut self, id: OpId, conflict: String) -> Option<StepResult> {
         let step = self.step_mut(id)?;
         let (count, last) = std::mem::take(&mut step.conflicts);

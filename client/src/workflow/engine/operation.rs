@@ -12,7 +12,7 @@ pub type OpId = u64;
 
 /// The kinds of operation.
 pub enum Action {
-    /// A function of the worker, or a message on a queue.
+    /// Runs a step: calls a function in this worker, or publishes a message to a queue.
     Step(Box<StepSpec>),
     /// Waits for this long.
     Sleep(Duration),
@@ -42,11 +42,12 @@ pub struct StepSpec {
 pub struct Call {
     /// Its queue.
     pub queue: String,
-    /// The subscription whose outcome counts; empty means `default`.
+    /// The subscription whose handling of the message decides the step's result; empty means
+    /// `default`.
     pub subscription: String,
     /// The content type of its body.
     pub content_type: String,
-    /// Its id is the step's, unless it has one.
+    /// The message to publish. If it has no id, it gets the step's id.
     pub message: Message<Bytes>,
     /// Whether it starts a run, which is cancelled with its parent.
     pub is_child: bool,
@@ -72,7 +73,7 @@ pub enum Event {
     Execute {
         /// The step.
         op: OpId,
-        /// Its name with its occurrence.
+        /// The step's name and occurrence number, such as `reserve#2`.
         name: String,
         /// Its id, which is the same in all attempts.
         id: String,
@@ -92,7 +93,7 @@ pub enum Resolution {
     Value(Bytes),
     /// A step has failed for good.
     Failed {
-        /// The step's name with its occurrence.
+        /// The step's name and occurrence number, such as `reserve#2`.
         step: String,
         /// Its last error.
         error: String,

@@ -7,9 +7,9 @@ use quorate_terms::workflows::TEXT_BYTES_MAX;
 
 use super::batch::Batch;
 use super::operation::{Ending, Event, OpId};
-use super::state::{Replay, Stage, Step, Wait, bounded_error, new_entry, shorten, size};
+use super::state::{Replay, Stage, Step, Wait, bounded_error, new_entry, shorten, entry_size};
 
-/// The local steps of one run that have started, and are not recorded yet.
+/// Maximum local steps of one run that have started but whose results are not recorded yet.
 const RUNNING_MAX: usize = 64;
 /// A run that sleeps for less may be pacing itself through a backlog of signals.
 const SHORT_SLEEP_MS: u64 = 60_000;
@@ -17,7 +17,7 @@ const SHORT_SLEEP_MS: u64 = 60_000;
 const DESCRIBED_MAX: usize = 3;
 
 pub(super) enum Plan {
-    /// Tell the host.
+    /// Pass this event to the host.
     Event(Event),
     /// Commit these entries.
     Record(Batch),
@@ -67,7 +67,7 @@ impl Replay {
         self.check_code();
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
-        // A step under a patch must not begin before that is recorded; see `patched`.
+        // A step under a patch must not begin before the patch is recorded; see `patched`.
         let has_patch = self
             .notes
             .iter()
@@ -78,7 +78,7 @@ impl Replay {
         if let Some(event) = self.start_step(proceeds) {
             return Plan::Event(event);
         }
-        if let Some(batch) = self.batch(blocked.is_none()) {
+        if let Some(batch) = self.next_batch(blocked.is_none()) {
             return Plan::Record(batch);
         }
         let waiting = self.waiting(proceeds);
@@ -93,7 +93,7 @@ impl Replay {
                 ..self.settlement(AfterRecord::Retry)
             }),
             Some(reason) => Plan::Settle(self.park(&reason)),
-            None => match self.finish() {
+            None => match self.final_settlement() {
                 Some(settlement) => Plan::Settle(settlement),
                 None if yields => Plan::Settle(self.suspend()),
                 None => Plan::Wait(waiting),
@@ -121,7 +121,7 @@ impl Replay {
             return None;
         }
         let is_due = |step: &Step| {
-            let is_wanted = step.must_run || proceeds && !self.abandons(step);
+            let is_wanted = step.must_run || proceeds && !self.is_abandoned_step(step);
             is_wanted && step.spec.call.is_none() && step.is_ready(self.clock_ms)
         };
         let (op, name, step) = self.steps().find(|(.., step)| is_due(step))?;
@@ -138,7 +138,7 @@ impl Replay {
 
     fn park_reason(&self) -> Option<String> {
         let stuck = self.steps().find_map(|(.., step)| match &step.stage {
-            Stage::Stuck(reason) if !self.abandons(step) => Some(reason.clone()),
+            Stage::Stuck(reason) if !self.is_abandoned_step(step) => Some(reason.clone()),
             _ => None,
         });
         let requested = || {
@@ -149,7 +149,8 @@ impl Replay {
         stuck.or_else(requested).or_else(|| self.journal_limit())
     }
 
-    /// A full journal stops new operations. Open ones, and a run that is ending, still record.
+    /// The reason to park if the journal is full. That stops only new operations: open ones, and a
+    /// run that is ending, still write entries.
     fn journal_limit(&self) -> Option<String> {
         let policy = &self.policy;
         // The server refuses signals at the limit, so a run that waits for nothing else is stuck.
@@ -162,7 +163,7 @@ impl Replay {
         let (mut entries, mut bytes) = self.used;
         if awaits_signal {
             entries += self.unread.0 + self.notes.len() as u64;
-            bytes += self.unread.1 + self.notes.iter().map(size).sum::<u64>();
+            bytes += self.unread.1 + self.notes.iter().map(entry_size).sum::<u64>();
         }
         let (limit, what) = match (entries, bytes) {
             _ if self.ending.is_some() || self.is_cancelled => return None,
@@ -186,7 +187,7 @@ impl Replay {
     fn waiting(&self, proceeds: bool) -> Waiting {
         let retries = self.steps().filter_map(|(.., step)| match step.stage {
             Stage::Backoff { until_ms, .. } if until_ms > self.clock_ms => Some(until_ms),
-            _ => self.held_up(step).map(|(until_ms, _)| *until_ms),
+            _ => self.queue_backpressure(step).map(|(until_ms, _)| *until_ms),
         });
         let deadline = self.deadlines.first().map(|(deadline_ms, _)| *deadline_ms);
         Waiting {
@@ -197,8 +198,8 @@ impl Replay {
         }
     }
 
-    /// Until when, and why, the queue of a step pushes back.
-    pub(super) fn held_up(&self, step: &Step) -> Option<&(u64, String)> {
+    /// If the step's queue has signalled backpressure: the time of the next try, and the reason.
+    pub(super) fn queue_backpressure(&self, step: &Step) -> Option<&(u64, String)> {
         let call = step
             .spec
             .call
@@ -231,7 +232,7 @@ impl Replay {
 
     /// The last record of a run whose code has ended, once nothing is left to wait for. A run that
     /// succeeds leaves its published steps to their queues.
-    fn finish(&self) -> Option<Settlement> {
+    fn final_settlement(&self) -> Option<Settlement> {
         let is_undone = self.ops.is_empty() && self.to_undo.is_empty();
         let all_published = self.steps().all(|(.., step)| step.stage == Stage::Called);
         let seed = self.identity.next_seed();
@@ -255,27 +256,27 @@ impl Replay {
 
     pub(super) fn suspend(&self) -> Settlement {
         let is_startable =
-            |step: &Step| step.is_ready(self.clock_ms) && self.held_up(step).is_none();
+            |step: &Step| step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none();
         let until_ms = match self.steps().any(|(.., step)| is_startable(step)) {
             true => Some(self.clock_ms),
             false => self.waiting(true).until_ms,
         };
         Settlement {
             until_ms: until_ms.map_or(0, |until_ms| until_ms.max(1)),
-            text: shorten(&self.describe(), TEXT_BYTES_MAX),
+            text: shorten(&self.describe_wait(), TEXT_BYTES_MAX),
             ..self.settlement(AfterRecord::Suspend)
         }
     }
 
     /// What the run waits for.
-    fn describe(&self) -> String {
+    fn describe_wait(&self) -> String {
         let steps = self
             .steps()
             .map(|(_, name, step)| match (&step.stage, &step.spec.call) {
                 (Stage::Backoff { error, .. }, _) => {
                     format!("attempt {} of {name}, after: {error}", step.failures + 1)
                 }
-                _ if let Some((_, reason)) = self.held_up(step) => {
+                _ if let Some((_, reason)) = self.queue_backpressure(step) => {
                     format!("{name}, because {reason}")
                 }
                 (_, Some(call)) if call.is_child => {

@@ -10,7 +10,7 @@ use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX};
 
 use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
-use super::state::{Policy, Replay, Stage, Step, shorten, size};
+use super::state::{Policy, Replay, Stage, Step, shorten, entry_size};
 
 const NULL: Bytes = Bytes::from_static(b"null");
 /// How much of a run's id is shown before an error, whose length is limited.
@@ -57,7 +57,7 @@ impl Replay {
             pending: VecDeque::new(),
 
             clock_ms: 0,
-            used: (1, size(&start)),
+            used: (1, entry_size(&start)),
             unread: (0, 0),
             ignores_before: 0,
             patches: BTreeMap::new(),
@@ -155,7 +155,7 @@ impl Replay {
         Some(Event::Undo(id))
     }
 
-    /// Gives a result to the code, unless that has ended.
+    /// Passes a result to the workflow code, unless the code has ended.
     pub(super) fn resolve(
         &mut self,
         id: OpId,
@@ -170,14 +170,14 @@ impl Replay {
         self.ending.is_none().then_some(Event::Resolved(id, result))
     }
 
-    pub(super) fn count(&mut self, entry: &JournalEntry) {
-        self.used = (self.used.0 + 1, self.used.1 + size(entry));
+    pub(super) fn add_to_usage(&mut self, entry: &JournalEntry) {
+        self.used = (self.used.0 + 1, self.used.1 + entry_size(entry));
     }
 
     fn apply(&mut self, entry: JournalEntry) -> Option<Event> {
         use JournalKind as Kind;
         if entry.kind() != Kind::Signal {
-            self.count(&entry);
+            self.add_to_usage(&entry);
         }
         match entry.kind() {
             Kind::Signal => self.on_signal(entry),
@@ -224,7 +224,7 @@ impl Replay {
         found
     }
 
-    /// Checks a note against what this replay has derived.
+    /// Checks a recorded note (see `Replay::notes`) against what this replay has derived.
     fn on_note(&mut self, entry: &JournalEntry) {
         // A bug withdraws its waits. The corrected code may end them before it reaches the cancel.
         let is_abandoned = self.is_cancelled && entry.kind() == JournalKind::Withdrawn;
@@ -248,7 +248,7 @@ impl Replay {
         }
     }
 
-    /// Whether the code has issued this operation. That holds for the empty name.
+    /// Whether the code has issued this operation. Always true for the empty name.
     fn has_issued(&self, name: &str) -> bool {
         name.rsplit_once('#').is_none_or(|(base, occurrence)| {
             self.occurrences.get(base) >= occurrence.parse().ok().as_ref()
@@ -256,7 +256,8 @@ impl Replay {
     }
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
-        // The cure for a step that never succeeds may be to replace it.
+        // Fixed code may have replaced a step that never succeeded, so its failed attempts need not
+        // match.
         let needs_undo = entry.has_returned || entry.may_have_returned && self.is_failing();
         let is_mere_attempt =
             entry.kind() == JournalKind::StepRetry && !needs_undo && !self.lacks_patch;
@@ -314,12 +315,13 @@ impl Replay {
         }
     }
 
-    /// A single step may get another argument. If its name repeats, though, the journal's results
-    /// may belong to other occurrences, and an undo or a cancel would use one that the step never
-    /// had. After a patch that the code lacks, it shows that the code takes the old branch.
+    /// Handles a step whose argument differs from the recorded one. That is a mismatch only if the
+    /// step's name repeats (the recorded results may belong to other occurrences), an undo or a
+    /// cancel would use the new argument, or the code lacks a recorded patch (it is taking the old
+    /// branch).
     pub(super) fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
-        let problem = self.advise(
+        let problem = self.mismatch_message(
             entry,
             &format!("{:?} with another argument", entry.name),
             "Restore the code, or use resume with --ignore-arguments",
@@ -336,7 +338,7 @@ impl Replay {
     }
 
     fn on_outcome(&mut self, entry: JournalEntry) -> Option<Event> {
-        // It may be a repeat, or belong to a step from before a restart.
+        // The outcome may be a duplicate, or belong to a step from before a restart.
         let id = *self.by_name.get(&entry.name)?;
         let step = self.step_mut(id).filter(|step| step.id == entry.id)?;
         // A result may overtake, or follow, the report that its message is missing.
@@ -367,7 +369,7 @@ impl Replay {
         let has_succeeded = matches!(entry.kind(), JournalKind::StepDone | JournalKind::Returned);
         let resolution = match entry.kind() {
             JournalKind::StepDone | JournalKind::Returned if entry.error.is_empty() => {
-                json(entry.value)
+                json_resolution(entry.value)
             }
             JournalKind::StepCancelled => Resolution::Cancelled,
             _ if step.is_undo => {
@@ -397,10 +399,11 @@ impl Replay {
         self.resolve(id, entry.name, entry.time_ms, resolution)
     }
 
-    /// Gives the open steps a fresh start. An entry after `Parked` means that the run was resumed
-    /// in some way, so that entry already does it.
+    /// Resets the open steps' failure counts and makes them runnable. Any entry after `Parked`
+    /// means that the run was resumed, so it has this effect too.
     fn on_resume(&mut self, entry: &JournalEntry) {
-        // Such a resume is sent to healthy runs too.
+        // These kinds of resume are also sent to healthy runs, so they must not cut a backoff
+        // short.
         let keeps_backoff = entry.republishes || entry.ignores_arguments;
         for step in self.steps_mut() {
             step.forgiven = step.failures;
@@ -447,7 +450,7 @@ impl Replay {
             (Some(_), _) => "has ended".into(),
             (None, None) => "waits for something that is not an operation".into(),
         };
-        let problem = self.advise(
+        let problem = self.mismatch_message(
             entry,
             &format!("{recorded}, but the code {code}"),
             "Restore the code or use run.patched(), then",
@@ -456,7 +459,7 @@ impl Replay {
         self.broken = Some(failure::join(&problem, &problem));
     }
 
-    fn advise(&self, entry: &JournalEntry, problem: &str, advice: &str) -> String {
+    fn mismatch_message(&self, entry: &JournalEntry, problem: &str, advice: &str) -> String {
         let Identity { workflow, id, .. } = &self.identity;
         let short_id = shorten(id, LABEL_ID_BYTES);
         let number = entry.number;
@@ -471,6 +474,6 @@ impl Replay {
 }
 
 /// A message that is acknowledged without a result returns `null`, and so does an empty signal.
-pub(super) fn json(value: Bytes) -> Resolution {
+pub(super) fn json_resolution(value: Bytes) -> Resolution {
     Resolution::Value(if value.is_empty() { NULL } else { value })
 }

@@ -23,7 +23,7 @@ pub(super) struct Policy {
 
 /// An operation that the code has issued, and that has no result yet.
 pub(super) struct Op {
-    /// With its occurrence.
+    /// The operation's name and occurrence number, such as `reserve#2`.
     pub(super) name: String,
     pub(super) kind: OpKind,
 }
@@ -44,13 +44,14 @@ pub(super) struct Step {
     pub(super) forgiven: u32,
     /// An attempt may have taken effect without a record, so it runs even if the run is ending.
     pub(super) must_run: bool,
-    /// Its function has returned without a record.
+    /// The step's function has returned, but its result is not in the journal.
     pub(super) has_returned: bool,
     /// An attempt was interrupted, or its message went missing, so it may have succeeded.
     pub(super) may_have_returned: bool,
     /// How often it was repeated without counting an attempt.
     pub(super) postponements: u32,
-    /// The queue and id of its last message. The code may name others by now.
+    /// The queue and id of the step's last published message. Changed code may now specify
+    /// different ones.
     pub(super) called: Option<(String, String)>,
     pub(super) is_cancel_sent: bool,
     /// The number of conflicts in a row, and the last one.
@@ -63,7 +64,7 @@ pub(super) enum Stage {
     New,
     /// The host executes it, or its result is being recorded.
     Running,
-    /// It is `New` again at this time.
+    /// The step waits for a retry, and becomes `New` at `until_ms`.
     Backoff { until_ms: u64, error: String },
     /// Its message is published.
     Called,
@@ -74,16 +75,17 @@ pub(super) enum Stage {
 }
 
 pub(super) struct Wait {
-    /// `None` for a sleep.
+    /// The name of the awaited event; `None` for a sleep.
     pub(super) event: Option<String>,
     pub(super) duration_ms: Option<u64>,
-    /// The end of a sleep until a time; otherwise 0. Its entry has this as the fingerprint.
+    /// The wake-up time of a `sleep_until`; otherwise 0. The journal entry stores it as its
+    /// fingerprint.
     pub(super) until_ms: u64,
-    /// Whether its `Waiting` entry was applied. Only then does it count.
+    /// Whether the wait's `Waiting` entry was applied. Until then the wait is not active.
     pub(super) is_recorded: bool,
     pub(super) deadline_ms: Option<u64>,
-    /// If it has a deadline: signals from this time on came after it. That is before the deadline
-    /// if a sleep was over when it began.
+    /// For a wait with a deadline: signals from this time on are too late. It is earlier than
+    /// `deadline_ms` if a sleep's end had already passed when the sleep began.
     pub(super) closes_ms: u64,
 }
 
@@ -115,7 +117,8 @@ pub(super) struct Replay {
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
-    /// The code has passed one of those, so it may be older than the run.
+    /// The code has passed a recorded patch without asking about it, so the code may be older than
+    /// the run.
     pub(super) lacks_patch: bool,
 
     pub(super) ops: BTreeMap<OpId, Op>,
@@ -133,7 +136,7 @@ pub(super) struct Replay {
     pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
     /// Whether the last applied entry began a wait.
     pub(super) follows_wait: bool,
-    /// The time of that entry.
+    /// The time of the last applied entry.
     pub(super) applied_ms: u64,
     /// Entries that only confirm what the journal implies. They go with the next record.
     pub(super) notes: VecDeque<JournalEntry>,
@@ -141,11 +144,11 @@ pub(super) struct Replay {
     /// The time of the last result, and the name of its operation.
     pub(super) now_ms: u64,
     pub(super) last_result: String,
-    /// How many numbers and UUIDs the code has drawn since then.
+    /// How many random numbers and UUIDs the code has generated since the last result.
     pub(super) draws: [u64; 2],
 
     pub(super) is_cancelled: bool,
-    /// Whether the code has learnt of that.
+    /// Whether the workflow code has been told of the cancellation.
     pub(super) has_seen_cancel: bool,
     pub(super) is_child: bool,
     /// The operations that were refused because of the cancellation.
@@ -171,7 +174,7 @@ pub(super) struct Replay {
     pub(super) park_request: Option<String>,
     /// Queues that have pushed back, with the time of the next try and the reason.
     pub(super) full_queues: BTreeMap<String, (u64, String)>,
-    /// Halved after each refusal, to find the message that causes it.
+    /// Maximum messages per record. Halved after each refusal, to find the message that causes it.
     pub(super) calls_per_record: usize,
 }
 
@@ -231,7 +234,7 @@ impl Replay {
     }
 
     /// Whether a step is no longer started or retried.
-    pub(super) fn abandons(&self, step: &Step) -> bool {
+    pub(super) fn is_abandoned_step(&self, step: &Step) -> bool {
         let is_unwanted =
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
         let awaits_commit = step.has_returned && self.is_cancelled;
@@ -292,8 +295,8 @@ pub(super) fn new_entry(kind: JournalKind, name: &str) -> JournalEntry {
     }
 }
 
-/// What an entry counts against the limits, as in the server.
-pub(super) fn size(entry: &JournalEntry) -> u64 {
+/// An entry's size for the journal limits, computed as on the server.
+pub(super) fn entry_size(entry: &JournalEntry) -> u64 {
     let texts = [
         &entry.name,
         &entry.error,

@@ -5,8 +5,8 @@ use quorate_proto::v1::{JournalEntry, JournalKind};
 use quorate_simpoint::{Bug, planted};
 
 use super::operation::{Event, OpId, Resolution};
-use super::replay::json;
-use super::state::{Op, OpKind, Replay, Wait, new_entry, size};
+use super::replay::json_resolution;
+use super::state::{Op, OpKind, Replay, Wait, new_entry, entry_size};
 
 impl Replay {
     pub(super) fn cancel_wait(&mut self) -> Option<Event> {
@@ -27,7 +27,8 @@ impl Replay {
         let Some((signal, id)) = self.first_awaited_signal() else {
             return self.expire(due?);
         };
-        // A sleep that is awaited again may have no time left. Its branch then wins by its order.
+        // A sleep that is awaited again may have no time left. It then beats the signal if it was
+        // issued first.
         let is_first = |due: &OpId| {
             self.wait(*due).is_some_and(|wait| {
                 let is_spent = wait.event.is_none() && wait.deadline_ms < Some(wait.closes_ms);
@@ -46,7 +47,7 @@ impl Replay {
         if unread.is_empty() {
             self.signals.remove(&event);
         }
-        self.receive(id, self.applied_ms, signal)
+        self.consume_signal(id, self.applied_ms, signal)
     }
 
     fn wait(&self, id: OpId) -> Option<&Wait> {
@@ -82,7 +83,7 @@ impl Replay {
         let deadline_ms = wait.deadline_ms?;
         let resolution = match wait.event {
             Some(_) => Resolution::TimedOut,
-            None => json(Bytes::new()),
+            None => json_resolution(Bytes::new()),
         };
         let name = self.close(id)?.name;
         self.notes.push_back(new_entry(JournalKind::Elapsed, &name));
@@ -90,22 +91,22 @@ impl Replay {
     }
 
     pub(super) fn on_signal(&mut self, signal: JournalEntry) {
-        self.unread = (self.unread.0 + 1, self.unread.1 + size(&signal));
+        self.unread = (self.unread.0 + 1, self.unread.1 + entry_size(&signal));
         self.signals
             .entry(signal.name.clone())
             .or_default()
             .push_back(signal);
     }
 
-    fn receive(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
+    fn consume_signal(&mut self, id: OpId, time_ms: u64, signal: JournalEntry) -> Option<Event> {
         let op = self.close(id)?;
-        self.count(&signal);
-        self.unread = (self.unread.0 - 1, self.unread.1 - size(&signal));
+        self.add_to_usage(&signal);
+        self.unread = (self.unread.0 - 1, self.unread.1 - entry_size(&signal));
         self.notes.push_back(JournalEntry {
             link: signal.number,
             ..new_entry(JournalKind::Received, &op.name)
         });
-        self.resolve(id, op.name, time_ms, json(signal.value))
+        self.resolve(id, op.name, time_ms, json_resolution(signal.value))
     }
 
     pub(super) fn on_waiting(&mut self, entry: &JournalEntry) -> Option<Event> {
