@@ -24,12 +24,12 @@ impl Sub {
         self.rows[self.done_up_to..].iter()
     }
 
-    /// Whether it has messages that it has not scanned yet.
+    /// Whether the queue has messages that this subscription has not scanned yet.
     pub fn is_behind(&self) -> bool {
         self.open().any(|row| row.at == At::Unseen)
     }
 
-    pub(crate) fn open_mut(&mut self) -> impl Iterator<Item = &mut Row> {
+    pub(crate) fn open_rows_mut(&mut self) -> impl Iterator<Item = &mut Row> {
         self.rows[self.done_up_to..].iter_mut()
     }
 
@@ -126,7 +126,7 @@ impl Queue {
             .any(|batch| (batch.first..batch.end).contains(&position))
     }
 
-    /// The first position that is stored, or else the next one.
+    /// The position of the oldest stored message, or the next position if none is stored.
     pub fn first_stored(&self) -> u64 {
         self.batches
             .first()

@@ -80,7 +80,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
         | Op::DeleteSub(_)
         | Op::Seek(_)
         | Op::Pause(_)
-        | Op::Unpark(_) => subscription_act(op)?,
+        | Op::Unpark(_) => subscription_audit_target(op)?,
         Op::PutUser(one) if one.user.is_none() => (Act::DeleteUser, no_namespace, one.name.clone()),
         Op::PutUser(one) if one.revision == 0 => (Act::CreateUser, no_namespace, one.name.clone()),
         Op::PutUser(one) => (Act::UpdateUser, no_namespace, one.name.clone()),
@@ -93,7 +93,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
         Op::PutNamespace(one) => (Act::UpdateNamespace, no_namespace, one.name.clone()),
         Op::PlaceNamespace(one) => (Act::CreateNamespace, no_namespace, one.name.clone()),
         Op::RecordAudit(one) => (one.act(), no_namespace, one.subject.clone()),
-        Op::Transact(one) => schedule_act(one).or_else(|| run_act(one))?,
+        Op::Transact(one) => schedule_audit_target(one).or_else(|| run_audit_target(one))?,
         Op::DeclareQueue(one) => (
             Act::CreateQueue,
             namespace_or_default(&one.create.namespace),
@@ -116,7 +116,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
             namespace_or_default(&one.namespace),
             one.name.clone(),
         ),
-        Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => exchange_act(op)?,
+        Op::DeclareExchange(_) | Op::RemoveExchange(_) | Op::Bind(_) => exchange_audit_target(op)?,
         Op::RenewQueue(_)
         | Op::OpenProducer(_)
         | Op::CloseProducer(_)
@@ -137,7 +137,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
     })
 }
 
-fn subscription_act(op: &Op) -> Option<(Act, String, String)> {
+fn subscription_audit_target(op: &Op) -> Option<(Act, String, String)> {
     let sub = |queue: &str, name: &str| {
         format!("{queue}/{}", if name.is_empty() { "default" } else { name })
     };
@@ -191,7 +191,7 @@ fn subscription_act(op: &Op) -> Option<(Act, String, String)> {
     })
 }
 
-fn exchange_act(op: &Op) -> Option<(Act, String, String)> {
+fn exchange_audit_target(op: &Op) -> Option<(Act, String, String)> {
     Some(match op {
         Op::DeclareExchange(one) => (
             Act::CreateExchange,
@@ -220,7 +220,7 @@ fn exchange_act(op: &Op) -> Option<(Act, String, String)> {
 }
 
 /// A transaction is audited only if its first write is to a schedule.
-fn schedule_act(transaction: &Transact) -> Option<(Act, String, String)> {
+fn schedule_audit_target(transaction: &Transact) -> Option<(Act, String, String)> {
     let put = transaction.put.first()?;
     let absent = Condition::Version(RequireVersion {
         key: put.key.clone(),
@@ -240,7 +240,7 @@ fn schedule_act(transaction: &Transact) -> Option<(Act, String, String)> {
 }
 
 /// A transaction that cancels or resumes a workflow run is audited too.
-fn run_act(transaction: &Transact) -> Option<(Act, String, String)> {
+fn run_audit_target(transaction: &Transact) -> Option<(Act, String, String)> {
     transaction.addresses.iter().find_map(|address| {
         let act = match address.kind() {
             AddressKind::Cancel | AddressKind::ForceCancel => Act::CancelRun,

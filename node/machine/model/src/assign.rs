@@ -17,7 +17,7 @@ type ConsumerCredit = (u64, usize, u64, i32);
 type Sizes = BTreeMap<u64, u64>;
 
 impl Queue {
-    fn sizes(&self) -> Sizes {
+    fn message_sizes(&self) -> Sizes {
         (self.before + 1..)
             .zip(&self.messages)
             .map(|(at, message)| (at, message.bytes.len() as u64))
@@ -26,15 +26,15 @@ impl Queue {
 }
 
 impl Naive {
-    /// Call before a publish, because limits on ready messages allow for what consumers would take
-    /// at once.
+    /// Recomputes each subscription's unused credit. Call before a publish, because messages that
+    /// consumers would take at once do not count against the limits on ready messages.
     pub(crate) fn update_free_credit(&mut self) {
         for queue in self
             .queues
             .values_mut()
             .filter(|queue| queue.declared.options.ready_limit.is_some())
         {
-            let sizes = queue.sizes();
+            let sizes = queue.message_sizes();
             for sub in queue.subs.values_mut() {
                 let free = sub
                     .consumer_credits(&self.consumers)
@@ -49,7 +49,7 @@ impl Naive {
     /// early, the model assigns the same number.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // A subscription that was unfinished before and has no step now assigned nothing.
+        // If a subscription had assignments left over and no step is reported, it assigned none.
         given.extend(
             self.unassigned
                 .iter()
@@ -69,7 +69,7 @@ impl Naive {
         let exists = |place: &(u64, u32)| subs().any(|sub| (sub.queue, sub.id) == *place);
         self.unassigned = given.keys().copied().filter(exists).collect();
         for queue in self.queues.values_mut() {
-            let sizes = queue.sizes();
+            let sizes = queue.message_sizes();
             for sub in queue.subs.values_mut() {
                 sub.counts_leases = !self.is_before_exchanges;
                 let consumers = sub.consumer_credits(&self.consumers);
@@ -178,14 +178,15 @@ impl Sub {
         }
     }
 
-    /// The first message that the limits allow, suspects first, and the consumer whose turn it is.
+    /// The first message that the rate and concurrency limits allow, and the consumer whose turn it
+    /// is. Messages suspected of crashing consumers go first.
     fn next_within_limits(
         &self,
         sizes: &Sizes,
         consumers: &[ConsumerCredit],
     ) -> Option<(u64, u64)> {
         let allowed = self
-            .available()
+            .available_positions()
             .into_iter()
             .filter(|position| self.limits_allow(*position));
         let position = allowed.min_by_key(|position| !self.row(*position).is_suspect())?;
@@ -255,7 +256,7 @@ impl Sub {
         if self.order() != Order::Key {
             return false;
         }
-        let holders = self.holders();
+        let holders = self.holders_by_key();
         for consumer in consumers
             .iter()
             .filter(|consumer| self.free_slots(sizes, **consumer) > 0)
@@ -278,10 +279,10 @@ impl Sub {
     }
 
     /// The messages that any consumer could get, by priority and then position.
-    fn available(&self) -> Vec<u64> {
+    fn available_positions(&self) -> Vec<u64> {
         let mut offered = self.domain_heads();
         if self.order() == Order::Key {
-            let holders = self.holders();
+            let holders = self.holders_by_key();
             offered.retain(|position| !holders.contains_key(&self.row(*position).key));
         }
         offered.sort_by_key(|position| (Reverse(self.row(*position).priority), *position));
@@ -289,16 +290,16 @@ impl Sub {
     }
 
     fn has_suspects(&self) -> bool {
-        self.available()
+        self.available_positions()
             .iter()
             .any(|position| self.row(*position).is_suspect())
     }
 
-    /// The next suspect message, and an idle consumer for it. The earliest attached consumer is
-    /// preferred.
+    /// The next message suspected of crashing consumers, and an idle consumer for it. The earliest
+    /// attached consumer is preferred.
     fn next_suspect(&self, sizes: &Sizes, consumers: &[ConsumerCredit]) -> Option<(u64, u64)> {
         let suspect = self
-            .available()
+            .available_positions()
             .into_iter()
             .find(|position| self.row(*position).is_suspect())?;
         let first = consumers
@@ -343,7 +344,7 @@ impl Sub {
         left: &mut u64,
         effects: &mut Vec<Effect>,
     ) -> bool {
-        let mut offered = self.available();
+        let mut offered = self.available_positions();
         offered.retain(|position| !self.row(*position).is_suspect());
         let mut waiting = self.consumers_with_credit(sizes, consumers);
         let highest = waiting.iter().map(|(.., priority)| *priority).max();

@@ -132,7 +132,7 @@ impl Naive {
         Ok(Reply::Updated { revision: 1 })
     }
 
-    pub(crate) fn put_placed(&mut self, command: &PutNamespace) -> Outcome {
+    pub(crate) fn put_placed_namespace(&mut self, command: &PutNamespace) -> Outcome {
         let placement = self
             .placements
             .get_mut(&command.name)
@@ -174,15 +174,15 @@ impl Naive {
         if let Some(ended_at) = command.ended_at {
             let floor = placement.floor;
             self.placements.remove(name);
-            self.raise_floor(name, floor);
-            self.raise_floor(name, ended_at);
+            self.raise_namespace_floor(name, floor);
+            self.raise_namespace_floor(name, ended_at);
         }
         Ok(Reply::Updated {
             revision: given + 1,
         })
     }
 
-    fn raise_floor(&mut self, name: &str, floor: Floor) {
+    fn raise_namespace_floor(&mut self, name: &str, floor: Floor) {
         let (ends, version) = self.former_spaces.entry(name.into()).or_default();
         ends.position = ends.position.max(floor.position);
         ends.token = ends.token.max(floor.token);
@@ -264,8 +264,8 @@ impl Naive {
             return;
         }
         if local.is_none() {
-            self.raise_floor(name, placement.floor);
-            self.raise_floor(
+            self.raise_namespace_floor(name, placement.floor);
+            self.raise_namespace_floor(
                 name,
                 Floor {
                     position: from,

@@ -32,7 +32,7 @@ struct QueueName<'a> {
     name: &'a str,
 }
 
-pub(crate) fn same<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) -> Same {
+pub(crate) fn check_equal<T: PartialEq + Debug>(what: &str, given: &T, expected: &T) -> Same {
     if given == expected {
         return Ok(());
     }
@@ -48,24 +48,24 @@ pub(crate) fn read_error(error: impl std::fmt::Display) -> String {
 /// Compares an entry's responses and effects with the model's.
 pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     naive.wrong.clone().map_or(Ok(()), Err)?;
-    same("number of answers", &applied.replies.len(), &expected.len())?;
+    check_equal("number of answers", &applied.replies.len(), &expected.len())?;
     for (at, (given, expected)) in applied.replies.iter().zip(expected).enumerate() {
-        same(
+        check_equal(
             &format!("answer to command {at}"),
             &view::reply(given),
             &view::reply(expected),
         )?;
     }
-    same(
+    check_equal(
         "effects",
         &view::effects(&applied.effects),
         &view::effects(&naive.effects),
     )
 }
 
-/// Records in the model which garbage the machine has not swept yet. Until the sweep, the first
-/// stored position must not be compared. Any garbage of a deleted queue makes a tick due at once,
-/// whatever its kind.
+/// Tells the model which obsolete rows the machine has not garbage-collected yet. Until it has, the
+/// first stored position must not be compared. Any row left by a deleted queue makes a tick due at
+/// once.
 pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let table = Table::Garbage as u8;
     let mut from = vec![table];
@@ -147,7 +147,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     if may_be_early && (is_at_once || is_early) {
         return Ok(());
     }
-    same("next deadline", &given, &expected)
+    check_equal("next deadline", &given, &expected)
 }
 
 /// Checks that each new lease delivers the messages that were published.
@@ -160,7 +160,7 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
             continue;
         };
         let sent = read::lease_messages(store, lease).map_err(read_error)?;
-        same(
+        check_equal(
             "number of messages of a lease",
             &sent.len(),
             &(lease.count as usize),
@@ -169,9 +169,9 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
             let row = queue.message(sent.position);
             let position = single.first_position;
             let token = single.first_token;
-            same("leased", &(sent.position, sent.token), &(position, token))?;
+            check_equal("leased", &(sent.position, sent.token), &(position, token))?;
             let given = (sent.published_at_ms, &sent.message);
-            same(
+            check_equal(
                 &format!("message {position}"),
                 &given,
                 &(row.published_at_ms, &row.bytes),
@@ -183,19 +183,19 @@ pub fn sent(store: &impl Read, applied: &Applied, naive: &Naive) -> Same {
 
 /// Compares the results of every read, over the whole state.
 pub fn reads(store: &impl Read, naive: &Naive) -> Same {
-    same(
+    check_equal(
         "time",
         &read::now_ms(store).map_err(read_error)?,
         &naive.now_ms,
     )?;
-    same(
+    check_equal(
         "active version",
         &read::active_version(store).map_err(read_error)?,
         &naive.version(),
     )?;
     compare_exchanges(store, naive)?;
     crate::partitions::compare::outboxes(store, naive)?;
-    same(
+    check_equal(
         "data loss epoch",
         &read::data_loss_epoch(store).map_err(read_error)?,
         &naive.data_loss_epoch,
@@ -216,7 +216,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
             .active_consumers(queue.id)
             .filter(|(_, row)| Some(row.sub) == default)
             .count() as u32;
-        same(
+        check_equal(
             "options",
             &(&declared.options, declared.consumers),
             &(&queue.declared.options, consumers),
@@ -224,8 +224,8 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         compare_traces(store, queue_name, queue)?;
         for (sub_name, sub) in &queue.subs {
             let stat =
-                uncompressed(read::stat(store, namespace, name, sub_name).map_err(read_error)?);
-            same(
+                without_compressed_sizes(read::stat(store, namespace, name, sub_name).map_err(read_error)?);
+            check_equal(
                 &format!("figures of {path}/{sub_name}"),
                 &stat,
                 &view::stat(queue, sub, naive),
@@ -265,7 +265,7 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         .iter()
         .map(|(id, row)| (*id, row.generation, row.credit, row.session_timeout_ms))
         .collect();
-    same("consumers", &listed, &expected)
+    check_equal("consumers", &listed, &expected)
 }
 
 /// Compares a subscription's options, and the status of each of its message ids.
@@ -277,7 +277,7 @@ fn compare_statuses(
     queue: &Queue,
     sub: &Sub,
 ) -> Same {
-    same(
+    check_equal(
         "options",
         &read::sub_options(store, namespace, name, sub_name).map_err(read_error)?,
         &sub.options,
@@ -291,7 +291,7 @@ fn compare_statuses(
     // An unscanned message may turn out to be deleted.
     for id in ids.into_iter().filter(|_| !sub.is_behind()) {
         let found = read::status(store, namespace, (name, sub_name), id).map_err(read_error)?;
-        same(
+        check_equal(
             &format!("the status of {id:?} in {name}/{sub_name}"),
             &found,
             &naive.status((queue, sub), id),
@@ -323,7 +323,7 @@ fn compare_audit_log(store: &impl Read, naive: &Naive) -> Same {
             .filter(|act| act.time_ms >= since_ms)
             .cloned()
             .collect();
-        same("the acts", &found, &expected)?;
+        check_equal("the acts", &found, &expected)?;
     }
     Ok(())
 }
@@ -349,25 +349,25 @@ fn compare_users(store: &impl Read, naive: &Naive) -> Same {
             name: name.clone(),
             user: user.clone(),
         });
-    same("users", &found, &expected.collect())?;
+    check_equal("users", &found, &expected.collect())?;
     for user in &found {
-        same(
+        check_equal(
             "a revision",
             &read::revision_of(store, user.id).map_err(read_error)?,
             &user.revision,
         )?;
     }
-    same(
+    check_equal(
         "whether there are users",
         &read::revision_of(store, 0).map_err(read_error)?,
         &u64::from(naive.had_users),
     )?;
-    same(
+    check_equal(
         "the catalogue's progress",
         &read::catalogue_progress(store).map_err(read_error)?,
         &naive.progress,
     )?;
-    same(
+    check_equal(
         "the catalogue",
         &read::catalogue(store).map_err(read_error)?,
         &naive.catalogue(),
@@ -390,7 +390,7 @@ fn compare_namespaces(store: &impl Read, naive: &Naive) -> Same {
     names.push("default");
     names.sort_unstable();
     names.dedup();
-    same(
+    check_equal(
         "namespaces",
         &found.iter().map(|one| one.name.as_str()).collect(),
         &names,
@@ -398,12 +398,12 @@ fn compare_namespaces(store: &impl Read, naive: &Naive) -> Same {
     for found in found {
         let name = &found.name;
         let space = naive.space(name).map_err(|refusal| refusal.to_string())?;
-        same(
+        check_equal(
             "a namespace",
             &(found.revision, found.quotas),
             &(space.revision, space.quotas),
         )?;
-        same(
+        check_equal(
             "keys",
             &(found.keys, found.idempotency_keys),
             &naive.keys_in(name),
@@ -421,7 +421,7 @@ fn compare_namespaces(store: &impl Read, naive: &Naive) -> Same {
             consumers,
             producers,
         };
-        same(
+        check_equal(
             &format!("what {name} has"),
             &held,
             &naive.held_in(name, space.id),
@@ -456,14 +456,14 @@ fn compare_kv(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
             _ => break,
         }
     }
-    same("the state", &found, &expected)?;
+    check_equal("the state", &found, &expected)?;
     let mut keys: Vec<String> = expected.iter().map(|entry| entry.key.clone()).collect();
     keys.push("nothing is there".into());
     let pages: Result<Vec<_>, _> = keys
         .chunks(100)
         .map(|keys| read::kv(store, namespace, keys))
         .collect();
-    same(
+    check_equal(
         "the state, key by key",
         &pages.map_err(read_error)?.concat(),
         &expected,
@@ -486,7 +486,7 @@ fn compare_leases(store: &impl Read, naive: &Naive, sub: &Sub) -> Same {
             .collect();
         expected.sort_by_key(|lease| lease.first_token);
         let what = format!("what {} holds", consumer.0);
-        same(
+        check_equal(
             &what,
             &(leases, given.next_token),
             &(expected, sub.last_token + 1),
@@ -534,7 +534,7 @@ fn compare_consumers(
     });
     let given: Vec<_> = given.collect();
     let expected: Vec<_> = expected.collect();
-    same(
+    check_equal(
         &format!("consumers of {name}/{sub_name}"),
         &given,
         &expected,
@@ -542,7 +542,7 @@ fn compare_consumers(
 }
 
 /// The model stores plain messages. The machine's own checks verify the compressed sizes.
-fn uncompressed(stat: read::Stat) -> read::Stat {
+fn without_compressed_sizes(stat: read::Stat) -> read::Stat {
     read::Stat {
         saved_bytes: 0,
         ..stat
@@ -553,7 +553,7 @@ fn compare_queues(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
     let (mut listed, more) = read::queues(store, namespace, "", 0).map_err(read_error)?;
     listed
         .iter_mut()
-        .for_each(|queue| queue.stat = queue.stat.map(uncompressed));
+        .for_each(|queue| queue.stat = queue.stat.map(without_compressed_sizes));
     let info = |(path, row): (&String, &Queue)| QueueInfo {
         is_log: false,
         name: parts(path).1.into(),
@@ -577,7 +577,7 @@ fn compare_queues(store: &impl Read, naive: &Naive, namespace: &str) -> Same {
         .iter()
         .filter(|(path, _)| parts(path).0 == namespace);
     let expected: Vec<QueueInfo> = here.map(info).collect();
-    same("queues", &(listed, more), &(expected, false))
+    check_equal("queues", &(listed, more), &(expected, false))
 }
 
 fn compare_subs(
@@ -589,7 +589,7 @@ fn compare_subs(
     let mut listed = read::subs(store, namespace, name).map_err(read_error)?;
     listed
         .iter_mut()
-        .for_each(|sub| sub.stat = uncompressed(sub.stat));
+        .for_each(|sub| sub.stat = without_compressed_sizes(sub.stat));
     let info = |(name, sub): (&String, &Sub)| SubInfo {
         options: sub.options.clone(),
         name: name.clone(),
@@ -601,7 +601,7 @@ fn compare_subs(
         stat: view::stat(queue, sub, naive),
     };
     let expected: Vec<SubInfo> = queue.subs.iter().map(info).collect();
-    same(&format!("subscriptions of {name}"), &listed, &expected)
+    check_equal(&format!("subscriptions of {name}"), &listed, &expected)
 }
 
 /// Compares the traces of a sample of messages, in each existing subscription.
@@ -643,7 +643,7 @@ fn compare_traces(
                 one.subscription == sub && (!sub.is_empty() || is_of_queue(one.kind))
             };
             let found = found.iter().filter(is_of);
-            let found: Vec<Event> = found.map(|one| view::event(position, one)).collect();
+            let found: Vec<Event> = found.map(|one| view::normalize_event(position, one)).collect();
             let all = expected
                 .iter()
                 .filter(|one| one.position == position && trace_bytes > 0);
@@ -652,7 +652,7 @@ fn compare_traces(
             if trace_bytes < TRACE_BYTES_MAX {
                 expected.drain(..expected.len().saturating_sub(found.len()));
             }
-            same(
+            check_equal(
                 &format!("what became of {position} of {name} in {sub:?}"),
                 &found,
                 &expected,
@@ -680,7 +680,7 @@ fn compare_log(
             at,
         };
         let page = read::messages(store, namespace, name, &start, 5).map_err(read_error)?;
-        same(
+        check_equal(
             "where the page begins, and the end",
             &(page.from, page.end),
             &(at, queue.next_position()),
@@ -704,7 +704,7 @@ fn compare_log(
         .filter(|(position, _)| queue.is_stored(*position) && !queue.is_superseded(*position))
         .map(|(position, row)| (position, row.published_at_ms, row.due_ms, row.bytes.clone()))
         .collect();
-    same(&format!("what {name} stores"), &found, &expected)?;
+    check_equal(&format!("what {name} stores"), &found, &expected)?;
     // A superseded message may or may not be reported as missing, depending on whether its batch
     // aged out first.
     let is_superseded =
@@ -712,7 +712,7 @@ fn compare_log(
     missing.retain(|position| !is_superseded(position));
     let is_missing = |position: &u64| !queue.is_stored(*position) && !is_superseded(position);
     let expected: Vec<u64> = (1..queue.next_position()).filter(is_missing).collect();
-    same(&format!("what is missing of {name}"), &missing, &expected)
+    check_equal(&format!("what is missing of {name}"), &missing, &expected)
 }
 
 fn compare_peeks(
@@ -737,7 +737,7 @@ fn compare_peeks(
         }
     }
     let what = format!("messages of {name}/{sub_name} in state {state:?}");
-    same(&what, &found, &view::peek(naive, (queue, sub), 0, state))
+    check_equal(&what, &found, &view::peek(naive, (queue, sub), 0, state))
 }
 
 fn compare_exchanges(store: &impl Read, naive: &Naive) -> Same {
@@ -754,7 +754,7 @@ fn compare_exchanges(store: &impl Read, naive: &Naive) -> Same {
             .iter()
             .map(|(name, (one, _))| (name.clone(), one.clone()))
             .collect();
-        same("exchanges", &found, &expected)?;
+        check_equal("exchanges", &found, &expected)?;
         for (name, _) in found {
             let found = read::bindings(store, namespace, read::Bindings::From(&name), &[])
                 .map_err(read_error)?

@@ -19,7 +19,7 @@ const EXCHANGE: &str = "quorate-exchange";
 
 impl naive::Message {
     /// The message's content, without any death history that the cluster did not write.
-    pub(crate) fn with_history(&self) -> Message {
+    pub(crate) fn content_with_trusted_history(&self) -> Message {
         let mut content = self.content.clone();
         content
             .headers
@@ -45,7 +45,7 @@ fn queues_since_rejection(deaths: &[String]) -> Vec<&str> {
 }
 
 /// A dead letter's routing class: its routing keys, and the values of these headers.
-pub(crate) fn class_of(copy: &Message, names: &[String]) -> String {
+pub(crate) fn routing_class(copy: &Message, names: &[String]) -> String {
     let values = |name: &String| {
         let own = Vec::from_iter(
             headers_of(copy, true)
@@ -229,8 +229,8 @@ impl Naive {
                 };
                 if sent != CopyResult::Queued {
                     result = sent
-                        .problem()
-                        .or_else(|| result.problem())
+                        .failure_reason()
+                        .or_else(|| result.failure_reason())
                         .map_or(CopyResult::Stored, CopyResult::Dropped);
                 }
             }
@@ -238,14 +238,15 @@ impl Naive {
         result
     }
 
-    /// The coarsest class that is finer than the dead letter's own and already has an outbox.
+    /// The least specific routing class that refines the dead letter's own class and already has an
+    /// outbox.
     pub(crate) fn waiting_class(&self, one: &Unsent, copy: &Message) -> Option<String> {
         let names = &self
             .queues
             .values()
             .find(|queue| queue.id == one.from.0)?
             .class_headers;
-        let all = (0..=names.len()).map(|count| class_of(copy, &names[..count]));
+        let all = (0..=names.len()).map(|count| routing_class(copy, &names[..count]));
         let mut finer = Vec::from_iter(
             all.rev()
                 .take_while(|class| one.class.as_ref() != Some(class)),
@@ -260,8 +261,8 @@ impl Naive {
         finer.pop()
     }
 
-    /// Decides whether a dead letter must wait. It waits with its class, unless the cause blocks
-    /// every class.
+    /// Decides whether a dead letter must wait. It waits in the outbox of its routing class, unless
+    /// the cause blocks every class.
     fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<CopyResult> {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();
@@ -294,7 +295,7 @@ impl Naive {
             );
             queue.class_headers.extend(new);
             queue.class_headers.truncate(CLASS_HEADERS_MAX);
-            class = Some(class_of(copy, &queue.class_headers));
+            class = Some(routing_class(copy, &queue.class_headers));
         }
         if let Some(class) = class.filter(|class| one.class.as_ref() != Some(class)) {
             return Some(CopyResult::WaitsWithClass(why, class));

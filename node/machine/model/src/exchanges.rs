@@ -19,9 +19,9 @@ use crate::namespaces::path;
 /// The exchanges and bindings of a namespace, each with its owners.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
-    /// By name.
+    /// Each exchange and the user ids of its owners, by exchange name.
     pub exchanges: BTreeMap<String, (Exchange, Vec<u64>)>,
-    /// In no order.
+    /// Each binding and the user ids of its owners, unordered.
     pub bindings: Vec<(Binding, Vec<u64>)>,
 }
 
@@ -61,7 +61,7 @@ impl Topology {
             .ok_or_else(|| Refusal::UnknownExchange(name.into()))
     }
 
-    fn is_used(&self, name: &str) -> bool {
+    fn has_bindings_from(&self, name: &str) -> bool {
         self.bindings.iter().any(|(one, _)| one.source == name)
     }
 
@@ -74,7 +74,7 @@ impl Topology {
             if self
                 .get(&gone.source)
                 .is_ok_and(|source| source.auto_delete)
-                && !self.is_used(&gone.source)
+                && !self.has_bindings_from(&gone.source)
             {
                 self.delete(&gone.source);
             }
@@ -87,7 +87,7 @@ impl Topology {
     }
 }
 
-fn words(key: &str) -> Vec<&str> {
+fn split_topic_words(key: &str) -> Vec<&str> {
     if key.is_empty() {
         Vec::new()
     } else {
@@ -145,7 +145,7 @@ fn matches_binding(kind: Kind, binding: &Binding, message: &Message, has_outboxe
         Kind::Topic => message
             .routing_keys()
             .iter()
-            .any(|key| matches_topic(&words(&binding.key), &words(key))),
+            .any(|key| matches_topic(&split_topic_words(&binding.key), &split_topic_words(key))),
         Kind::Headers => {
             found.count()
                 >= if binding.match_any {
@@ -212,7 +212,7 @@ impl Naive {
         if Topology::default().get(name).is_ok() {
             return Err(invalid("name"));
         }
-        if command.if_unused && topology.is_used(name) {
+        if command.if_unused && topology.has_bindings_from(name) {
             return Err(Refusal::InUse {
                 name: name.clone(),
                 what: "bindings",
@@ -337,7 +337,8 @@ impl Naive {
         self.route_message(namespace, message, false).1
     }
 
-    /// The queues that a message reaches; without `checks_owners`, also through stopped bindings.
+    /// The queues that a message reaches; without `checks_owners`, also through stopped bindings,
+    /// whose owners lack the permission.
     pub(crate) fn reached_queues(
         &self,
         namespace: &str,

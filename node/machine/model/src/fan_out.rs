@@ -8,7 +8,7 @@ use quorate_machine::message::Message;
 use quorate_machine::reply::Refusal;
 use quorate_machine::tables::Blocked;
 
-use crate::dead_letter::class_of;
+use crate::dead_letter::routing_class;
 use crate::forward::CopyResult;
 use crate::given_up::Unsent;
 use crate::naive::Naive;
@@ -16,7 +16,7 @@ use crate::namespaces::{parts, path};
 use crate::partitions::Source;
 
 impl Unsent {
-    /// Whether it comes from a client's publish rather than a dead letter.
+    /// Whether this copy comes from a client's publish rather than a dead letter.
     pub(crate) fn is_published(&self) -> bool {
         self.routed.is_some() && self.dead_letter.is_none()
     }
@@ -63,7 +63,7 @@ impl Naive {
         let space = queue.namespace;
         let pressure = queue.pressure.clone();
         pressure
-            .filter(|_| self.inbound(id) > 0)
+            .filter(|_| self.inbound_copy_count(id) > 0)
             .map_or(Ok(()), Err)?;
         let of_namespace = Unsent {
             from: (0, 0, ForwardOn::Unspecified),
@@ -132,14 +132,14 @@ impl Naive {
                     _ if !leads(false) => CopyResult::Dropped("its binding was removed"),
                     None => CopyResult::WaitsWithClass(
                         Blocked::NotPermitted,
-                        class_of(&messages[0], &[]),
+                        routing_class(&messages[0], &[]),
                     ),
                     Some(_) => CopyResult::Blocked(Blocked::NotPermitted),
                 };
             }
             let id = id.filter(|id| !one.is_published() || *id == one.from.0);
             return id.map_or(CopyResult::Blocked(Blocked::NoQueue), |id| {
-                self.store(one, id, &name, &messages)
+                self.store_copy(one, id, &name, &messages)
             });
         }
         let mut own = Unsent {
@@ -158,14 +158,14 @@ impl Naive {
         } else if let Some(id) = id {
             if rest.len() > 1
                 && !one.singly
-                && self.store(one, id, &name, rest) == CopyResult::Stored
+                && self.store_copy(one, id, &name, rest) == CopyResult::Stored
             {
                 return CopyResult::Stored;
             }
             loop {
                 match rest
                     .first()
-                    .map(|next| self.store(one, id, &name, std::slice::from_ref(next)))
+                    .map(|next| self.store_copy(one, id, &name, std::slice::from_ref(next)))
                 {
                     None => return CopyResult::Stored,
                     Some(CopyResult::Blocked(blocked)) => break why = blocked,
@@ -190,7 +190,7 @@ impl Naive {
         CopyResult::Queued
     }
 
-    fn store(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> CopyResult {
+    fn store_copy(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> CopyResult {
         let namespace = parts(&one.to).0;
         if one.is_published() && self.has_too_many_pending(id) {
             return CopyResult::Blocked(Blocked::Full);
@@ -210,6 +210,6 @@ impl Naive {
 
     /// Stores a dead letter in a queue, in an entry before version 6.
     pub(crate) fn store_or_drop(&mut self, one: &Unsent, name: &str, copy: &Message) -> CopyResult {
-        self.store(one, 0, name, std::slice::from_ref(copy))
+        self.store_copy(one, 0, name, std::slice::from_ref(copy))
     }
 }

@@ -49,7 +49,7 @@ pub(crate) fn is_name(name: &str) -> bool {
     first && rest && name.len() <= NAME_BYTES_MAX
 }
 
-pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
+pub(crate) fn resolve_settings(given: &Settings) -> Result<Settings, Refusal> {
     let order = match Order::try_from(given.order).map_err(|_| invalid("order"))? {
         Order::Unspecified => Order::None,
         order => order,
@@ -79,7 +79,7 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
     require(first <= last, "backoff_last_ms")?;
     let jitter_percent = given.jitter_percent.unwrap_or(JITTER_PERCENT_DEFAULT);
     require(jitter_percent <= JITTER_PERCENT_MAX, "jitter_percent")?;
-    let on_exhausted = on_exhausted(given, order)?;
+    let on_exhausted = resolve_on_exhausted(given, order)?;
     let per_key_inflight = match order {
         Order::Key => given.per_key_inflight.max(1),
         _ => 0,
@@ -104,7 +104,7 @@ pub(crate) fn settings(given: &Settings) -> Result<Settings, Refusal> {
     })
 }
 
-fn on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
+fn resolve_on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> {
     let is_limited = given.max_attempts > 0;
     let on_exhausted =
         OnExhausted::try_from(given.on_exhausted).map_err(|_| invalid("on_exhausted"))?;
@@ -123,7 +123,7 @@ fn on_exhausted(given: &Settings, order: Order) -> Result<OnExhausted, Refusal> 
     })
 }
 
-pub(crate) fn queue_settings(given: &QueueSettings) -> Result<QueueSettings, Refusal> {
+pub(crate) fn resolve_queue_settings(given: &QueueSettings) -> Result<QueueSettings, Refusal> {
     require(given.ttl_ms <= TTL_MS_MAX, "ttl_ms")?;
     let has_limit = given.max_length > 0 || given.max_bytes > 0;
     let on_full = resolve_on_full("on_full", given.on_full, has_limit)?.into();
@@ -186,7 +186,7 @@ fn resolve_on_full(field: &'static str, given: i32, has_limit: bool) -> Result<O
 }
 
 /// Validates a filter. One without conditions becomes `None`.
-pub(crate) fn filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> {
+pub(crate) fn resolve_filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> {
     let Some(filter) = given else { return Ok(None) };
     let is_fine = filter.subject.len() <= SUBJECT_BYTES_MAX
         && is_pattern(&filter.subject)
@@ -199,7 +199,7 @@ pub(crate) fn filter(given: Option<&Filter>) -> Result<Option<Filter>, Refusal> 
 }
 
 /// Checks a command's expected revision. 0 matches any.
-pub(crate) fn revision(given: u64, current: u64) -> Result<(), Refusal> {
+pub(crate) fn check_revision(given: u64, current: u64) -> Result<(), Refusal> {
     if given == 0 || given == current {
         Ok(())
     } else {
@@ -207,25 +207,25 @@ pub(crate) fn revision(given: u64, current: u64) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn action(given: i32) -> Result<Action, Refusal> {
+pub(crate) fn parse_action(given: i32) -> Result<Action, Refusal> {
     let action = Action::try_from(given).unwrap_or(Action::Unspecified);
     require(action != Action::Unspecified, "action")?;
     Ok(action)
 }
 
-pub(crate) fn selector(given: &Selector) -> Result<Selector, Refusal> {
+pub(crate) fn check_selector(given: &Selector) -> Result<Selector, Refusal> {
     require(
         given.to_position == 0 || given.from_position <= given.to_position,
         "selector",
     )?;
     Ok(Selector {
-        filter: filter(given.filter.as_ref())?,
+        filter: resolve_filter(given.filter.as_ref())?,
         ..given.clone()
     })
 }
 
 /// Validates the command, and returns the session's TTL.
-pub(crate) fn open(command: &OpenProducer) -> Result<u64, Refusal> {
+pub(crate) fn check_open_producer(command: &OpenProducer) -> Result<u64, Refusal> {
     require(
         (1..=PRODUCER_NAME_BYTES_MAX).contains(&command.session.len()),
         "session",
@@ -240,7 +240,7 @@ pub(crate) fn open(command: &OpenProducer) -> Result<u64, Refusal> {
     )
 }
 
-pub(crate) fn routes(routes: &[String]) -> Result<(), Refusal> {
+pub(crate) fn check_routes(routes: &[String]) -> Result<(), Refusal> {
     let is_one =
         |route: &String| !route.is_empty() && route.len() <= SUBJECT_BYTES_MAX && is_pattern(route);
     let mut each = routes.to_vec();
@@ -253,7 +253,7 @@ pub(crate) fn routes(routes: &[String]) -> Result<(), Refusal> {
 }
 
 /// Validates a transaction's sequence number in its session.
-pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
+pub(crate) fn check_seq(given: u64, acked: u64) -> Result<(), Refusal> {
     if given <= acked {
         return Err(Refusal::ReceiptForgotten { given, acked });
     }
@@ -267,7 +267,7 @@ pub(crate) fn seq(given: u64, acked: u64) -> Result<(), Refusal> {
 }
 
 /// Validates a transaction's size.
-pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
+pub(crate) fn check_transaction_size(given: &Transact) -> Result<(), Refusal> {
     let limit = TRANSACTION_PARTS_MAX;
     let held = given.require.iter().map(|one| match &one.condition {
         Some(Condition::Held(leases)) => u64::from(leases.count),
@@ -302,12 +302,12 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
     )
 }
 
-pub(crate) fn key(key: &str) -> Result<(), Refusal> {
+pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
     require((1..=KV_KEY_BYTES_MAX).contains(&key.len()), "key")
 }
 
-pub(crate) fn put(put: &Put) -> Result<(), Refusal> {
-    key(&put.key)?;
+pub(crate) fn check_put(put: &Put) -> Result<(), Refusal> {
+    check_key(&put.key)?;
     require(put.value.len() <= KV_VALUE_BYTES_MAX, "value")?;
     require(put.ttl_ms <= TTL_MS_MAX, "ttl_ms")?;
     require(
@@ -317,7 +317,7 @@ pub(crate) fn put(put: &Put) -> Result<(), Refusal> {
 }
 
 /// Validates concatenated messages against their lengths.
-pub(crate) fn messages(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
+pub(crate) fn check_messages(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     require(!lengths.is_empty(), "messages")?;
     require(
         lengths.iter().map(|length| *length as usize).sum::<usize>() == messages.len(),
@@ -325,15 +325,15 @@ pub(crate) fn messages(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> 
     )
 }
 
-pub(crate) fn credit(credit: u32) -> Result<(), Refusal> {
+pub(crate) fn check_credit(credit: u32) -> Result<(), Refusal> {
     require(credit <= CREDIT_MAX, "credit")
 }
 
 /// Validates the command, and returns the session timeout and the byte credit.
-pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
+pub(crate) fn check_attach(command: &Attach) -> Result<(u64, u64), Refusal> {
     require(command.session.len() == SESSION_NAME_BYTES, "session")?;
     require(command.name.len() <= CONSUMER_LABEL_BYTES_MAX, "name")?;
-    credit(command.credit)?;
+    check_credit(command.credit)?;
     let bytes = number_or_default(
         "credit_bytes",
         command.credit_bytes,
@@ -352,7 +352,7 @@ pub(crate) fn attach(command: &Attach) -> Result<(u64, u64), Refusal> {
 }
 
 /// Validates a settle range against the command's list of reasons.
-pub(crate) fn range(range: &SettleRange, reasons: &[String]) -> Result<(), Refusal> {
+pub(crate) fn check_settle_range(range: &SettleRange, reasons: &[String]) -> Result<(), Refusal> {
     let outcome = Outcome::try_from(range.outcome).unwrap_or(Outcome::Unspecified);
     let count = u64::from(range.count);
     require(outcome != Outcome::Unspecified, "outcome")?;

@@ -25,13 +25,13 @@ pub(crate) enum CopyResult {
     /// The copy was moved to the outboxes of its target queues.
     Queued,
     Blocked(Blocked),
-    /// It has to wait with the other copies of this class.
+    /// The copy must wait with the other dead letters of this routing class.
     WaitsWithClass(Blocked, String),
     Dropped(&'static str),
 }
 
 impl CopyResult {
-    pub(crate) fn problem(&self) -> Option<&'static str> {
+    pub(crate) fn failure_reason(&self) -> Option<&'static str> {
         match self {
             Self::Stored | Self::Queued => None,
             Self::Blocked(why) => Some(why.as_reason()),
@@ -52,7 +52,7 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 impl Sub {
     /// Records that a message triggered a forward rule or dead-lettering, with its state at that
     /// moment.
-    pub(crate) fn give_up(&mut self, position: u64, on: ForwardOn) {
+    pub(crate) fn trigger_forward(&mut self, position: u64, on: ForwardOn) {
         if self.forward.to(on).is_empty() && !self.dead_letters {
             return;
         }
@@ -84,7 +84,7 @@ impl Sub {
 
 /// Builds the forwarded copy of a message. `None` if it would loop, or has passed through too many
 /// queues.
-fn copy(
+fn build_forwarded_copy(
     stored: &Message,
     mut forward_headers: Vec<Header>,
     from: &str,
@@ -163,7 +163,7 @@ impl Naive {
         }
     }
 
-    /// Turns the messages that a command or a forward just gave up on into pending copies.
+    /// Creates pending copies of the messages that just triggered a forward rule or dead-lettering.
     pub(crate) fn collect_given_up(&mut self) {
         for (place, queue) in &mut self.queues {
             let namespace = parts(place).0;
@@ -183,15 +183,15 @@ impl Naive {
                         .clone()
                         .filter(|_| to.is_empty());
                     let first_version_copy =
-                        copy(message, forward_headers.clone(), &sub.names.0, to, true);
+                        build_forwarded_copy(message, forward_headers.clone(), &sub.names.0, to, true);
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
-                            copy(message, forward_headers, &sub.names.0, to, false),
+                            build_forwarded_copy(message, forward_headers, &sub.names.0, to, false),
                             vec![sub.owner],
                             sub.names.1.clone(),
                         ),
                         Some(_) => (
-                            Some(message.with_history()),
+                            Some(message.content_with_trusted_history()),
                             queue.declared.owners.clone(),
                             String::new(),
                         ),
@@ -277,7 +277,7 @@ impl Naive {
             None => self.send_by_rule(one, owners),
         };
         if sent != CopyResult::Queued && !one.is_published() {
-            self.forwarded.push((one.from.2, sent.problem()));
+            self.forwarded.push((one.from.2, sent.failure_reason()));
         }
         self.queues
             .values_mut()
@@ -334,7 +334,7 @@ impl Naive {
             return;
         }
         let (queue, sub, _) = one.from;
-        let problem = sent.problem();
+        let problem = sent.failure_reason();
         let to = one.dead_letter.as_ref().map_or_else(
             || parts(&one.to).1.to_owned(),
             |to| format!("exchange {:?}", to.exchange),

@@ -37,14 +37,14 @@ pub struct Unsent {
     pub(crate) only: Option<String>,
     /// Some of the routed messages have a shared body.
     pub(crate) singly: bool,
-    /// Its class, if it was set aside with copies that route alike, or that a queue finds
-    /// unsuitable.
+    /// The copy's class, if it waits in a separate outbox: with copies that are routed the same
+    /// way, or with those that a queue rejects as invalid.
     pub(crate) class: Option<String>,
-    /// It has been pending for lack of a route.
+    /// The copy has had to wait because no route matched it.
     pub(crate) has_waited: bool,
-    /// Only stopped bindings led to its queue.
+    /// The target queue was reachable only through bindings whose owners lack the permission.
     pub(crate) is_stopped: bool,
-    /// Its source was purged while it was pending.
+    /// The source queue was purged while this copy was pending.
     pub(crate) is_purged: bool,
     /// The message to publish; `None` if forwarding would loop.
     pub(crate) copy: Option<message::Message>,

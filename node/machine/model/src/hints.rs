@@ -17,7 +17,8 @@ pub(crate) enum Hint {
     OverQuotaAt(u64),
     /// The entry had no budget for relayed messages from this number on, if there were any.
     RelayedUpTo(u64),
-    /// Only these parcels of an overtaking relay fitted in the quota and the entry's budget.
+    /// Of a relay that bypasses blocked parcels, only these parcels fitted in the quota and the
+    /// entry's budget.
     Overtaken(Vec<u64>),
 }
 
@@ -70,22 +71,22 @@ impl Naive {
 
     /// Accepts the machine's report of a reached byte quota, provided that the command stores data
     /// and the namespace has such a quota.
-    pub(crate) fn check_bytes(&self, op: &Op) -> Result<(), Refusal> {
+    pub(crate) fn check_byte_quota(&self, op: &Op) -> Result<(), Refusal> {
         match op {
             _ if self.hint != Some(Hint::OverQuota) => Ok(()),
-            Op::Publish(command) => self.refuse_for_bytes(&command.namespace),
+            Op::Publish(command) => self.reject_if_byte_quota_set(&command.namespace),
             Op::Transact(command)
                 if !command.publish.is_empty()
                     || !command.joins.is_empty()
                     || command.put.iter().any(|it| !it.delete) =>
             {
-                self.refuse_for_bytes(&command.namespace)
+                self.reject_if_byte_quota_set(&command.namespace)
             }
             _ => Ok(()),
         }
     }
 
-    pub(crate) fn refuse_for_bytes(&self, namespace: &str) -> Result<(), Refusal> {
+    pub(crate) fn reject_if_byte_quota_set(&self, namespace: &str) -> Result<(), Refusal> {
         match self.space(namespace)?.quotas.bytes {
             0 => Ok(()),
             limit => Err(Refusal::QuotaReached {

@@ -99,10 +99,10 @@ impl Naive {
                 .into_iter()
                 .for_each(|sub| sub.dead_letters = options.dead_letter.is_some());
         }
-        self.renew(&create.namespace, &create.name)
+        self.renew_queue(&create.namespace, &create.name)
     }
 
-    pub(crate) fn renew(&mut self, namespace: &str, name: &str) -> Outcome {
+    pub(crate) fn renew_queue(&mut self, namespace: &str, name: &str) -> Outcome {
         let id = self.queue(namespace, name)?.id;
         self.update_lifetime(id, false);
         Ok(Reply::Done)
@@ -123,7 +123,7 @@ impl Naive {
                 what: "consumers",
             });
         }
-        if command.if_empty && (!is_empty || self.has_outbound(id)) {
+        if command.if_empty && (!is_empty || self.has_pending_copies(id)) {
             return Err(Refusal::InUse {
                 name,
                 what: "messages",
@@ -180,14 +180,14 @@ impl Naive {
         }
     }
 
-    fn has_outbound(&mut self, id: u64) -> bool {
+    fn has_pending_copies(&mut self, id: u64) -> bool {
         self.collect_given_up();
         let is_new = self.given_up.iter().any(|one| one.from.0 == id);
-        self.has_outboxes && (is_new || self.pending(id).0 > self.inbound(id))
+        self.has_outboxes && (is_new || self.pending(id).0 > self.inbound_copy_count(id))
     }
 
     pub(crate) fn delete_unused(&mut self, id: u64) {
-        if !self.has_outbound(id) {
+        if !self.has_pending_copies(id) {
             return self.delete_by_id(id);
         }
         let queue = self

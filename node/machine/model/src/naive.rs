@@ -22,11 +22,11 @@ pub use crate::producer::Producer;
 /// A message's state in a subscription.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum At {
-    /// It is not due yet.
+    /// The message is not due yet.
     Delayed,
-    /// It could be leased, unless its key is parked.
+    /// The message can be leased, unless its key is parked.
     Ready,
-    /// A consumer holds it.
+    /// A consumer holds a lease on the message.
     Leased {
         /// The consumer's id.
         consumer: u64,
@@ -35,7 +35,7 @@ pub enum At {
         /// When the lease ends.
         deadline_ms: u64,
     },
-    /// It waits for its backoff.
+    /// The message failed, and waits for its retry backoff to end.
     Retrying {
         /// When it is ready again.
         at_ms: u64,
@@ -47,7 +47,7 @@ pub enum At {
     },
     /// It needs no further delivery.
     Done,
-    /// Neither it nor any later message has been scanned yet.
+    /// The subscription has not scanned this message or any later one yet.
     Unseen,
 }
 
@@ -71,8 +71,8 @@ pub struct Message {
     pub is_lost: bool,
     /// A forward rule published it, in an entry of version 2 or later.
     pub was_forwarded: bool,
-    /// What it counts against a limit on ready bytes: its body size, if the queue had that limit at
-    /// the time of the publish.
+    /// The bytes counted against the queue's limit on ready bytes: the body size, if the queue had
+    /// that limit when the message was published.
     pub limited_bytes: u64,
 }
 
@@ -118,7 +118,7 @@ pub struct Row {
     pub attempt: u32,
     /// How many consecutive consumers died while holding it.
     pub deaths: u32,
-    /// How often it was leased since version 5.
+    /// Number of leases, counting only entries of format version 5 or later.
     pub leases: u32,
     /// Its most recent failures that had a reason.
     pub failures: Vec<Failure>,
@@ -162,7 +162,7 @@ pub struct Sub {
     pub dead_letters: bool,
     /// Only its oldest consumer that is not passive gets messages.
     pub single_active: bool,
-    /// Its messages are workflow runs.
+    /// Whether the subscription's messages are workflow runs.
     pub is_workflow: bool,
     /// How many more messages its consumers would take, as of the current publish.
     pub free_credit: u64,
@@ -193,7 +193,7 @@ pub struct Sub {
     pub counts: Counts,
     /// Its options, with the defaults filled in.
     pub options: SubOptions,
-    /// It has or had a rate or concurrency limit.
+    /// Whether the subscription has ever had a rate or concurrency limit.
     pub had_limits: bool,
     /// By tenant: when its token bucket is full again, in nanoseconds, and until when it counts as
     /// empty.
@@ -221,7 +221,7 @@ pub struct Queue {
     pub revision: u64,
     /// When it was created.
     pub created_at_ms: u64,
-    /// The last position used under its name before it was created.
+    /// The last position used by an earlier, deleted queue of the same name.
     pub before: u64,
     /// The last token issued by a deleted subscription of this queue, or of an earlier queue with
     /// its name.
@@ -245,11 +245,11 @@ pub struct Queue {
     pub is_trace_cut: bool,
     /// Its options.
     pub declared: crate::lifetime::Declared,
-    /// Why it rejects publishes, if it has too many pending copies.
+    /// The backpressure error for publishes, set while the queue has too many pending copies.
     pub pressure: Option<Refusal>,
-    /// The headers that divide its waiting dead letters into classes.
+    /// Names of the headers by which waiting dead letters are grouped into routing classes.
     pub class_headers: Vec<String>,
-    /// How often it was purged since version 7.
+    /// Number of purges, counting only entries of format version 7 or later.
     pub purges: u64,
     /// Set if it is partitioned.
     pub partitioning: Option<crate::partitions::Partitioning>,
@@ -262,7 +262,7 @@ pub struct Queue {
 pub struct Consumer {
     /// Id of its namespace.
     pub namespace: u32,
-    /// Its name.
+    /// The session's name.
     pub session: Bytes,
     /// Id of its queue.
     pub queue: u64,
@@ -274,7 +274,7 @@ pub struct Consumer {
     pub credit: u32,
     /// It gets no more messages while it holds this many bytes.
     pub credit_bytes: u64,
-    /// How long it outlives its stream.
+    /// How long the session survives after its stream disconnects.
     pub session_timeout_ms: u64,
     /// Whether it is disconnected, and why.
     pub away: Away,
@@ -284,7 +284,7 @@ pub struct Consumer {
     pub role: quorate_machine::command::Role,
     /// Consumers with a higher priority are served first.
     pub priority: i32,
-    /// Messages that it parks are discarded instead.
+    /// When this consumer parks a message, the message is discarded instead.
     pub discards: bool,
 }
 
@@ -308,7 +308,7 @@ pub struct Kept {
     pub value: Bytes,
     /// When it expires.
     pub expires_ms: Option<u64>,
-    /// It counts as an idempotency key.
+    /// Whether the entry is counted as an idempotency key rather than an ordinary KV key.
     pub is_record: bool,
     /// A fan-in or event step wrote it, rather than a client.
     pub is_join: bool,
@@ -329,7 +329,8 @@ pub struct Space {
     pub top: Ends,
     /// The version of the last KV write.
     pub last_version: u64,
-    /// A transaction may combine its KV with leases of queues that have this many partitions.
+    /// The partition count that a queue must have for one transaction to use both its leases and
+    /// this namespace's KV.
     pub key_partitions: u32,
 }
 
@@ -427,13 +428,13 @@ pub struct Naive {
     pub transit: crate::partitions::Transit,
     /// The messages whose outcomes workflow runs wait for.
     pub calls: Vec<crate::workflows::Call>,
-    /// The outcomes that are not on their way to their runs yet.
+    /// Step outcomes that have not been sent to their workflow runs yet.
     pub outcomes: Vec<StepOutcome>,
     /// The first mismatch between the machine's reported steps and the model.
     pub wrong: Option<String>,
     /// A subscription has had options, so the machine may have timers that only delete rows.
     pub had_options: bool,
-    /// A deleted queue or ended producer waits for a tick.
+    /// A deleted queue or ended producer has left rows for a tick to clean up.
     pub unswept: bool,
     /// The ids of the queues that existed when the current entry began.
     pub(crate) queues_at_start: BTreeSet<u64>,

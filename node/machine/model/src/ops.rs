@@ -62,7 +62,7 @@ impl Naive {
     /// Applies one command. Call [`Naive::end`] after an entry's last command.
     pub fn carry_out(&mut self, op: &Op) -> Outcome {
         validate(op)?;
-        self.check_bytes(op)?;
+        self.check_byte_quota(op)?;
         self.transit.placing = Placing::of(op);
         self.transit.span = None;
         let answer = self.redefine(op).unwrap_or_else(|| self.dispatch(op));
@@ -96,7 +96,7 @@ impl Naive {
             Op::Transact(command) => self.transact(command),
             Op::Reschedule(command) => self.reschedule(command),
             Op::DeclareQueue(command) => self.declare_queue(command),
-            Op::RenewQueue(command) => self.renew(&command.namespace, &command.name),
+            Op::RenewQueue(command) => self.renew_queue(&command.namespace, &command.name),
             Op::RemoveQueue(command) => self.remove_queue(command),
             Op::DeclareExchange(command) => self.declare_exchange(command),
             Op::RemoveExchange(command) => self.remove_exchange(command),
@@ -113,7 +113,7 @@ impl Naive {
             }
             Op::SyncCatalogue(command) => self.sync_catalogue(command),
             Op::PutNamespace(command) if self.placements.contains_key(&command.name) => {
-                self.change_catalogue(|own| own.put_placed(command))
+                self.change_catalogue(|own| own.put_placed_namespace(command))
             }
             Op::PutNamespace(command) => self.put_namespace(command),
             Op::RecordAudit(_) => Ok(Reply::Done),

@@ -14,11 +14,11 @@ use crate::naive::{At, Row, Sub};
 /// The state of a message after its lease ended.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Disposition {
-    /// It was requeued ahead of the later messages.
+    /// The message was requeued ahead of the later ones.
     Requeued,
     /// It was parked in place, and blocks the later messages.
     Blocked,
-    /// It left the delivery order.
+    /// The message left the delivery order, so it no longer blocks later ones.
     Left(LeftHow),
     /// It was parked along with its key, so no later message of the key stays leased.
     LeftWithKey,
@@ -26,7 +26,7 @@ pub(crate) enum Disposition {
 
 impl Disposition {
     /// Whether the leases of later messages in its domain must be revoked.
-    pub(crate) fn revokes(self) -> bool {
+    pub(crate) fn revokes_later_leases(self) -> bool {
         matches!(
             self,
             Disposition::Requeued | Disposition::Blocked | Disposition::LeftWithKey
@@ -45,7 +45,8 @@ impl Disposition {
 }
 
 impl Row {
-    /// Whether it may have crashed consumers, and so goes only to one that holds nothing else.
+    /// Whether the message may have crashed consumers, and so goes only to one that holds nothing
+    /// else.
     pub(crate) fn is_suspect(&self) -> bool {
         self.deaths >= 2
     }
@@ -100,7 +101,7 @@ impl Sub {
     }
 
     /// For each key with leased messages: the consumer, and how many it holds.
-    pub(crate) fn holders(&self) -> BTreeMap<Bytes, (u64, usize)> {
+    pub(crate) fn holders_by_key(&self) -> BTreeMap<Bytes, (u64, usize)> {
         let mut holders = BTreeMap::new();
         for row in self.open() {
             if let At::Leased { consumer, .. } = row.at
@@ -116,7 +117,7 @@ impl Sub {
     pub(crate) fn requeue(&mut self, position: u64, to: At, now_ms: u64) -> Disposition {
         if self.row(position).is_expired(now_ms) {
             self.trace(position, EventKind::Expired, "");
-            self.give_up(position, ForwardOn::Expired);
+            self.trigger_forward(position, ForwardOn::Expired);
             self.row_mut(position).at = At::Done;
             self.counts.expired += 1;
             return Disposition::Left(LeftHow::Expired);

@@ -19,15 +19,15 @@ use crate::namespaces::parts;
 #[derive(Clone, Debug)]
 pub struct Outbox {
     copies: VecDeque<Unsent>,
-    /// When it was created, or a copy last left it.
+    /// When a copy last left the outbox, or else when the outbox was created.
     since_ms: u64,
     pub(crate) due_ms: u64,
     blocked: Blocked,
 }
 
 impl Outbox {
-    /// `others`: how many other outboxes its queue has.
-    fn schedule(&mut self, now_ms: u64, blocked: Blocked, others: u64) {
+    /// Sets the time of the next retry. `others` is the number of the queue's other outboxes.
+    fn schedule_retry(&mut self, now_ms: u64, blocked: Blocked, others: u64) {
         let wait_ms = (now_ms - self.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX);
         self.due_ms = now_ms
             + if blocked == Blocked::Unspecified {
@@ -48,7 +48,7 @@ impl Naive {
     }
 
     /// How many published copies wait for capacity in a queue.
-    pub(crate) fn inbound(&self, queue: u64) -> u64 {
+    pub(crate) fn inbound_copy_count(&self, queue: u64) -> u64 {
         let all = self.outboxes.values().flat_map(|outbox| &outbox.copies);
         all.filter(|one| one.from.0 == queue && one.is_published() && one.class.is_none())
             .count() as u64
@@ -56,7 +56,7 @@ impl Naive {
 
     pub(crate) fn has_too_many_pending(&self, queue: u64) -> bool {
         let (messages, bytes) = self.pending(queue);
-        messages - self.inbound(queue) >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX
+        messages - self.inbound_copy_count(queue) >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX
     }
 
     pub(crate) fn outbox_of(&self, new: &Unsent) -> Option<u64> {
@@ -88,7 +88,7 @@ impl Naive {
             .map(|(id, _)| *id)
     }
 
-    fn outboxes_of(&self, queue: u64) -> u64 {
+    fn count_outboxes(&self, queue: u64) -> u64 {
         let all = self
             .outboxes
             .values()
@@ -103,7 +103,7 @@ impl Naive {
     pub(crate) fn move_to_outbox(&mut self, one: Unsent, why: Blocked) {
         let now_ms = self.now_ms;
         let known = self.outbox_of(&one);
-        let others = self.outboxes_of(one.from.0);
+        let others = self.count_outboxes(one.from.0);
         self.last_outbox += u64::from(known.is_none());
         let outbox = self
             .outboxes
@@ -115,7 +115,7 @@ impl Naive {
                     due_ms: 0,
                     blocked: why,
                 };
-                new.schedule(now_ms, why, others);
+                new.schedule_retry(now_ms, why, others);
                 new
             });
         outbox.copies.push_back(Unsent {
@@ -210,9 +210,9 @@ impl Naive {
             }
         }
         if let Some(one) = outbox.copies.front() {
-            outbox.schedule(self.now_ms, blocked, self.outboxes_of(one.from.0));
+            outbox.schedule_retry(self.now_ms, blocked, self.count_outboxes(one.from.0));
             self.outboxes.insert(id, outbox);
-        } else if self.outboxes_of(from) == 0 {
+        } else if self.count_outboxes(from) == 0 {
             self.queues
                 .values_mut()
                 .filter(|queue| queue.id == from)
@@ -220,12 +220,13 @@ impl Naive {
         }
     }
 
-    /// Sets which queues reject publishes for backpressure. It never applies to pending copies.
+    /// Sets which queues reject publishes for backpressure. Backpressure never rejects pending
+    /// copies.
     pub(crate) fn apply_pressure(&mut self, applies: bool) {
         let of = |id| {
             (
                 self.pending(id),
-                self.has_too_many_pending(id) || self.inbound(id) > 0,
+                self.has_too_many_pending(id) || self.inbound_copy_count(id) > 0,
             )
         };
         let pending: Vec<_> = self.queues.values().map(|queue| of(queue.id)).collect();

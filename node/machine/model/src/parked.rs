@@ -92,7 +92,7 @@ impl Sub {
             self.trace(position, EventKind::Parked, "");
         }
         if !is_over {
-            self.give_up(position, ForwardOn::Exhausted);
+            self.trigger_forward(position, ForwardOn::Exhausted);
         }
         match on_exhausted {
             OnExhausted::Park | OnExhausted::Unspecified => self.park(position, false),
@@ -116,7 +116,7 @@ impl Sub {
     /// Parks a message at a consumer's request.
     pub(crate) fn park_on_demand(&mut self, position: u64, discards: bool) -> Disposition {
         self.counts.failed += 1;
-        self.give_up(position, ForwardOn::Parked);
+        self.trigger_forward(position, ForwardOn::Parked);
         if (discards || self.dead_letters) && self.forward.parked.is_empty() {
             self.discard(position);
             return Disposition::Left(LeftHow::Discarded);
@@ -146,7 +146,7 @@ impl Sub {
     }
 
     /// The parked messages and parked keys that a selector matches.
-    fn selected(&self, selector: &Selector, messages: &[Message]) -> (Vec<u64>, Vec<Bytes>) {
+    fn matching_parked(&self, selector: &Selector, messages: &[Message]) -> (Vec<u64>, Vec<Bytes>) {
         let from = selector.from_position;
         let to = selector.to_position;
         let filter = selector.filter.as_ref();
@@ -165,7 +165,7 @@ impl Sub {
                 positions.push(row.position);
             }
         }
-        // A workflow's key is parked exactly while its run is.
+        // In a workflow, a key is parked exactly as long as its run is parked.
         let of_whole_keys = from == 0 && to == 0 && filter.is_none() && !self.is_workflow;
         let keys = self
             .parked_keys
@@ -175,7 +175,7 @@ impl Sub {
     }
 
     /// The messages that are parked with one of these keys.
-    fn parked_with(&self, keys: &[Bytes]) -> Vec<u64> {
+    fn positions_parked_with_keys(&self, keys: &[Bytes]) -> Vec<u64> {
         let is_with = |row: &&Row| self.is_parked_with_key(row) && keys.contains(&row.key);
         self.open()
             .filter(is_with)
@@ -191,7 +191,7 @@ impl Sub {
                 .iter()
                 .map(|position| self.row(*position).key.clone()),
         );
-        let freed = positions.len() + self.parked_with(&keys).len();
+        let freed = positions.len() + self.positions_parked_with_keys(&keys).len();
         self.parked_keys.retain(|key| !keys.contains(key));
         for position in positions {
             self.trace(*position, EventKind::Redriven, "");
@@ -220,7 +220,7 @@ impl Sub {
     /// Returns how many messages were discarded. Only discarding a whole key unparks it.
     fn discard_parked(&mut self, mut positions: Vec<u64>, keys: &[Bytes], end: u64) -> usize {
         positions.extend(
-            self.parked_with(keys)
+            self.positions_parked_with_keys(keys)
                 .into_iter()
                 .filter(|position| *position < end),
         );
@@ -238,12 +238,12 @@ impl Naive {
         let id = queue.id;
         let end = queue.next_position();
         let sub = queue.sub(&command.subscription)?.id;
-        let action = fields::action(command.action)?;
+        let action = fields::parse_action(command.action)?;
         fields::require(
             !queue.settings.workflow() || action != Action::Discard,
             "queue",
         )?;
-        let selector = fields::selector(&command.selector)?;
+        let selector = fields::check_selector(&command.selector)?;
         let mut job = Job {
             queue: id,
             sub,
@@ -254,9 +254,9 @@ impl Naive {
             due_ms: 0,
             keys: Vec::new(),
         };
-        job.keys = self.selected_by(&job).1;
+        job.keys = self.remaining_for_job(&job).1;
         if self.told.is_none() {
-            let (positions, keys) = self.selected_by(&job);
+            let (positions, keys) = self.remaining_for_job(&job);
             let count = self.apply_job_action(&job, positions, keys);
             return Ok(Reply::Unparked {
                 messages: count as u64,
@@ -291,7 +291,7 @@ impl Naive {
             )
         };
         while let Some(step) = take_step(&mut self.told, is_of_job) {
-            let (mut positions, mut keys) = self.selected_by(job);
+            let (mut positions, mut keys) = self.remaining_for_job(job);
             keys.retain(|key| number_of_key(key) == step.first);
             if step.kind == Kind::Unparked {
                 if positions.iter().any(|position| *position < step.first) {
@@ -335,7 +335,7 @@ impl Naive {
                 step.first
             }
             None => {
-                let mut left = self.selected_by(&job);
+                let mut left = self.remaining_for_job(&job);
                 left.1.retain(|key| job.keys.contains(key));
                 if left != (Vec::new(), Vec::new()) {
                     self.record_mismatch(format!("a job is over, and {left:?} is left"));
@@ -346,13 +346,13 @@ impl Naive {
     }
 
     /// The parked messages and keys that a job still has to process.
-    fn selected_by(&mut self, job: &Job) -> (Vec<u64>, Vec<Bytes>) {
+    fn remaining_for_job(&mut self, job: &Job) -> (Vec<u64>, Vec<Bytes>) {
         let Some(queue) = self.queues.values().find(|queue| queue.id == job.queue) else {
             return (Vec::new(), Vec::new());
         };
         let sub = queue.subs.values().find(|sub| sub.id == job.sub);
         let (mut positions, keys) = sub
-            .map(|sub| sub.selected(&job.selector, &queue.messages))
+            .map(|sub| sub.matching_parked(&job.selector, &queue.messages))
             .unwrap_or_default();
         positions.retain(|position| (job.next..job.end).contains(position));
         (positions, keys)
@@ -373,7 +373,7 @@ impl Naive {
     /// Discards the first `count` messages that are parked with these keys.
     fn discard_in_keys(&mut self, job: &Job, keys: &[Bytes], count: u64) -> u64 {
         let sub = self.sub_of(job.queue, job.sub);
-        let mut positions = sub.parked_with(keys);
+        let mut positions = sub.positions_parked_with_keys(keys);
         positions.retain(|position| *position < job.end);
         positions.truncate(count as usize);
         sub.discard_parked(positions, &[], job.end) as u64

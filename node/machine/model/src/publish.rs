@@ -18,7 +18,7 @@ use crate::workflows::Run;
 
 impl Naive {
     pub(crate) fn open(&mut self, command: &OpenProducer) -> Outcome {
-        let ttl_ms = fields::open(command)?;
+        let ttl_ms = fields::check_open_producer(command)?;
         let namespace = self.space(&command.namespace)?.id;
         let name = command.session.as_str();
         let known = self
@@ -74,7 +74,7 @@ impl Naive {
     }
 
     pub(crate) fn publish(&mut self, command: &Publish) -> Outcome {
-        fields::messages(&command.lengths, &command.messages)?;
+        fields::check_messages(&command.lengths, &command.messages)?;
         let messages = split_messages(&command.lengths, &command.messages);
         let queue = self.whole_queue(&command.namespace, &command.queue)?;
         queue.check_messages(&messages, command.attributes)?;
@@ -456,7 +456,7 @@ impl Queue {
     }
 
     /// Adds placeholders for positions that may have been issued before a data loss.
-    fn skip_lost(&mut self) {
+    fn skip_lost_positions(&mut self) {
         while self.next_position() < self.next_given() {
             let published_at_ms = 0;
             let due_ms = 0;
@@ -515,7 +515,7 @@ impl Queue {
             is_lost,
             was_forwarded: false,
         };
-        self.skip_lost();
+        self.skip_lost_positions();
         for sub in self.subs.values_mut() {
             let is_behind = sub.is_behind();
             sub.statuses.remove(&message.content.id);

@@ -24,12 +24,12 @@ impl Naive {
         let space = self.space(&command.namespace)?;
         let settings =
             validate::sub_settings(&command.queue, &command.settings, command.filter.as_ref())?;
-        let queue = fields::queue_settings(&command.queue)?;
-        let filter = fields::filter(command.filter.as_ref())?;
+        let queue = fields::resolve_queue_settings(&command.queue)?;
+        let filter = fields::resolve_filter(command.filter.as_ref())?;
         if queue.priorities && settings.order() != Order::None {
             return Err(invalid("priorities"));
         }
-        fields::routes(&command.routes)?;
+        fields::check_routes(&command.routes)?;
         let now_ms = self.now_ms;
         let path = path(&command.namespace, &command.name);
         if let Some(known) = self.queues.get(&path) {
@@ -115,8 +115,8 @@ impl Naive {
         let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
         let settings =
-            fields::keeping_omitted(fields::queue_settings(&command.queue)?, &queue.settings);
-        fields::revision(command.revision, queue.revision)?;
+            fields::keeping_omitted(fields::resolve_queue_settings(&command.queue)?, &queue.settings);
+        fields::check_revision(command.revision, queue.revision)?;
         let has_order = queue.subs.values().any(|sub| sub.order() != Order::None);
         if settings.priorities && has_order {
             return Err(invalid("priorities"));
@@ -126,7 +126,7 @@ impl Naive {
         }
         fields::require(settings.workflow() == queue.settings.workflow(), "workflow")?;
         validate::queue_settings(&settings)?;
-        fields::routes(&command.routes)?;
+        fields::check_routes(&command.routes)?;
         let is_new = queue.settings != settings || queue.routes != command.routes;
         let bounds_are_new = queue.settings.retain != settings.retain;
         if settings.trace_bytes != queue.settings.trace_bytes {
@@ -256,7 +256,7 @@ impl Naive {
             .map(|(name, sub)| (name.clone(), sub.id))
             .collect();
         for sub in queue.subs.values_mut() {
-            for row in sub.open_mut() {
+            for row in sub.open_rows_mut() {
                 // A message held by an ended consumer counts as ready.
                 if !matches!(row.at, At::Leased { consumer, .. } if live.contains(&consumer)) {
                     row.at = At::Done;
@@ -285,7 +285,7 @@ impl Naive {
                     sub.following.entry(consumer).or_default();
                 }
             }
-            self.renumber(id, before, after);
+            self.reassign_consumers_to_sub(id, before, after);
             self.keep_leased_calls(id, before, after);
             self.migrate_sub_consumers(id, after);
         }

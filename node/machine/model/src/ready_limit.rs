@@ -38,7 +38,7 @@ impl Queue {
         ))
     }
 
-    fn ready(&self, sub: &Sub) -> (u64, u64) {
+    fn ready_count_and_bytes(&self, sub: &Sub) -> (u64, u64) {
         let ready = sub.open().filter(|row| row.at == At::Ready);
         ready.fold((0, 0), |sum, row| {
             (sum.0 + 1, sum.1 + self.message(row.position).limited_bytes)
@@ -56,7 +56,7 @@ impl Queue {
         let all = || {
             self.subs
                 .values()
-                .map(|sub| (self.ready(sub), sub.free_credit))
+                .map(|sub| (self.ready_count_and_bytes(sub), sub.free_credit))
         };
         // Consumers with free credit take the messages ahead of the last one.
         let in_front = |length: u64, free| (length + count - 1).saturating_sub(free);
@@ -92,7 +92,7 @@ impl Queue {
     fn next_to_drop(&self, name: &str) -> Option<u64> {
         let (max_length, max_bytes) = self.ready_limits(OnFull::DropOldest)?;
         let sub = &self.subs[name];
-        let (length, bytes) = self.ready(sub);
+        let (length, bytes) = self.ready_count_and_bytes(sub);
         let turn = |row: &&Row| match sub.order() {
             Order::None if !sub.had_limits => {
                 (!row.is_suspect(), Reverse(row.priority), row.position)
@@ -107,7 +107,7 @@ impl Queue {
     }
 
     /// Drops excess messages, up to a limit. Returns how many were dropped.
-    fn trim(&mut self, name: &str, limit: u64) -> u64 {
+    fn drop_excess(&mut self, name: &str, limit: u64) -> u64 {
         let mut dropped = 0;
         while let Some(position) = self.next_to_drop(name).filter(|_| dropped < limit) {
             self.subs
@@ -131,7 +131,7 @@ impl Queue {
             .map(|(name, sub)| (name.clone(), sub.id))
             .collect::<Vec<_>>()
         {
-            self.trim(
+            self.drop_excess(
                 &name,
                 stopped
                     .iter()
@@ -181,7 +181,7 @@ impl Naive {
                 .iter()
                 .find(|step| (step.queue, step.sub) == (queue.id, queue.subs[&name].id));
             let limit = step.map_or(default_limit, |step| step.end);
-            left = left.saturating_sub(queue.trim(&name, limit));
+            left = left.saturating_sub(queue.drop_excess(&name, limit));
         }
         if left > 0 {
             self.record_mismatch(format!(

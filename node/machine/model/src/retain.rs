@@ -19,7 +19,7 @@ impl Sub {
             });
         }
         self.trace(position, EventKind::Dropped, "");
-        self.give_up(position, ForwardOn::Dropped);
+        self.trigger_forward(position, ForwardOn::Dropped);
         self.row_mut(position).at = At::Done;
         self.counts.dropped += 1;
     }

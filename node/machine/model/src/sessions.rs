@@ -42,7 +42,7 @@ impl Sub {
 
 impl Naive {
     pub(crate) fn attach(&mut self, command: &Attach) -> Outcome {
-        let (session_timeout_ms, credit_bytes) = fields::attach(command)?;
+        let (session_timeout_ms, credit_bytes) = fields::check_attach(command)?;
         let space = self.space(&command.namespace)?;
         let held = self.held_in(&command.namespace, space.id).consumers;
         let queue = self.queue(&command.namespace, &command.queue)?;
@@ -149,7 +149,7 @@ impl Naive {
     }
 
     /// The consumers that discard what they park.
-    pub(crate) fn discarding(&self) -> Vec<u64> {
+    pub(crate) fn discarding_consumers(&self) -> Vec<u64> {
         let parks = |id| {
             self.queues
                 .values()
@@ -181,7 +181,7 @@ impl Naive {
     }
 
     pub(crate) fn credit(&mut self, command: &Credit) -> Outcome {
-        fields::credit(command.credit)?;
+        fields::check_credit(command.credit)?;
         let row = self.current_consumer(command.consumer, command.generation)?;
         let queue = row.queue;
         let sub = row.sub;

@@ -20,7 +20,7 @@ pub(crate) struct SettleContext {
 impl Naive {
     pub(crate) fn settle_context(&self) -> SettleContext {
         SettleContext {
-            discarding: self.discarding(),
+            discarding: self.discarding_consumers(),
             is_current: self.has_outboxes,
         }
     }
@@ -37,7 +37,7 @@ impl Naive {
         let mut refused = Vec::new();
         let mut last_was_valid = false;
         for range in &command.ranges {
-            let valid = fields::range(range, &command.reasons);
+            let valid = fields::check_settle_range(range, &command.reasons);
             let is_valid = valid.is_ok();
             match (valid, joined.last_mut()) {
                 (Err(refusal), _) => {
@@ -222,7 +222,7 @@ impl Sub {
                     self.park_on_demand(*position, discards)
                 }
             };
-            if disposition.revokes() {
+            if disposition.revokes_later_leases() {
                 back.push(*position);
             }
             if let (To::Retry | To::Release, Some(how)) = (range.outcome(), disposition.left()) {

@@ -20,7 +20,7 @@ use crate::{fields, filter};
 
 /// The most subscriptions per queue.
 const SUBSCRIPTIONS_MAX: usize = 256;
-/// How far ahead of the cluster's clock a start may be.
+/// How far ahead of the cluster's clock a subscription's start time may be.
 const START_AHEAD_MS_MAX: u64 = 60_000;
 
 /// A subscription to create, with validated settings.
@@ -34,7 +34,7 @@ pub(crate) struct NewSub<'a> {
 }
 
 impl Sub {
-    /// The ids of its queue and of itself.
+    /// The queue id and the subscription id.
     pub(crate) fn ids(&self) -> (u64, u32) {
         (self.queue, self.id)
     }
@@ -77,7 +77,7 @@ impl Sub {
         } else if expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
             self.counts.expired += 1;
             self.trace(position, EventKind::Expired, "");
-            self.give_up(position, ForwardOn::Expired);
+            self.trigger_forward(position, ForwardOn::Expired);
             At::Done
         } else if message.due_ms > now_ms {
             At::Delayed
@@ -93,7 +93,7 @@ impl Sub {
 
 impl Queue {
     /// Resolves a start to the first position to deliver.
-    fn resolve(&self, start: &Start, now_ms: u64) -> Result<u64, Refusal> {
+    fn resolve_start(&self, start: &Start, now_ms: u64) -> Result<u64, Refusal> {
         let first = self.first_stored();
         let next = self.next_position();
         match StartKind::try_from(start.kind) {
@@ -156,7 +156,7 @@ impl Queue {
         now_ms: u64,
         told: &mut Option<Vec<Step>>,
     ) -> Result<(), Refusal> {
-        let start = self.resolve(start, now_ms)?;
+        let start = self.resolve_start(start, now_ms)?;
         self.last_sub += 1;
         let mut sub = Sub {
             namespace: self.namespace,
@@ -292,7 +292,7 @@ impl Naive {
     }
 
     /// Points a subscription's consumers at the new id that a seek or purge gave it.
-    pub(crate) fn renumber(&mut self, queue: u64, before: u32, after: u32) {
+    pub(crate) fn reassign_consumers_to_sub(&mut self, queue: u64, before: u32, after: u32) {
         let is_here = |row: &&mut Consumer| (row.queue, row.sub) == (queue, before);
         self.consumers
             .values_mut()
@@ -309,7 +309,7 @@ impl Naive {
         let held = self.held_in(&command.namespace, space.id).subscriptions;
         let queue = self.queue(&command.namespace, &command.queue)?;
         let settings = sub_settings(&queue.settings, &command.settings, command.filter.as_ref())?;
-        let filter = fields::filter(command.filter.as_ref())?;
+        let filter = fields::resolve_filter(command.filter.as_ref())?;
         if let Some(known) = queue.subs.get(&command.name) {
             if known.settings != settings
                 || known.filter != filter
@@ -335,7 +335,7 @@ impl Naive {
                 limit,
             });
         }
-        queue.resolve(&command.start, now_ms)?;
+        queue.resolve_start(&command.start, now_ms)?;
         check("subscriptions", held + 1, space.quotas.subscriptions)?;
         let new = NewSub {
             queue: &command.queue,
@@ -360,8 +360,8 @@ impl Naive {
         let of_queue = queue.settings;
         let sub = queue.sub(&command.name)?;
         let settings = sub_settings(&of_queue, &command.settings, command.filter.as_ref())?;
-        let filter = fields::filter(command.filter.as_ref())?;
-        fields::revision(command.revision, sub.revision)?;
+        let filter = fields::resolve_filter(command.filter.as_ref())?;
+        fields::check_revision(command.revision, sub.revision)?;
         if settings.order != sub.settings.order {
             return Err(invalid("order"));
         }
@@ -426,7 +426,7 @@ impl Naive {
         fields::require(!old.is_workflow, "queue")?;
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let position = queue.resolve(&command.to, now_ms)?;
+        let position = queue.resolve_start(&command.to, now_ms)?;
         // A consumer that has not migrated since the previous seek has no new leases, so it keeps
         // its entry.
         let mut following = old.following.clone();
@@ -464,7 +464,7 @@ impl Naive {
         *queue.sub(&command.name)? = Sub { id: after, ..sub };
         self.told = told;
         self.keep_calls_from(queue_id, before, after, position);
-        self.renumber(queue_id, before, after);
+        self.reassign_consumers_to_sub(queue_id, before, after);
         self.effects.extend(revoked);
         Ok(Reply::Sought { position })
     }

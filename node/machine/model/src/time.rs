@@ -566,7 +566,7 @@ impl Sub {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        if !self.end_lease(position, holder, now_ms, effects).revokes() {
+        if !self.end_lease(position, holder, now_ms, effects).revokes_later_leases() {
             return;
         }
         let is_over =
@@ -619,7 +619,7 @@ impl Sub {
             self.row_mut(position).is_kept = true;
         } else {
             self.trace(position, EventKind::Expired, "");
-            self.give_up(position, ForwardOn::Expired);
+            self.trigger_forward(position, ForwardOn::Expired);
             self.row_mut(position).at = At::Done;
             self.counts.expired += 1;
         }

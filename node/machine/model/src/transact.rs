@@ -40,7 +40,7 @@ impl Naive {
                 });
             }
             acked = row.transactions_acked.max(command.acked_seq);
-            fields::seq(command.seq, acked)?;
+            fields::check_seq(command.seq, acked)?;
             if let Some(known) = row.transactions.get(&command.seq) {
                 return Ok(Reply::Transacted(Transacted {
                     duplicate: true,
@@ -48,7 +48,7 @@ impl Naive {
                 }));
             }
         }
-        fields::transaction(command)?;
+        fields::check_transaction_size(command)?;
         self.check_local_keys(command)?;
         let undone = std::mem::take(&mut self.undone);
         let done = self.atomically(|own| {
@@ -83,7 +83,7 @@ impl Naive {
         for lease in &command.settle {
             let queue = self.queue(&command.namespace, &lease.queue)?;
             queue.sub(&lease.subscription)?;
-            fields::range(&lease.range, &command.reasons)?;
+            fields::check_settle_range(&lease.range, &command.reasons)?;
         }
         for later in [false, true] {
             for (nth, lease) in (0..).zip(&command.settle) {
@@ -117,8 +117,8 @@ impl Naive {
             first.is_some_and(|it| [JoinKind::Child, JoinKind::Signal].contains(&it.kind()))
         };
         for put in &command.put {
-            fields::put(put)?;
-            // No test history is long enough to use up the quota's reserve.
+            fields::check_put(put)?;
+            // No generated test is long enough to use up the quota's reserve.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
                 _ => self.put(&command.namespace, put, false, false)?,
@@ -209,7 +209,7 @@ impl Naive {
             messages,
             attributes,
         } = &command.publish[nth as usize];
-        fields::messages(lengths, messages)?;
+        fields::check_messages(lengths, messages)?;
         let messages = split_messages(lengths, messages);
         let placed = |positions| {
             vec![Placed {
@@ -227,7 +227,7 @@ impl Naive {
             _ if self.must_relay_to_first(namespace, queue) => {
                 placed(self.relay_to_first(namespace, queue, &messages)?)
             }
-            "" => self.route(namespace, nth, &messages)?,
+            "" => self.route_by_subject(namespace, nth, &messages)?,
             _ => {
                 self.check_not_deferred(namespace, queue)?;
                 placed(self.publish_to(namespace, queue, &messages, *attributes)?)
@@ -251,7 +251,7 @@ impl Naive {
                 .ok_or_else(|| invalid("require"))?
             {
                 Condition::Version(wanted) => {
-                    fields::key(&wanted.key)?;
+                    fields::check_key(&wanted.key)?;
                     let version = self
                         .kv
                         .get(&path(namespace, &wanted.key))
@@ -287,7 +287,7 @@ impl Naive {
                         outcome,
                         ..SettleRange::default()
                     };
-                    fields::range(&range, &[])?;
+                    fields::check_settle_range(&range, &[])?;
                     let leaving: Vec<u64> = self.leaving.keys().copied().collect();
                     let sub = self.queue(namespace, queue)?.sub(subscription)?;
                     sub.held_with_tokens(&range, &leaving)
@@ -374,7 +374,7 @@ impl Naive {
     }
 
     /// Publishes each message to every queue that has a route for its subject.
-    fn route(
+    fn route_by_subject(
         &mut self,
         namespace: &str,
         nth: u32,

@@ -56,7 +56,7 @@ impl Naive {
     }
 
     /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still
-    /// apply, as far as its surviving heir has the same permission.
+    /// apply, as far as its heir (the user who deleted it) has the same permission.
     pub(crate) fn topology_may(
         &self,
         owner: u64,
@@ -189,10 +189,10 @@ pub(crate) fn validate(command: &PutUser) -> Result<(), Refusal> {
             "tokens",
         )?;
     }
-    user.grants.iter().try_for_each(grant)
+    user.grants.iter().try_for_each(validate_grant)
 }
 
-fn grant(grant: &Grant) -> Result<(), Refusal> {
+fn validate_grant(grant: &Grant) -> Result<(), Refusal> {
     let Grant {
         namespace,
         resource,

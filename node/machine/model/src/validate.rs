@@ -27,7 +27,7 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
             check_names(&one.namespace, &[("name", &one.name)])?;
             let settings =
                 workflows::validate::sub_settings(&one.queue, &one.settings, one.filter.as_ref())?;
-            let queue = fields::queue_settings(&one.queue)?;
+            let queue = fields::resolve_queue_settings(&one.queue)?;
             check_filter(one.filter.as_ref())?;
             workflows::validate::queue_settings(&queue)?;
             forward::check(&one.forward, &one.name)?;
@@ -35,26 +35,26 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
                 !queue.priorities || settings.order() == Order::None,
                 "priorities",
             )?;
-            fields::routes(&one.routes)
+            fields::check_routes(&one.routes)
         }
         Op::UpdateQueue(one) => {
             check_names(&one.namespace, &[("name", &one.name)])?;
-            fields::queue_settings(&one.queue)?;
-            fields::routes(&one.routes)
+            fields::resolve_queue_settings(&one.queue)?;
+            fields::check_routes(&one.routes)
         }
         Op::DeleteQueue(one) => check_names(&one.namespace, &[("name", &one.name)]),
         Op::Purge(one) => check_names(&one.namespace, &[("name", &one.name)]),
         Op::CreateSub(one) => {
             check_names(&one.namespace, &[("queue", &one.queue)])?;
             require(fields::is_name(&one.name), "name")?;
-            fields::settings(&one.settings)?;
+            fields::resolve_settings(&one.settings)?;
             check_filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)?;
             check_start(one.start.kind)
         }
         Op::UpdateSub(one) => {
             check_sub(&one.namespace, &one.queue, "name", &one.name)?;
-            fields::settings(&one.settings)?;
+            fields::resolve_settings(&one.settings)?;
             check_filter(one.filter.as_ref())?;
             forward::check(&one.forward, &one.queue)
         }
@@ -76,10 +76,10 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
                 "subscription",
                 &one.subscription,
             )?;
-            fields::action(one.action)?;
+            fields::parse_action(one.action)?;
             let longest = one.selector.key.as_ref().map_or(0, |key| key.len());
             require(longest <= MESSAGE_KEY_BYTES_MAX, "selector")?;
-            fields::selector(&one.selector).map(drop)
+            fields::check_selector(&one.selector).map(drop)
         }
         Op::PutLayout(_) | Op::PlaceNamespace(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => {
             crate::catalogue::validate(op)
@@ -98,7 +98,7 @@ fn validate_other_ops(op: &Op) -> Result<(), Refusal> {
     match op {
         Op::OpenProducer(one) => {
             check_names(&one.namespace, &[])?;
-            fields::open(one).map(drop)
+            fields::check_open_producer(one).map(drop)
         }
         Op::Publish(one) => {
             check_names(&one.namespace, &[("queue", &one.queue)])?;
@@ -120,9 +120,9 @@ fn validate_other_ops(op: &Op) -> Result<(), Refusal> {
                 &one.subscription,
             )?;
             require((0..3).contains(&one.role), "role")?;
-            fields::attach(one).map(drop)
+            fields::check_attach(one).map(drop)
         }
-        Op::Credit(one) => fields::credit(one.credit),
+        Op::Credit(one) => fields::check_credit(one.credit),
         Op::Settle(one) => {
             check_ranges("ranges", one.ranges.iter())?;
             check_reasons(&one.reasons)
@@ -164,7 +164,7 @@ fn check_sub(namespace: &str, queue: &str, field: &'static str, sub: &str) -> Re
 }
 
 fn check_filter(given: Option<&Filter>) -> Result<(), Refusal> {
-    fields::filter(given).map(drop)
+    fields::resolve_filter(given).map(drop)
 }
 
 fn check_start(kind: i32) -> Result<(), Refusal> {
@@ -173,7 +173,7 @@ fn check_start(kind: i32) -> Result<(), Refusal> {
 
 fn check_batch(lengths: &[u32], messages: &[u8]) -> Result<(), Refusal> {
     require(lengths.len() <= PUBLISH_MESSAGES_MAX, "messages")?;
-    fields::messages(lengths, messages)
+    fields::check_messages(lengths, messages)
 }
 
 fn check_ranges<'a>(
@@ -202,14 +202,14 @@ fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
     check_names(&one.namespace, &[])?;
     require(one.seq > 0 || one.producer == 0 && one.epoch == 0, "seq")?;
     require((0..3).contains(&one.tolerance), "tolerance")?;
-    fields::transaction(one)?;
+    fields::check_transaction_size(one)?;
     for required in &one.require {
         match required
             .condition
             .as_ref()
             .ok_or_else(|| invalid("require"))?
         {
-            Condition::Version(wanted) => fields::key(&wanted.key)?,
+            Condition::Version(wanted) => fields::check_key(&wanted.key)?,
             Condition::Tail(wanted) => check_names("", &[("queue", &wanted.queue)])?,
             Condition::LengthBelow(wanted) => {
                 check_sub("", &wanted.queue, "subscription", &wanted.subscription)?;
@@ -233,14 +233,14 @@ fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
                     outcome,
                     ..SettleRange::default()
                 };
-                fields::range(&range, &[])?;
+                fields::check_settle_range(&range, &[])?;
             }
         }
     }
     check_reasons(&one.reasons)?;
     for lease in &one.settle {
         check_sub("", &lease.queue, "subscription", &lease.subscription)?;
-        fields::range(&lease.range, &one.reasons)?;
+        fields::check_settle_range(&lease.range, &one.reasons)?;
     }
     for cancel in &one.cancel {
         check_names("", &[("queue", &cancel.queue)])?;
@@ -258,7 +258,7 @@ fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
         )?;
         check_batch(&publish.lengths, &publish.messages)?;
     }
-    one.put.iter().try_for_each(fields::put)?;
+    one.put.iter().try_for_each(fields::check_put)?;
     one.joins.iter().try_for_each(crate::joins::validate)?;
     workflows::validate::transaction(one)?;
     require(

@@ -9,7 +9,7 @@ use crate::event::Event;
 use crate::naive::{At, Naive, Queue, Row, Sub};
 
 /// Reduces a trace event to the fields that the model tracks.
-pub(crate) fn event(position: u64, given: &TraceEvent) -> Event {
+pub(crate) fn normalize_event(position: u64, given: &TraceEvent) -> Event {
     let TraceEvent {
         kind,
         consumer,
@@ -29,7 +29,7 @@ pub(crate) fn event(position: u64, given: &TraceEvent) -> Event {
 }
 
 /// Formats a refusal without its wording.
-fn refusal(refusal: &Refusal) -> String {
+fn format_refusal(refusal: &Refusal) -> String {
     match refusal {
         Refusal::Invalid { field, .. } => format!("invalid {field}"),
         other => format!("{other:?}"),
@@ -39,7 +39,7 @@ fn refusal(refusal: &Refusal) -> String {
 /// Formats a response, with ranges expanded into single messages.
 pub fn reply(outcome: &Outcome) -> String {
     match outcome {
-        Err(given) => refusal(given),
+        Err(given) => format_refusal(given),
         Ok(Reply::Published { positions }) => format!("at {:?}", expand_positions(positions)),
         Ok(Reply::Relaying { positions, transit }) => {
             format!("at {:?}, {transit:?}", expand_positions(positions))
@@ -51,7 +51,7 @@ pub fn reply(outcome: &Outcome) -> String {
         }) => {
             format!(
                 "relayed up to {next}, blocked {:?}, onward {onward:?}",
-                blocked.as_deref().map(refusal)
+                blocked.as_deref().map(format_refusal)
             )
         }
         Ok(Reply::Transacted(done)) => {
@@ -94,7 +94,7 @@ pub fn reply(outcome: &Outcome) -> String {
                     let token = part
                         .first_token
                         .wrapping_add(position - part.first_position);
-                    (position, token, refusal(&part.refusal))
+                    (position, token, format_refusal(&part.refusal))
                 }));
             }
             refused.sort();
@@ -160,7 +160,7 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
             Effect::Attached { .. } | Effect::Ended { .. } | Effect::KvChanged { .. } => {
                 each.push(*effect)
             }
-            // They only wake a reader, which then reads the state.
+            // These effects only wake a reader, which then reads the state.
             Effect::StatusChanged { .. } | Effect::InTransit => {}
         }
     }

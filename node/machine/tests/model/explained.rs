@@ -14,7 +14,7 @@ use quorate_machine::{Applied, MemoryStore, apply_within};
 
 use quorate_model::naive::Naive;
 
-use crate::{Entry, encoded};
+use crate::{Entry, encode_entry};
 
 /// The most remedies to apply to one subscription. Histories have few messages.
 const REMEDIES_MAX: usize = 2000;
@@ -65,7 +65,7 @@ pub fn state_after(entries: &[Entry]) -> Result<MemoryStore, String> {
         naive.end();
         apply_within(
             &mut store,
-            &encoded(quorate_machine::FORMAT_VERSION, clock_ms, &ops),
+            &encode_entry(quorate_machine::FORMAT_VERSION, clock_ms, &ops),
             ENTRY_ROWS,
         )
         .map_err(|error| error.to_string())?;
@@ -102,7 +102,7 @@ impl Drainer {
     fn entry(&mut self, op: Op) -> Result<Applied, String> {
         let applied = apply_within(
             &mut self.store,
-            &encoded(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]),
+            &encode_entry(quorate_machine::FORMAT_VERSION, self.clock_ms, &[op]),
             ENTRY_ROWS,
         )
         .map_err(|error| format!("the machine failed: {error}"))?;
@@ -250,7 +250,7 @@ impl Drainer {
                 };
                 self.entry(Op::Unpark(unpark)).map(drop)
             }
-            // These clear with time.
+            // These obstacles disappear as time passes.
             Some(
                 Obstacle::Looking { .. }
                 | Obstacle::RateLimit { .. }

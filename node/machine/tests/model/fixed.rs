@@ -1,4 +1,4 @@
-//! Histories that the random search reaches too rarely.
+//! Fixed command sequences for cases that the random search reaches too rarely.
 
 use quorate_machine::command::{
     CreateQueue, Forward, OnFull, Publish, PublishTo, QueueSettings, Transact,

@@ -48,7 +48,7 @@ const CASES_COUNTED: usize = 2000;
 /// The key prefix of a sweep for new retention bounds that its entry could not finish.
 const RETENTION_SWEEP: [u8; 2] = [Table::Garbage as u8, 5];
 
-fn cases() -> u32 {
+fn case_count() -> u32 {
     let given = |name| {
         std::env::var(name)
             .ok()
@@ -60,7 +60,7 @@ fn cases() -> u32 {
 }
 
 /// Serializes all rows and reads them back, as a snapshot does.
-fn rebuilt(store: &MemoryStore) -> MemoryStore {
+fn snapshot_round_trip(store: &MemoryStore) -> MemoryStore {
     let mut bytes = Vec::new();
     for (key, value) in store.rows() {
         for part in [key, value] {
@@ -187,7 +187,7 @@ fn upgrade() -> impl Strategy<Value = Upgrade> {
 
 /// Two thirds of the valid commands have their batches compressed. The model always gets them
 /// plain.
-fn encoded(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
+fn encode_entry(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     let commands = (clock_ms..).zip(ops).map(|(nth, op)| {
         let mut command = Measured::of(op.clone()).expect("it is short");
         let setting = [Compression::None, Compression::Lz4, Compression::Zstd][(nth % 3) as usize];
@@ -291,7 +291,7 @@ impl Machine {
             let mut store = self.store.clone();
             let applied = apply_within(
                 &mut store,
-                &encoded(self.version(), clock_ms, ops),
+                &encode_entry(self.version(), clock_ms, ops),
                 self.rows_max,
             );
             applied
@@ -318,7 +318,7 @@ impl Machine {
     fn steps_before_commands(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
         let applied = apply_within(
             &mut self.store.clone(),
-            &encoded(self.version(), clock_ms, &[]),
+            &encode_entry(self.version(), clock_ms, &[]),
             self.rows_max,
         );
         let steps = applied
@@ -336,7 +336,7 @@ impl Machine {
         let mut store = self.store.clone();
         let applied = apply_within(
             &mut store,
-            &encoded(self.version(), clock_ms, ops),
+            &encode_entry(self.version(), clock_ms, ops),
             self.rows_max,
         );
         let applied = applied.map_err(|error| format!("the machine failed: {error}"))?;
@@ -395,7 +395,7 @@ impl Machine {
         }
         self.upgrade.entries_left = self.upgrade.entries_left.saturating_sub(1);
         if rebuild {
-            self.replica = rebuilt(&self.replica);
+            self.replica = snapshot_round_trip(&self.replica);
         }
         let again = apply_within(&mut self.replica, bytes, self.rows_max)
             .map_err(|error| format!("the replica failed: {error}"))?;
@@ -498,7 +498,7 @@ fn run(
         let mut same = rules::check(&naive).and_then(|()| names.check(&naive));
         if let Some(machine) = &mut machine {
             same = same.and_then(|()| machine.check_precheck(&ops[0], &expected[0], tally));
-            let bytes = encoded(version, clock_ms, &ops);
+            let bytes = encode_entry(version, clock_ms, &ops);
             same = same.and_then(|()| machine.entry(&bytes, &expected, &mut naive, entry.rebuild));
         }
         if let Err(problem) = same {
@@ -517,7 +517,7 @@ fn run(
 }
 
 proptest! {
-    #![proptest_config(Config { cases: cases(), max_shrink_iters: 20_000, max_shrink_time: 60_000, failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { cases: case_count(), max_shrink_iters: 20_000, max_shrink_time: 60_000, failure_persistence: None, ..Config::default() })]
     #[test]
     fn state_machine_matches_the_model(entries in entries(), upgrade in upgrade()) {
         run(entries, Some(Machine::with(ENTRY_ROWS, upgrade)), &mut Tally::new())?;
@@ -542,7 +542,7 @@ proptest! {
 }
 
 proptest! {
-    #![proptest_config(Config { cases: cases() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
+    #![proptest_config(Config { cases: case_count() / 4, max_shrink_iters: 5000, failure_persistence: None, ..Config::default() })]
     /// `explain` reports every obstacle to delivery, and the matching remedy removes it.
     #[test]
     fn following_the_explain_commands_advice_always_empties_the_queue(entries in entries()) {

@@ -13,7 +13,7 @@ use quorate_terms::failure;
 use crate::ops::{Input, Place, pick_by_share, place};
 use crate::{publish, settle, transact};
 
-/// Changes the command of another input.
+/// A modification applied to the command that another input generates.
 #[derive(Clone, Debug)]
 pub enum Change {
     /// Turns a pause into a change of that subscription's options.

@@ -14,7 +14,7 @@ use crate::tally::add;
 pub type RetainChoice = Option<Retain>;
 
 /// Limits that are low enough to evict messages.
-fn bounds() -> impl Strategy<Value = Retain> {
+fn retention_limits() -> impl Strategy<Value = Retain> {
     let none = Retain::default();
     prop_oneof![
         4 => (1u64..9).prop_map(move |count| Retain { count, ..none }),
@@ -33,9 +33,9 @@ pub fn created() -> impl Strategy<Value = RetainChoice> {
         ..retain
     };
     let one = prop_oneof![
-        5 => bounds(),
+        5 => retention_limits(),
         4 => Just(latest(Retain::default())),
-        2 => bounds().prop_map(latest),
+        2 => retention_limits().prop_map(latest),
     ];
     let one = (one, any::<bool>()).prop_map(|(retain, until_done)| {
         Some(Retain {
@@ -48,7 +48,7 @@ pub fn created() -> impl Strategy<Value = RetainChoice> {
 
 /// Retention settings for an update. Some are invalid, or try to change `latest_per_key`.
 pub fn updated() -> impl Strategy<Value = RetainChoice> {
-    let one = (bounds(), any::<bool>(), prop::bool::weighted(0.25));
+    let one = (retention_limits(), any::<bool>(), prop::bool::weighted(0.25));
     let one = one.prop_map(|(retain, until_done, latest_per_key)| Retain {
         until_done,
         latest_per_key,
@@ -78,7 +78,7 @@ pub fn for_update(queue: Option<&Queue>, drawn: RetainChoice) -> Retain {
     let known = queue.settings.retain;
     match drawn {
         Some(retain) => {
-            // A drawn `true` flips the queue's setting, which must be rejected.
+            // A generated `true` flips the queue's setting, which must be rejected.
             let differs = retain.latest_per_key;
             Retain {
                 latest_per_key: known.latest_per_key != differs,
@@ -154,7 +154,7 @@ impl QueueBefore {
                 .subs
                 .values()
                 .any(|sub| sub.settings.on_lag() == OnFull::DropOldest);
-        if !retain.until_done && !drops_for_room && dropped(queue) > dropped(before) {
+        if !retain.until_done && !drops_for_room && dropped_count(queue) > dropped_count(before) {
             let is_of = |effect: &&Effect| matches!(effect, Effect::Revoked { lease, .. } if lease.queue == queue.id);
             let revoked = effects.iter().filter(is_of).count() as u64;
             add(
@@ -185,7 +185,7 @@ impl QueueBefore {
     }
 }
 
-fn dropped(queue: &Queue) -> u64 {
+fn dropped_count(queue: &Queue) -> u64 {
     queue.subs.values().map(|sub| sub.counts.dropped).sum()
 }
 

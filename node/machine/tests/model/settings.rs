@@ -67,7 +67,7 @@ fn build(
 
 /// The subscription settings to draw from. The first four have order `none`, the next four `total`,
 /// and the next eight `key`. The last four limit the lag.
-fn shapes() -> Vec<Settings> {
+fn settings_presets() -> Vec<Settings> {
     use OnExhausted::{Block, Discard, Park, ParkKey, Unspecified};
     vec![
         Settings {
@@ -127,7 +127,7 @@ fn shapes() -> Vec<Settings> {
 }
 
 pub fn shape(at: usize) -> Settings {
-    let shapes = shapes();
+    let shapes = settings_presets();
     shapes[at % shapes.len()]
 }
 
@@ -135,7 +135,7 @@ pub fn shape(at: usize) -> Settings {
 pub fn shape_of(order: Order, at: usize) -> Settings {
     let is_same =
         |shape: &Settings| shape.order() == order || (shape.order == 0 && order == Order::None);
-    let shapes: Vec<Settings> = shapes().into_iter().filter(is_same).collect();
+    let shapes: Vec<Settings> = settings_presets().into_iter().filter(is_same).collect();
     shapes[at % shapes.len()]
 }
 

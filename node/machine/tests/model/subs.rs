@@ -124,13 +124,13 @@ pub fn create_queue(naive: &Naive, queue: usize, defect: Defect, drawn: RetainCh
         settings,
         queue: own,
         filter: defect.filter(filter.filter()),
-        routes: defect.routes(routes(queue)),
+        routes: defect.routes(initial_routes(queue)),
         forward: defect.forward(forward::default_rules(queue, 0), QUEUES[queue]),
     })
 }
 
 /// A queue's initial subject routes.
-fn routes(queue: usize) -> Vec<String> {
+fn initial_routes(queue: usize) -> Vec<String> {
     let routes: &[&str] = match queue {
         0 => &["orders.>", "orders"],
         1 => &["*.eu"],
@@ -195,7 +195,7 @@ pub fn update_queue(
         queue: queue_settings,
         revision,
         routes: match ttl_ms % 4 {
-            0 => routes((queue + 3) % 5),
+            0 => initial_routes((queue + 3) % 5),
             1 => vec![">".into(); 1 + usize::from(!ttl_ms.is_multiple_of(3))],
             _ => known.map_or_else(Vec::new, |row| row.routes.clone()),
         },

@@ -57,7 +57,7 @@ pub const CASES: [&str; 9] = [
     "dead-lettered again",
 ];
 
-/// Changes the command of another input.
+/// A modification applied to the command that another input generates.
 #[derive(Clone, Debug)]
 pub enum Twist {
     /// Queue options, with a message limit, a byte limit, and whether a full queue rejects
@@ -349,7 +349,7 @@ impl Twist {
                     .iter_mut()
                     .rev()
                     .take(2)
-                    .for_each(|batch| address(batch, addresses));
+                    .for_each(|batch| set_exchange_addresses(batch, addresses));
                 Op::Transact(Transact {
                     tolerance: *tolerance,
                     ..transact
@@ -360,7 +360,7 @@ impl Twist {
     }
 }
 
-fn address(batch: &mut PublishTo, addresses: &[(String, Vec<&str>)]) {
+fn set_exchange_addresses(batch: &mut PublishTo, addresses: &[(String, Vec<&str>)]) {
     batch.queue = EXCHANGES.into();
     if batch.lengths.iter().sum::<u32>() as usize != batch.messages.len() {
         return;

@@ -20,7 +20,7 @@ const CONSUMERS: u8 = 8;
 const BATCH: u64 = 64;
 const ROUNDS: u64 = 300;
 
-/// Counts the calls that a production build makes.
+/// A store wrapper that counts row accesses, except those made only for consistency checks.
 pub struct Counting<'a>(pub &'a mut MemoryStore, pub Cell<u64>);
 
 impl Counting<'_> {

@@ -19,7 +19,7 @@ const BATCH: u64 = 4096;
 /// With several leases allowed per key, a consumer holds at most 1024 messages.
 const CONSUMERS: u8 = 24;
 
-fn keyed() -> Settings {
+fn key_order_settings() -> Settings {
     Settings {
         order: Order::Key.into(),
         lease_ms: 1000,
@@ -82,7 +82,7 @@ fn subscribe(world: &mut World, name: &str, settings: Settings) {
 
 /// Ticks until nothing is due, and checks that each entry stays within the row limit. Returns the
 /// number of entries.
-fn catch_up(world: &mut World) -> u64 {
+fn tick_until_idle(world: &mut World) -> u64 {
     for entries in 1.. {
         world.run(Op::Tick(Tick {})).expect("a tick is carried out");
         let last = world.last.as_ref().expect("an entry was applied");
@@ -109,7 +109,7 @@ fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entrie
         unchecked: true,
         ..World::new()
     };
-    create(&mut world, keyed(), QueueSettings::default());
+    create(&mut world, key_order_settings(), QueueSettings::default());
     let due_ms = world.clock_ms + 60_000;
     for batch in 0..25 {
         let delayed = |number: u64| Message {
@@ -122,7 +122,7 @@ fn many_delayed_keyed_messages_due_together_become_ready_over_several_log_entrie
     }
     assert_eq!(world.stat().delayed, 25 * BATCH);
     world.advance(60_000);
-    let entries = catch_up(&mut world);
+    let entries = tick_until_idle(&mut world);
     assert!(
         entries > 25 * BATCH * 4 / TICK_ROWS,
         "a keyed message is four rows or more: {entries}"
@@ -142,7 +142,7 @@ fn messages_due_at_once_become_ready_in_order() {
             &mut world,
             Settings {
                 order: order.into(),
-                ..keyed()
+                ..key_order_settings()
             },
             QueueSettings::default(),
         );
@@ -196,7 +196,7 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
     };
     create(
         &mut world,
-        keyed(),
+        key_order_settings(),
         QueueSettings {
             ttl_ms: 5000,
             ..QueueSettings::default()
@@ -210,7 +210,7 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
                 Order::None
             }
             .into(),
-            ..keyed()
+            ..key_order_settings()
         };
         subscribe(&mut world, &format!("sub-{number}"), settings);
     }
@@ -218,10 +218,10 @@ fn message_expiry_in_many_subscriptions_is_spread_over_several_log_entries() {
         world
             .run(publish((0..BATCH).map(message)))
             .expect("there is room");
-        catch_up(&mut world); // let the subscriptions scan the batch
+        tick_until_idle(&mut world); // let the subscriptions scan the batch
     }
     world.advance(5000);
-    let entries = catch_up(&mut world);
+    let entries = tick_until_idle(&mut world);
     assert!(entries > 20, "{entries}");
     for sub in ["default", "sub-0", "sub-1", "sub-7"] {
         let stat = read::stat(&world.store, "default", "jobs", sub).expect("it is there");
@@ -246,7 +246,7 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
             max_attempts,
             on_exhausted: on_exhausted.into(),
             per_key_inflight: 4,
-            ..keyed()
+            ..key_order_settings()
         };
         create(&mut world, settings, QueueSettings::default());
         for consumer in 1..=CONSUMERS {
@@ -258,7 +258,7 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
             world
                 .run(publish((0..BATCH).map(message)))
                 .expect("there is room");
-            catch_up(&mut world);
+            tick_until_idle(&mut world);
         }
         assert_eq!(world.stat().leased, 4 * BATCH);
         for consumer in 1..=CONSUMERS {
@@ -272,7 +272,7 @@ fn mass_lease_expiry_is_spread_over_several_entries() {
             world.run(Op::Credit(credit)).expect("it is attached");
         }
         world.advance(1000);
-        let entries = catch_up(&mut world);
+        let entries = tick_until_idle(&mut world);
         assert!(entries > 10, "{entries}");
         let stat = world.stat();
         assert_eq!(
@@ -290,7 +290,7 @@ fn timers_fire_in_deadline_order_across_log_entries() {
         unchecked: true,
         ..World::new()
     };
-    create(&mut world, keyed(), QueueSettings::default());
+    create(&mut world, key_order_settings(), QueueSettings::default());
     let start_ms = world.clock_ms;
     let delayed = |number: u64| Message {
         deliver_at_ms: start_ms + 10 + number % 2,
@@ -333,7 +333,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
         &mut world,
         Settings {
             per_key_inflight: 2,
-            ..keyed()
+            ..key_order_settings()
         },
         QueueSettings::default(),
     );
@@ -345,11 +345,11 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
     world
         .run(publish(["a", "b"].into_iter().map(of_key)))
         .expect("there is room");
-    catch_up(&mut world);
+    tick_until_idle(&mut world);
     world
         .run(publish(["b"].into_iter().map(of_key)))
         .expect("there is room");
-    catch_up(&mut world);
+    tick_until_idle(&mut world);
     assert_eq!(
         world.stat().leased,
         2,
@@ -367,7 +367,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
         "one is released, and the other has to wait"
     );
     world.run(attach("jobs", 2, 9)).expect("there is room");
-    catch_up(&mut world);
+    tick_until_idle(&mut world);
     assert_eq!((world.stat().leased, world.stat().ready), (3, 0));
 }
 
@@ -376,7 +376,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
 #[test]
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();
-    create(&mut world, keyed(), QueueSettings::default());
+    create(&mut world, key_order_settings(), QueueSettings::default());
     world
         .run(publish((0..20).map(message)))
         .expect("there is room");

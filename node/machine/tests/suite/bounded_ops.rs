@@ -71,7 +71,7 @@ fn publish(numbers: std::ops::Range<u64>) -> Op {
     })
 }
 
-fn catch_up(world: &mut World) {
+fn tick_until_idle(world: &mut World) {
     loop {
         world.run(Op::Tick(Tick {})).expect("a tick is carried out");
         if !world.is_due() {
@@ -126,7 +126,7 @@ fn world(leased: u32, trace_bytes: u64) -> World {
         world
             .run(publish(number * batch..(number + 1) * batch))
             .expect("there is room");
-        catch_up(&mut world);
+        tick_until_idle(&mut world);
     }
     for number in 0..SINGLES {
         world
@@ -135,7 +135,7 @@ fn world(leased: u32, trace_bytes: u64) -> World {
             ))
             .expect("there is room");
     }
-    catch_up(&mut world);
+    tick_until_idle(&mut world);
     world
 }
 
@@ -180,7 +180,7 @@ fn largest_transaction(world: &World) -> Op {
 
 /// The worst case of each operation, with its name.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn cases(world: &World) -> Vec<(&'static str, Op)> {
+fn worst_cases(world: &World) -> Vec<(&'static str, Op)> {
     let name = || "jobs".to_owned();
     let queue = || "jobs".to_owned();
     let earliest = || Start {
@@ -331,7 +331,7 @@ fn apply_all(trace_bytes: u64, clock: Clock, mut each: impl FnMut(&str, u64, Opt
             ..Settle::default()
         }));
     }
-    for (name, op) in cases(&held) {
+    for (name, op) in worst_cases(&held) {
         let mut world = if matches!(op, Op::Unpark(_)) {
             &parked
         } else {
@@ -426,7 +426,7 @@ const FEW_ROWS: [&str; 19] = [
 
 #[test]
 fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
-    let cases = cases(&world(4096, 0))
+    let cases = worst_cases(&world(4096, 0))
         .into_iter()
         .map(|(_, op)| op)
         .chain([Op::Tick(Tick {})]);
@@ -447,7 +447,7 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
         .collect();
     assert!(
         missing.is_empty(),
-        "add one at its largest to `cases` here, or name it in `FEW_ROWS`: {missing:?}"
+        "add one at its largest to `worst_cases` here, or name it in `FEW_ROWS`: {missing:?}"
     );
 }
 

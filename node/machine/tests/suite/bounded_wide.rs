@@ -182,8 +182,8 @@ fn with_unscanned_backlog(names: [&str; 3]) -> World {
     world
 }
 
-/// Otherwise their rows would accumulate over many deleted queues, and one tick would have to visit
-/// them all.
+/// If they stayed, these subscriptions' rows would accumulate over many deleted queues, and one
+/// tick would have to visit them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = with_unscanned_backlog(["first", "second", "third"]);

@@ -213,7 +213,7 @@ pub fn settle(world: &World, consumer: u64, outcome: Outcome) -> Op {
 }
 
 /// Drops every second range of a settle, because adjacent ranges would be merged.
-fn every_second(op: Op) -> Op {
+fn keep_alternate_ranges(op: Op) -> Op {
     let Op::Settle(Settle {
         consumer,
         ranges,
@@ -514,7 +514,7 @@ impl Worlds {
             (
                 "acknowledge what one of many needs",
                 &self.subs,
-                every_second(settle(&self.subs, last, Outcome::Ack)),
+                keep_alternate_ranges(settle(&self.subs, last, Outcome::Ack)),
                 6_000,
             ),
             (

@@ -165,7 +165,7 @@ fn sync(from: &Both, to: &mut Both, shard: u32) {
 
 /// Acts as the leader of shard 0: records whether the data shard deleted or kept a namespace that
 /// was marked for deletion.
-fn close(first: &mut Both, shard: &Both, name: &str) {
+fn finish_namespace_deletion(first: &mut Both, shard: &Both, name: &str) {
     let revision = read::placement(&first.store, name)
         .expect("a readable state")
         .expect("a readable state")
@@ -232,7 +232,7 @@ fn message_positions_continue_when_a_namespace_is_recreated_in_another_shard() {
         assert_eq!(new_queue_position(shard, "shop"), 1 + u64::from(id));
         first.run(put_namespace("shop", 1, None));
         sync(&first, shard, id);
-        close(&mut first, shard, "shop");
+        finish_namespace_deletion(&mut first, shard, "shop");
     }
     first.run(put_namespace("shop", 0, Some(Quotas::default())));
     assert_eq!(new_queue_position(&mut first, "shop"), 4);
@@ -296,7 +296,7 @@ fn namespace_deletion_is_cancelled_if_its_shard_concurrently_creates_a_queue() {
     first.run(put_namespace("shop", 1, None));
     one.run(create_queue("shop"));
     sync(&first, &mut one, 1);
-    close(&mut first, &one, "shop");
+    finish_namespace_deletion(&mut first, &one, "shop");
     sync(&first, &mut one, 1);
     one.run(publish_one("shop"));
     assert!(
@@ -411,7 +411,7 @@ proptest! {
                 _ => {
                     sync(&first, &mut shards[shard], shard as u32 + 1);
                     if placement.is_some_and(|it| it.is_closing) {
-                        close(&mut first, &shards[shard], name);
+                        finish_namespace_deletion(&mut first, &shards[shard], name);
                     }
                 }
             }

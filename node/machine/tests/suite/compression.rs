@@ -20,7 +20,7 @@ use crate::common::{attach, golden};
 use crate::exchanges::bind;
 use crate::golden::{hex, unhex};
 
-fn order(number: usize) -> Message {
+fn order_message(number: usize) -> Message {
     Message {
         id: format!("order-{number}"),
         key: format!("customer-{}", number % 3).into(),
@@ -36,14 +36,14 @@ fn order(number: usize) -> Message {
     }
 }
 
-fn orders(queue: &str, numbers: std::ops::Range<usize>) -> PublishTo {
+fn order_batch(queue: &str, numbers: std::ops::Range<usize>) -> PublishTo {
     let (lengths, messages) =
-        Publish::pack(&Vec::from_iter(numbers.map(|at| order(at).encode_to_vec())));
+        Publish::pack(&Vec::from_iter(numbers.map(|at| order_message(at).encode_to_vec())));
     PublishTo {
         queue: queue.into(),
         lengths,
         messages,
-        attributes: attributes(&order(0)),
+        attributes: attributes(&order_message(0)),
     }
 }
 
@@ -69,7 +69,7 @@ fn create_with_codec(name: &str, compression: Compression) -> Op {
 }
 
 /// The entry that a leader with this state would propose.
-fn entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Bytes {
+fn proposed_entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Bytes {
     let commands = ops.into_iter().map(|op| {
         let mut command = Measured::of(op).expect("it is short");
         command.compress(Policy::DEFAULT, |to, lengths, bytes| {
@@ -81,7 +81,7 @@ fn entry(store: &MemoryStore, ops: impl IntoIterator<Item = Op>) -> Bytes {
 }
 
 fn run(store: &mut MemoryStore, ops: impl IntoIterator<Item = Op>) -> Applied {
-    let applied = apply(store, &entry(store, ops)).expect("memory works");
+    let applied = apply(store, &proposed_entry(store, ops)).expect("memory works");
     check::check(store).expect("the state is sound");
     applied
 }
@@ -123,9 +123,9 @@ fn queue_stores_batches_with_its_configured_compression_codec() {
     use Compression::{Lz4, None, Unspecified, Zstd};
     let saved = [None, Unspecified, Lz4, Zstd].map(|setting| {
         let mut store = set_up([create_with_codec("q", setting)]);
-        let batch = orders("q", 0..100);
+        let batch = order_batch("q", 0..100);
         run(&mut store, [publish(batch.clone()).into()]);
-        assert_eq!(peek_all(&store, "q"), Vec::from_iter((0..100).map(order)));
+        assert_eq!(peek_all(&store, "q"), Vec::from_iter((0..100).map(order_message)));
         let stat = read::stat(&store, "", "q", "").expect("it exists");
         assert_eq!(stat.bytes, batch.messages.len() as u64);
         assert_eq!(
@@ -159,12 +159,12 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
         attach("q", 1, 9),
     ];
     for op in [
-        publish(orders("q", 0..9)).into(),
-        transact(orders(EXCHANGES, 0..9)),
+        publish(order_batch("q", 0..9)).into(),
+        transact(order_batch(EXCHANGES, 0..9)),
     ] {
         let mut store = set_up(queues.clone());
         // Decompression would notice the damage.
-        let entry = corrupt_checksum(&entry(&store, [op]));
+        let entry = corrupt_checksum(&proposed_entry(&store, [op]));
         let applied = apply(&mut store, &entry).expect("nothing is decompressed");
         assert!(
             applied
@@ -189,7 +189,7 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
 #[test]
 fn damaged_compressed_batch_is_reported_instead_of_delivered() {
     let mut store = set_up([create_with_codec("q", Compression::Zstd)]);
-    run(&mut store, [publish(orders("q", 0..9)).into()]);
+    run(&mut store, [publish(order_batch("q", 0..9)).into()]);
     let leased = run(&mut store, [attach("q", 1, 9)])
         .effects
         .into_iter()
@@ -237,7 +237,7 @@ fn saved_bytes_leave_out_retained_batches_that_are_finished() {
         ..CreateQueue::default()
     }
     .into()]);
-    run(&mut store, [publish(orders("q", 0..90)).into()]);
+    run(&mut store, [publish(order_batch("q", 0..90)).into()]);
     run(
         &mut store,
         [Purge {
@@ -248,7 +248,7 @@ fn saved_bytes_leave_out_retained_batches_that_are_finished() {
     );
     // The second batch is too small to be compressed.
     for (numbers, unfinished) in [(90..91, 1), (91..99, 2)] {
-        run(&mut store, [publish(orders("q", numbers)).into()]);
+        run(&mut store, [publish(order_batch("q", numbers)).into()]);
         let stat = read::stat(&store, "", "q", "").expect("it exists");
         let stored: Vec<usize> = bodies(&store)[1..]
             .iter()
@@ -264,7 +264,7 @@ fn saved_bytes_leave_out_retained_batches_that_are_finished() {
 
 #[test]
 fn byte_limits_and_quotas_count_the_uncompressed_size() {
-    let size = orders("q", 0..9).messages.len() as u64;
+    let size = order_batch("q", 0..9).messages.len() as u64;
     for (max_bytes, bytes, fits) in [
         (size, size, true),
         (size - 1, 0, false),
@@ -292,7 +292,7 @@ fn byte_limits_and_quotas_count_the_uncompressed_size() {
             }
             .into(),
         ]);
-        let reply = run(&mut store, [publish(orders("q", 0..9)).into()])
+        let reply = run(&mut store, [publish(order_batch("q", 0..9)).into()])
             .replies
             .remove(0);
         assert_eq!(reply.is_ok(), fits, "{reply:?}");
@@ -305,7 +305,7 @@ fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
         create_with_codec("a", Compression::Lz4),
         bind("amq.topic", "a", "#"),
     ]);
-    run(&mut store, [transact(orders(EXCHANGES, 0..9))]);
+    run(&mut store, [transact(order_batch(EXCHANGES, 0..9))]);
     run(
         &mut store,
         [
@@ -313,12 +313,12 @@ fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
             bind("amq.topic", "b", "#"),
         ],
     );
-    run(&mut store, [transact(orders(EXCHANGES, 9..18))]);
+    run(&mut store, [transact(order_batch(EXCHANGES, 9..18))]);
     assert_eq!(
         Vec::from_iter(bodies(&store).iter().map(|(_, body)| is_compressed(body))),
         [true, false, false]
     );
-    assert_eq!(peek_all(&store, "a"), Vec::from_iter((0..18).map(order)));
+    assert_eq!(peek_all(&store, "a"), Vec::from_iter((0..18).map(order_message)));
 }
 
 #[test]
@@ -353,10 +353,10 @@ fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
 #[test]
 fn format_version_5_entries_reject_compression() {
     let mut store = set_up([create_with_codec("q", Compression::Lz4)]);
-    let entry = entry(
+    let entry = proposed_entry(
         &store,
         [
-            publish(orders("q", 0..9)).into(),
+            publish(order_batch("q", 0..9)).into(),
             create_with_codec("other", Compression::None),
         ],
     );
@@ -379,14 +379,14 @@ fn golden_compressed_entry_still_yields_its_messages() {
         create_with_codec("lz4", Compression::Lz4),
         create_with_codec("zstd", Compression::Zstd),
     ]);
-    let written = entry(
+    let written = proposed_entry(
         &store,
-        ["lz4", "zstd"].map(|queue| publish(orders(queue, 0..5)).into()),
+        ["lz4", "zstd"].map(|queue| publish(order_batch(queue, 0..5)).into()),
     );
     let stored = unhex(golden("v6.compressed", &(hex(&written) + "\n")).trim());
     apply(&mut store, &stored).expect("memory works");
     for queue in ["lz4", "zstd"] {
-        assert_eq!(peek_all(&store, queue), Vec::from_iter((0..5).map(order)));
+        assert_eq!(peek_all(&store, queue), Vec::from_iter((0..5).map(order_message)));
     }
     let chunks = store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8);
     let rows: String = chunks

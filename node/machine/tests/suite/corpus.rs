@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_machine::command::{Batch, Command, Op, Tick};
 use quorate_machine::{ApplyError, MemoryStore, apply, check};
 
-fn inputs(target: &str) -> Vec<Vec<u8>> {
+fn corpus_inputs(target: &str) -> Vec<Vec<u8>> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("../../tests/fuzz/corpus")
         .join(target);
@@ -21,7 +21,7 @@ fn inputs(target: &str) -> Vec<Vec<u8>> {
 
 #[test]
 fn fuzz_corpus_entries_preserve_invariants() {
-    let mut entries = inputs("entry");
+    let mut entries = corpus_inputs("entry");
     entries.sort();
     assert!(!entries.is_empty());
     for entry in entries {
@@ -37,7 +37,7 @@ fn fuzz_corpus_entries_preserve_invariants() {
 /// The input `held-by-nobody` guards against a tick that loops forever on one row.
 #[test]
 fn applying_a_log_entry_to_corrupt_snapshots_from_the_fuzz_corpus_does_not_panic() {
-    let inputs = inputs("snapshot");
+    let inputs = corpus_inputs("snapshot");
     assert!(inputs.len() > 1);
     for input in inputs {
         let mut rest = &input[..];

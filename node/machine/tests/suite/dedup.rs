@@ -6,7 +6,7 @@ use quorate_machine::limits::{PRODUCER_UNACKED_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::reply::{Outcome, PositionRun, ProducerOpened, Refusal, Reply};
 
 /// The expected reply to a publish whose first `duplicates` messages are duplicates.
-fn published(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
+fn expected_publish_reply(runs: &[(u64, u32)], duplicates: u32) -> Outcome {
     let mut positions: Vec<PositionRun> = Vec::new();
     for (first_position, count) in runs {
         let known = duplicates
@@ -42,20 +42,20 @@ fn duplicate_publish_returns_the_original_positions() {
     let (mut world, session) = world();
     assert_eq!(
         send(&mut world, session, 1, &["a", "b"]),
-        published(&[(1, 2)], 0)
+        expected_publish_reply(&[(1, 2)], 0)
     );
     world.publish(&["someone else's"]);
     assert_eq!(
         send(&mut world, session, 3, &["c"]),
-        published(&[(4, 1)], 0)
+        expected_publish_reply(&[(4, 1)], 0)
     );
     assert_eq!(
         send(&mut world, session, 1, &["a", "b"]),
-        published(&[(1, 2)], 2)
+        expected_publish_reply(&[(1, 2)], 2)
     );
     assert_eq!(
         send(&mut world, session, 2, &["b", "c", "d"]),
-        published(&[(2, 1), (4, 2)], 2)
+        expected_publish_reply(&[(2, 1), (4, 2)], 2)
     );
     assert_eq!(
         world.stat().last_position,
@@ -74,11 +74,11 @@ fn sequence_gap_is_rejected_and_can_be_filled_later() {
     assert_eq!(world.stat().length, 0);
     assert_eq!(
         send(&mut world, session, 1, &["a"]),
-        published(&[(1, 1)], 0)
+        expected_publish_reply(&[(1, 1)], 0)
     );
     assert_eq!(
         send(&mut world, session, 2, &["b"]),
-        published(&[(2, 1)], 0)
+        expected_publish_reply(&[(2, 1)], 0)
     );
 }
 
@@ -87,18 +87,18 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
     let (mut world, session) = world();
     assert_eq!(
         send(&mut world, session, 1, &["a", "b"]),
-        published(&[(1, 2)], 0)
+        expected_publish_reply(&[(1, 2)], 0)
     );
     let acks = Publish {
         acked_seq: 1,
         ..publish("jobs", session, 3, &["c"])
     };
-    assert_eq!(world.run(Op::Publish(acks)), published(&[(3, 1)], 0));
+    assert_eq!(world.run(Op::Publish(acks)), expected_publish_reply(&[(3, 1)], 0));
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
     assert_eq!(
         send(&mut world, session, 2, &["b"]),
-        published(&[(2, 1)], 1)
+        expected_publish_reply(&[(2, 1)], 1)
     );
     let ahead = Publish {
         acked_seq: 4,
@@ -120,7 +120,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
 #[test]
 fn reopening_a_session_fences_the_old_producer() {
     let (mut world, old) = world();
-    assert_eq!(send(&mut world, old, 1, &["a"]), published(&[(1, 1)], 0));
+    assert_eq!(send(&mut world, old, 1, &["a"]), expected_publish_reply(&[(1, 1)], 0));
     let opened = world.open("billing");
     assert_eq!(
         (opened.producer, opened.epoch, opened.last_seq),
@@ -135,12 +135,12 @@ fn reopening_a_session_fences_the_old_producer() {
     );
     assert_eq!(
         send(&mut world, (old.0, 2), 1, &["a"]),
-        published(&[(1, 1)], 1)
+        expected_publish_reply(&[(1, 1)], 1)
     );
 }
 
-/// Otherwise two clients could share sequence numbers and get receipts for messages that were never
-/// stored.
+/// If an earlier producer could resume, two clients could share sequence numbers and get receipts
+/// for messages that were never stored.
 #[test]
 fn only_the_latest_producer_can_resume_a_session() {
     let mut world = World::with_queue(Order::None);
@@ -154,7 +154,7 @@ fn only_the_latest_producer_can_resume_a_session() {
     };
     assert_eq!(
         send(&mut world, (first.producer, 1), 1, &["a"]),
-        published(&[(1, 1)], 0)
+        expected_publish_reply(&[(1, 1)], 0)
     );
     assert_eq!(world.open_as("billing", 0, first.producer), opened(2, 1));
     assert_eq!(
@@ -197,7 +197,7 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
         .expect("the name is free");
     assert_eq!(
         send(&mut world, session, 1, &["a"]),
-        published(&[(1, 1)], 0)
+        expected_publish_reply(&[(1, 1)], 0)
     );
     let astray = world.run(Op::Publish(publish("other", session, 1, &["a"])));
     assert!(
@@ -207,7 +207,7 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
     let next = world.run(Op::Publish(publish("other", session, 2, &["b"])));
     assert_eq!(
         next,
-        published(&[(1, 1)], 0),
+        expected_publish_reply(&[(1, 1)], 0),
         "one session may publish to many queues"
     );
     let nowhere = world.run(Op::Publish(publish("nowhere", session, 9, &["x"])));
@@ -221,7 +221,7 @@ fn only_idle_producer_sessions_expire() {
     world.advance(4000);
     assert_eq!(
         send(&mut world, session, 1, &["a"]),
-        published(&[(1, 1)], 0)
+        expected_publish_reply(&[(1, 1)], 0)
     );
     world.advance(1000).tick();
     assert_eq!(
@@ -231,7 +231,7 @@ fn only_idle_producer_sessions_expire() {
     );
     assert_eq!(
         send(&mut world, session, 2, &["b"]),
-        published(&[(2, 1)], 0)
+        expected_publish_reply(&[(2, 1)], 0)
     );
     world.advance(5000).tick();
     assert_eq!(
@@ -250,7 +250,7 @@ fn closing_a_session_deletes_its_state() {
     };
     assert_eq!(
         send(&mut world, (producer, epoch), 1, &["a"]),
-        published(&[(1, 1)], 0)
+        expected_publish_reply(&[(1, 1)], 0)
     );
     let close = |epoch| Op::CloseProducer(CloseProducer { producer, epoch });
     assert_eq!(
@@ -292,5 +292,5 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         acked_seq: 1,
         ..publish("jobs", session, seq, &["one more"])
     };
-    assert_eq!(world.run(Op::Publish(acks)), published(&[(seq, 1)], 0));
+    assert_eq!(world.run(Op::Publish(acks)), expected_publish_reply(&[(seq, 1)], 0));
 }

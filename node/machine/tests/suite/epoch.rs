@@ -18,7 +18,7 @@ fn simulate_data_loss(world: &mut World) {
 }
 
 /// Writes a key. Returns its version.
-fn put(world: &mut World) -> u64 {
+fn put_key(world: &mut World) -> u64 {
     let put = vec![Put {
         key: "k".into(),
         value: "v".into(),
@@ -40,7 +40,7 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
         world.publish(&["a", "b", "c"]);
         let before = world.attach(1, 1);
         let held = world.deliveries()[0];
-        assert_eq!(put(&mut world), 1);
+        assert_eq!(put_key(&mut world), 1);
         simulate_data_loss(&mut world);
         assert_eq!(world.publish(&["d"])[0].first_position, FROM);
         let stat = world.stat();
@@ -48,7 +48,7 @@ fn positions_tokens_and_versions_are_not_reused_after_data_loss() {
             (stat.length, stat.ready, stat.unseen, stat.published),
             (4, 3, 0, 4)
         );
-        assert_eq!(put(&mut world), FROM);
+        assert_eq!(put_key(&mut world), FROM);
         // The existing lease stays valid, and the other messages are delivered in order.
         world.settle_one(held, To::Ack);
         world.detach(&before).expect("it is attached");

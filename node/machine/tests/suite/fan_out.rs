@@ -97,7 +97,7 @@ fn finish_fan_out(world: &mut World, done: &Transacted) {
     }
 }
 
-fn length(world: &World, queue: &str) -> u64 {
+fn queue_length(world: &World, queue: &str) -> u64 {
     read::stat(&world.store, "default", queue, "")
         .expect("it exists")
         .length
@@ -132,7 +132,7 @@ fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_onc
     let done = send_to_all(world, &[&body]);
     assert!(done.fan_out != 0 && done.rejected.is_empty());
     finish_fan_out(world, &done);
-    assert!((0..FAN_OUT_MAX).all(|number| length(world, &format!("q{number}")) == 1));
+    assert!((0..FAN_OUT_MAX).all(|number| queue_length(world, &format!("q{number}")) == 1));
     let (last, _) =
         read::peek(&world.store, "default", "q9999", "", 0, 0, None).expect("it exists");
     assert!(
@@ -170,7 +170,7 @@ fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() 
         Err(Refusal::CopiesPending { .. })
     ));
     world.advance(OUTBOX_RETRY_MS_MAX).tick();
-    assert_eq!((length(world, "q0"), length(world, "z")), (4, 3));
+    assert_eq!((queue_length(world, "q0"), queue_length(world, "z")), (4, 3));
     check::check(&world.store).expect("the state is sound");
 }
 

@@ -13,7 +13,7 @@ fn crate_path(path: &str) -> PathBuf {
 
 /// Extracts a line for every prost field in `source`, with its type and attribute, and for every
 /// enum value.
-fn fields(source: &str) -> BTreeSet<String> {
+fn extract_fields(source: &str) -> BTreeSet<String> {
     let mut of = String::new();
     let mut attribute = None::<String>;
     let mut found = BTreeSet::new();
@@ -48,7 +48,7 @@ fn fields(source: &str) -> BTreeSet<String> {
 }
 
 /// The fields that the table of operations generates.
-fn operations() -> Vec<String> {
+fn operation_fields() -> Vec<String> {
     let tags: Vec<String> = Op::ALL.iter().map(|(tag, _)| tag.to_string()).collect();
     let list = format!(
         "Command #[prost(oneof = \"Op\",tags = \"{}\")] pub op: Option<Op>,",
@@ -98,9 +98,9 @@ fn fields_of_each_format_version_match_the_recorded_list() {
     files.extend(["src/catalogue.rs", "src/reply.rs", "src/message.rs"].map(crate_path));
     let found: BTreeSet<String> = files
         .iter()
-        .flat_map(|file| fields(&std::fs::read_to_string(file).expect("a source file")))
+        .flat_map(|file| extract_fields(&std::fs::read_to_string(file).expect("a source file")))
         .filter(|field| !field.contains('$')) // the macro's placeholders
-        .chain(operations())
+        .chain(operation_fields())
         .map(|field| with_released_names(&field))
         .collect();
     let written: String = found.iter().map(|field| format!("{field}\n")).collect();
@@ -121,7 +121,7 @@ fn fields_of_each_format_version_match_the_recorded_list() {
 #[test]
 fn source_scanner_finds_protobuf_fields_and_enum_values() {
     let source = "pub struct A {\n    /// Says.\n    #[prost(uint32, tag = \"1\")]\n    pub b: u32,\n}\npub enum C {\n    D = 1,\n}\n";
-    let found: Vec<String> = fields(source).into_iter().collect();
+    let found: Vec<String> = extract_fields(source).into_iter().collect();
     assert_eq!(
         found,
         ["A #[prost(uint32, tag = \"1\")] pub b: u32,", "C D = 1,"]

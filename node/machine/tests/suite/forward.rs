@@ -79,7 +79,7 @@ fn stat(world: &World, queue: &str) -> Stat {
     read::stat(&world.store, "default", queue, "").expect("the queue is there")
 }
 
-fn counts(world: &World, queue: &str) -> (u64, u64) {
+fn forward_counts(world: &World, queue: &str) -> (u64, u64) {
     let counts = stat(world, queue).counts;
     (counts.forwarded, counts.not_forwarded)
 }
@@ -160,7 +160,7 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
         ),
         ("default".into(), "jobs".into())
     );
-    assert_eq!(counts(&world, "jobs"), (5, 0));
+    assert_eq!(forward_counts(&world, "jobs"), (5, 0));
 }
 
 #[test]
@@ -228,14 +228,14 @@ fn format_5_drops_and_counts_a_forwarded_message_that_the_target_queue_rejects()
     world.publish(&["a", "b"]);
     world.advance(60).tick();
     assert_eq!(
-        (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        (forward_counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
         ((1, 1), 2)
     );
     world.delete("dead").expect("it is there");
     world.publish(&["c"]);
     world.advance(60).tick();
     assert_eq!(
-        (counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        (forward_counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
         ((1, 2), 3)
     );
     let why = |position| {
@@ -299,7 +299,7 @@ fn forwarding_does_not_loop() {
     for _ in 0..5 {
         world.advance(60).tick();
     }
-    assert_eq!([counts(&world, "a"), counts(&world, "b")], [(1, 0), (0, 1)]);
+    assert_eq!([forward_counts(&world, "a"), forward_counts(&world, "b")], [(1, 0), (0, 1)]);
 }
 
 #[test]
@@ -338,12 +338,12 @@ fn a_refused_transaction_forwards_nothing() {
         .run(transact(&["b", "c"]))
         .expect_err("it does not fit");
     assert_eq!(
-        (peek_all(&world, "dead").len(), counts(&world, "jobs")),
+        (peek_all(&world, "dead").len(), forward_counts(&world, "jobs")),
         (0, (0, 0))
     );
     world.run(transact(&["b"])).expect("it fits");
     assert_eq!(
-        (peek_all(&world, "dead").len(), counts(&world, "jobs")),
+        (peek_all(&world, "dead").len(), forward_counts(&world, "jobs")),
         (1, (1, 0))
     );
 }
@@ -371,7 +371,7 @@ fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() 
         ),
         (80, 0)
     );
-    let (begun, _) = counts(&world, "jobs");
+    let (begun, _) = forward_counts(&world, "jobs");
     assert!(
         (1..80).contains(&begun),
         "{begun} of 80 MiB were copied at once"
@@ -382,7 +382,7 @@ fn forwarding_many_large_messages_is_spread_over_several_log_entries_in_order() 
         most = most.max(world.rows());
     }
     assert!(most < 2 * ENTRY_ROWS, "{most}");
-    assert_eq!(counts(&world, "jobs"), (80, 0));
+    assert_eq!(forward_counts(&world, "jobs"), (80, 0));
     let positions: Vec<String> = peek_all(&world, "dead")
         .iter()
         .map(|one| forwarded_header(one, "position"))
@@ -420,7 +420,7 @@ fn format_5_drops_and_counts_forwarded_messages_beyond_the_backlog_limit() {
     for _ in 0..28 {
         world.publish(&["x"; 4000]);
     }
-    let (forwarded, not_forwarded) = counts(&world, "jobs");
+    let (forwarded, not_forwarded) = forward_counts(&world, "jobs");
     assert_eq!(stat(&world, "jobs").counts.dropped, 27 * 4000);
     let waiting = 27 * 4000 - forwarded - not_forwarded;
     assert!(

@@ -51,10 +51,10 @@ fn populated_world() -> World {
         until_done: false,
     };
     world
-        .run(Op::CreateQueue(log(retain)))
+        .run(Op::CreateQueue(create_log_queue(retain)))
         .expect("the name is free");
     world
-        .run(Op::Publish(keyed("log", &["a", "b", "a", "c"])))
+        .run(Op::Publish(keyed_publish("log", &["a", "b", "a", "c"])))
         .expect("all have keys");
     let later = Message {
         delay_ms: 90_000,
@@ -89,7 +89,7 @@ fn populated_world() -> World {
     world
 }
 
-fn log(retain: Retain) -> CreateQueue {
+fn create_log_queue(retain: Retain) -> CreateQueue {
     let queue = QueueSettings {
         retain,
         ..QueueSettings::default()
@@ -101,7 +101,7 @@ fn log(retain: Retain) -> CreateQueue {
     }
 }
 
-fn keyed(queue: &str, keys: &[&str]) -> Publish {
+fn keyed_publish(queue: &str, keys: &[&str]) -> Publish {
     let message = |key: &&str| Message {
         key: Bytes::copy_from_slice(key.as_bytes()),
         ..Message::default()
@@ -122,7 +122,7 @@ fn keyed(queue: &str, keys: &[&str]) -> Publish {
 
 /// Commands that cover every operation. Each is accepted if they are applied in order.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn valid() -> Vec<Op> {
+fn valid_ops() -> Vec<Op> {
     let got = Delivery {
         consumer: 1,
         position: 1,
@@ -155,7 +155,7 @@ fn valid() -> Vec<Op> {
             ..publish("jobs", (1, 1), 13, &["g", "h"])
         }),
         Op::Publish(publish("strict", (0, 0), 0, &["i"])),
-        Op::Publish(keyed("log", &["a", "d"])),
+        Op::Publish(keyed_publish("log", &["a", "d"])),
         Op::UpdateQueue(UpdateQueue {
             name: "log".into(),
             queue: QueueSettings {
@@ -260,7 +260,7 @@ fn valid() -> Vec<Op> {
     [
         all,
         ops_of_later_versions(),
-        administrative(),
+        administrative_ops(),
         crate::catalogue::sample_ops(),
     ]
     .concat()
@@ -281,7 +281,7 @@ fn ops_of_later_versions() -> Vec<Op> {
 }
 
 /// The commands that administer the cluster.
-fn administrative() -> Vec<Op> {
+fn administrative_ops() -> Vec<Op> {
     vec![
         Op::GiveNodeIds(GiveNodeIds { above: 3, count: 1 }),
         Op::BeginEpoch(BeginEpoch { numbers_from: 9 }),
@@ -346,8 +346,8 @@ fn sample_transaction() -> Transact {
 #[test]
 fn valid_sample_commands_cover_every_operation() {
     crate::common::op_names::assert_every(
-        valid(),
-        "add one that finds what it names to `valid` here",
+        valid_ops(),
+        "add one that finds what it names to `valid_ops` here",
     );
 }
 
@@ -383,7 +383,7 @@ fn check_entry(entry: &Bytes) -> Result<(), TestCaseError> {
 #[test]
 fn every_valid_sample_command_is_accepted() {
     let mut world = populated_world();
-    for op in valid() {
+    for op in valid_ops() {
         let reply = world.run(op.clone());
         assert!(reply.is_ok(), "{reply:?} to {op:?}");
     }
@@ -394,7 +394,7 @@ fn maximum_timestamp_does_not_panic() {
     let mut world = populated_world();
     world.clock_ms = u64::MAX;
     world.tick();
-    for op in valid() {
+    for op in valid_ops() {
         let _ = world.run(op);
     }
     world.clock_ms = 5;
@@ -435,8 +435,8 @@ fn precheck_rejects_a_command_with_the_same_error_as_applying_it() {
         }),
         Op::Publish(publish("nowhere", (0, 0), 0, &["x"])),
     ];
-    assert_eq!(valid().iter().find_map(|op| op.validate().err()), None);
-    for op in refused().into_iter().chain(valid()).chain(strange) {
+    assert_eq!(valid_ops().iter().find_map(|op| op.validate().err()), None);
+    for op in refused().into_iter().chain(valid_ops()).chain(strange) {
         let mut world = populated_world();
         let prechecked = op.precheck(&world.store).expect("memory works");
         let reply = world.run(op.clone());
@@ -501,7 +501,7 @@ proptest! {
     /// random bytes do.
     #[test]
     fn mutated_entries_do_not_panic(
-        ops in prop::sample::subsequence(valid(), 1..6),
+        ops in prop::sample::subsequence(valid_ops(), 1..6),
         mutations in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>(), 0u8..4), 1..5),
     ) {
         let commands = ops.into_iter().map(Command::from).collect();
@@ -556,7 +556,7 @@ struct Damaged {
 }
 
 impl Damaged {
-    fn readable<T>(&self, found: T, key: Option<&[u8]>) -> Result<T, StoreError> {
+    fn fail_if_damaged<T>(&self, found: T, key: Option<&[u8]>) -> Result<T, StoreError> {
         if key == Some(&self.key) {
             Err(StoreError("damaged".into()))
         } else {
@@ -567,17 +567,17 @@ impl Damaged {
 
 impl Read for Damaged {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.readable(self.rows.get(key)?, Some(key))
+        self.fail_if_damaged(self.rows.get(key)?, Some(key))
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let found = self.rows.first(from, to)?;
-        self.readable(found.clone(), found.as_ref().map(|(key, _)| &key[..]))
+        self.fail_if_damaged(found.clone(), found.as_ref().map(|(key, _)| &key[..]))
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let found = self.rows.last(from, to)?;
-        self.readable(found.clone(), found.as_ref().map(|(key, _)| &key[..]))
+        self.fail_if_damaged(found.clone(), found.as_ref().map(|(key, _)| &key[..]))
     }
 }
 
@@ -596,7 +596,7 @@ fn corrupt_row_returns_an_error_without_panicking() {
     let world = populated_world();
     let mut met = 0;
     for (key, _) in world.store.rows() {
-        for op in valid() {
+        for op in valid_ops() {
             let mut store = Damaged {
                 rows: world.store.clone(),
                 key: key.to_vec(),

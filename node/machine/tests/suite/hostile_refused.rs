@@ -154,11 +154,11 @@ pub fn refused() -> Vec<Op> {
         }),
     ];
     all.append(&mut attach_badly);
-    all.extend(refused_to_administrators());
+    all.extend(refused_administrative_ops());
     all
 }
 
-fn refused_to_administrators() -> Vec<Op> {
+fn refused_administrative_ops() -> Vec<Op> {
     vec![
         Op::PutUser(PutUser {
             name: "ada".into(),

@@ -17,7 +17,7 @@ fn put(key: &str) -> Op {
     })
 }
 
-fn quotas(revision: u64, keys: u64, idempotency_keys: u64) -> Op {
+fn set_quotas_op(revision: u64, keys: u64, idempotency_keys: u64) -> Op {
     let quotas = Some(Quotas {
         keys,
         idempotency_keys,
@@ -33,7 +33,7 @@ fn quotas(revision: u64, keys: u64, idempotency_keys: u64) -> Op {
 #[test]
 fn kv_keys_and_idempotency_keys_have_separate_quotas() {
     let record = |name| put(&format!("{IDEMPOTENCY_PREFIX}{name}"));
-    let mut both = Both::with([quotas(1, 2, 1), put("a"), put("b"), record("a")]);
+    let mut both = Both::with([set_quotas_op(1, 2, 1), put("a"), put("b"), record("a")]);
     assert_eq!(
         both.try_run(put("c")),
         Err(Refusal::QuotaReached {
@@ -54,7 +54,7 @@ fn kv_keys_and_idempotency_keys_have_separate_quotas() {
 
 #[test]
 fn existing_kv_keys_stay_writable_when_the_quota_is_lowered_below_usage() {
-    let mut both = Both::with([put("a"), put("b"), quotas(1, 1, 0), put("a")]);
+    let mut both = Both::with([put("a"), put("b"), set_quotas_op(1, 1, 0), put("a")]);
     assert!(both.try_run(put("c")).is_err());
 }
 

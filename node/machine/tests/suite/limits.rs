@@ -44,7 +44,7 @@ pub fn of_tenant(tenant: char) -> Message {
 }
 
 /// A queue with these limits, and one message for each letter of `tenants`, which names its tenant.
-fn limited(options: SubOptions, tenants: &str) -> World {
+fn world_with_limits(options: SubOptions, tenants: &str) -> World {
     let mut world = World::with_queue(Order::None);
     world
         .run(set_options("jobs", options))
@@ -70,7 +70,7 @@ fn obstacles(world: &World) -> Vec<Obstacle> {
 
 #[test]
 fn rate_limit_allows_its_burst_and_then_one_delivery_per_interval() {
-    let mut world = limited(
+    let mut world = world_with_limits(
         SubOptions {
             rate: 10,
             burst: 3,
@@ -102,7 +102,7 @@ fn rate_limit_allows_its_burst_and_then_one_delivery_per_interval() {
 
 #[test]
 fn tenant_at_its_concurrency_limit_keeps_its_order_and_does_not_delay_others() {
-    let mut world = limited(
+    let mut world = world_with_limits(
         per_tenant(SubOptions {
             max_concurrency: 1,
             ..SubOptions::default()
@@ -137,7 +137,7 @@ fn delivery_cost_does_not_grow_with_the_backlog_of_another_throttled_tenant() {
             max_concurrency: 1,
             ..SubOptions::default()
         });
-        let mut world = limited(options, &"a".repeat(backlog));
+        let mut world = world_with_limits(options, &"a".repeat(backlog));
         world.attach(1, 9);
         while world.is_due() {
             world.tick();
@@ -153,7 +153,7 @@ fn delivery_cost_does_not_grow_with_the_backlog_of_another_throttled_tenant() {
 
 #[test]
 fn removing_a_rate_limit_delivers_throttled_messages_in_order_and_deletes_its_state() {
-    let mut world = limited(
+    let mut world = world_with_limits(
         per_tenant(SubOptions {
             rate: 1,
             ..SubOptions::default()

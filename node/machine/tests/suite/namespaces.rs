@@ -41,7 +41,7 @@ fn publish_in(namespace: &str, bodies: &[&str]) -> Op {
     })
 }
 
-fn write(namespace: &str, value: usize) -> Op {
+fn write_kv(namespace: &str, value: usize) -> Op {
     let put = vec![Put {
         key: "k".into(),
         value: vec![7; value].into(),
@@ -135,10 +135,10 @@ fn quota_is_enforced_exactly() {
     world
         .run(publish_in("shop", &[&long]))
         .expect("60 bytes with tag and length");
-    world.run(write("shop", 39)).expect("40 with the key");
-    assert_eq!(world.run(write("shop", 40)), reached("bytes", 100));
+    world.run(write_kv("shop", 39)).expect("40 with the key");
+    assert_eq!(world.run(write_kv("shop", 40)), reached("bytes", 100));
     assert_eq!(world.run(publish_in("shop", &["x"])), reached("bytes", 100));
-    world.run(write("shop", 36)).expect("less than before");
+    world.run(write_kv("shop", 36)).expect("less than before");
     world.run(publish_in("shop", &["x"])).expect("3 bytes");
     let info = read::namespace(&world.store, "shop").expect("it is there");
     assert_eq!(
@@ -171,7 +171,7 @@ fn deleted_namespace_leaves_only_a_tombstone() {
         first_position(&world.run(publish_in("shop", &["a", "b", "c"]))),
         1
     );
-    world.run(write("shop", 1)).expect("written");
+    world.run(write_kv("shop", 1)).expect("written");
     let in_use = Err(Refusal::NamespaceInUse { queues: 1, keys: 1 });
     assert_eq!(world.run(put("shop", 1, None)), in_use);
     let namespace = "shop".to_owned();
@@ -219,7 +219,7 @@ fn deleted_namespace_leaves_only_a_tombstone() {
         .expect("another");
     world.run(create("shop", "jobs")).expect("created");
     assert_eq!(first_position(&world.run(publish_in("shop", &["d"]))), 4);
-    let Ok(Reply::Transacted(done)) = world.run(write("shop", 1)) else {
+    let Ok(Reply::Transacted(done)) = world.run(write_kv("shop", 1)) else {
         panic!("it is written")
     };
     assert_eq!(done.versions, [3]);

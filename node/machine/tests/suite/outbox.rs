@@ -19,7 +19,8 @@ use crate::exchanges::{bind, publish_via};
 use crate::fan_out::send;
 
 impl Both {
-    /// `jobs` holds one message, so each publish dead-letters the one before.
+    /// Publishes to `jobs`. It holds one message, so each new message dead-letters the previous
+    /// one.
     pub fn publish(&mut self, bodies: &str) {
         bodies.chars().for_each(|body| {
             self.run(Op::Publish(publish(

@@ -14,7 +14,8 @@ use crate::both::Both;
 use crate::exchanges::bind;
 use crate::outbox::{AMQP, declare, limited, target};
 
-/// `jobs` holds one message, and dead-letters the one before with that message's own routing key.
+/// Declares `jobs`, which holds one message and dead-letters the displaced one under that message's
+/// own routing key.
 pub fn jobs(exchange: &str, labels: &[(&str, &str)]) -> Op {
     let Op::DeclareQueue(mut jobs) = declare("jobs", exchange, labels) else {
         unreachable!()
@@ -239,7 +240,8 @@ fn at_most_once_dead_letters_older_than_their_exchange_are_kept_until_a_binding_
     assert_eq!([both.bodies("upper"), both.bodies("lower")], ["AB", "a"]);
 }
 
-/// The owner of the binding to `stopped` has lost its grants, and "ab" were dead-lettered since.
+/// A state in which the owner of the binding to `stopped` has lost its grants, and the messages `a`
+/// and `b` were dead-lettered afterwards.
 fn with_stopped_binding(source: &str) -> Both {
     let mut both = Both::with([
         target("works", 9),

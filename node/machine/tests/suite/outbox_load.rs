@@ -22,14 +22,14 @@ fn create_queue(name: &str) -> Op {
     })
 }
 
-fn expiring() -> QueueSettings {
+fn settings_with_ttl() -> QueueSettings {
     QueueSettings {
         ttl_ms: 50,
         ..QueueSettings::default()
     }
 }
 
-fn ring(max_length: u64) -> QueueSettings {
+fn drop_oldest_settings(max_length: u64) -> QueueSettings {
     QueueSettings {
         max_length,
         on_full: OnFull::DropOldest.into(),
@@ -37,7 +37,7 @@ fn ring(max_length: u64) -> QueueSettings {
     }
 }
 
-/// Its dead letters have the routing key `{name}-dead`.
+/// Creates a queue whose dead letters have the routing key `{name}-dead`.
 fn create_source(name: &str, queue: QueueSettings, exchange: &str) -> Op {
     let dead_letter = Some(DeadLetter {
         exchange: exchange.into(),
@@ -76,7 +76,7 @@ fn publish_to(queue: &str, bodies: &[&str]) -> Op {
 }
 
 /// Ticks until nothing is due. Returns the most rows that an entry touched.
-fn catch_up(world: &mut World) -> u64 {
+fn tick_until_idle(world: &mut World) -> u64 {
     world.advance(OUTBOX_RETRY_MS_MAX).tick();
     let mut most = world.rows();
     while world.is_due() {
@@ -90,7 +90,7 @@ fn catch_up(world: &mut World) -> u64 {
 #[test]
 fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_message() {
     let world = &mut world(vec![
-        create_source("jobs", ring(1), ""),
+        create_source("jobs", drop_oldest_settings(1), ""),
         create_queue("other"),
     ]);
     let mut confirmed = 0;
@@ -117,7 +117,7 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
         .entry(vec![publish_to("other", &["x"]), create_queue("jobs-dead")])
         .into_iter()
         .for_each(|reply| assert!(reply.is_ok()));
-    assert!(catch_up(world) < 2 * ENTRY_ROWS);
+    assert!(tick_until_idle(world) < 2 * ENTRY_ROWS);
     assert_eq!(stat(world, "jobs-dead").length, confirmed - 1);
     world
         .run(publish_to("jobs", &["x"]))
@@ -127,8 +127,8 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
 #[test]
 fn dead_letter_backlog_of_one_queue_does_not_delay_the_dead_letters_of_another() {
     let sources = [
-        create_source("jobs", ring(1), ""),
-        create_source("small", ring(1), ""),
+        create_source("jobs", drop_oldest_settings(1), ""),
+        create_source("small", drop_oldest_settings(1), ""),
     ];
     let world = &mut world(
         [create_queue("jobs-dead"), create_queue("small-dead")]
@@ -155,7 +155,7 @@ fn unroutable_dead_letters_are_retried_less_often_when_they_have_many_routing_ke
         world
             .run(outbox_classes::publish(messages))
             .expect("it is valid");
-        (0..2).for_each(|_| assert!(catch_up(world) < 2 * ENTRY_ROWS));
+        (0..2).for_each(|_| assert!(tick_until_idle(world) < 2 * ENTRY_ROWS));
         assert_eq!(world.advance(OUTBOX_RETRY_MS_MAX).is_due(), is_due);
     }
 }
@@ -171,10 +171,10 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
         revision: 1,
         quotas,
     });
-    let world = &mut world(vec![quota, create_source("jobs", expiring(), "")]);
+    let world = &mut world(vec![quota, create_source("jobs", settings_with_ttl(), "")]);
     let body = "x".repeat(60_000);
     world.publish(&[&body]);
-    catch_up(world);
+    tick_until_idle(world);
     assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));
     assert!(matches!(
         world.run(publish_to("jobs", &[&body])),
@@ -183,7 +183,7 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
     world
         .run(create_queue("jobs-dead"))
         .expect("the name is free");
-    catch_up(world);
+    tick_until_idle(world);
     assert_eq!(stat(world, "jobs-dead").length, 1);
     assert!(
         read::namespace(&world.store, "default")
@@ -196,11 +196,11 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
 #[test]
 fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_quota() {
     let world = &mut world(vec![
-        create_source("jobs", expiring(), "amq.fanout"),
+        create_source("jobs", settings_with_ttl(), "amq.fanout"),
         create_queue("dead"),
     ]);
     world.publish(&[&"x".repeat(1000)[..]; 4]);
-    catch_up(world);
+    tick_until_idle(world);
     let bytes = read::namespace(&world.store, "default")
         .expect("it exists")
         .bytes;
@@ -218,7 +218,7 @@ fn binding_that_unblocks_pending_dead_letters_is_accepted_despite_a_full_byte_qu
     world
         .run(bind("amq.fanout", "dead", ""))
         .expect("the binding is accepted");
-    catch_up(world);
+    tick_until_idle(world);
     assert!(stat(world, "dead").length > 0);
 }
 
@@ -231,11 +231,11 @@ fn dead_letter_reaches_every_queue_of_a_large_fan_out_in_bounded_steps() {
             .flat_map(|name| [create_queue(name), bind("amq.fanout", name, "")]);
         let world = &mut world(
             targets
-                .chain([create_source("jobs", expiring(), "amq.fanout")])
+                .chain([create_source("jobs", settings_with_ttl(), "amq.fanout")])
                 .collect(),
         );
         world.publish(&[&"x".repeat(bytes)]);
-        assert!(catch_up(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
+        assert!(tick_until_idle(world) < COMMAND_ROWS_MAX + ENTRY_ROWS);
         assert!(
             names.iter().all(|name| stat(world, name).length == 1),
             "{queues} queues"
@@ -251,7 +251,7 @@ fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
     };
     let jobs = Op::CreateQueue(CreateQueue {
         name: "jobs".into(),
-        queue: ring(1),
+        queue: drop_oldest_settings(1),
         forward,
         ..CreateQueue::default()
     });
@@ -272,8 +272,8 @@ fn dead_letters_left_pending_by_format_5_survive_the_upgrade() {
     let before = stat(world, "dead").length;
     assert!(before < 7000, "{before}");
     world.delete("dead").expect("it exists");
-    catch_up(world);
+    tick_until_idle(world);
     world.run(create_queue("dead")).expect("the name is free");
-    catch_up(world);
+    tick_until_idle(world);
     assert_eq!(before + stat(world, "dead").length, 7999);
 }

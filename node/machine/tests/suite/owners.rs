@@ -114,22 +114,22 @@ fn grant(permission: Permission, pattern: &str) -> Grant {
     }
 }
 
-fn plain(name: &str) -> CreateQueue {
+fn plain_queue(name: &str) -> CreateQueue {
     CreateQueue {
         name: name.into(),
         ..CreateQueue::default()
     }
 }
 
-fn dropped_to(queue: &str) -> Forward {
+fn forward_dropped_to(queue: &str) -> Forward {
     Forward {
         dropped: queue.into(),
         ..Forward::default()
     }
 }
 
-/// A queue that holds one message, and forwards the one before.
-fn ring(name: &str, to: &str) -> CreateQueue {
+/// A queue that holds one message, and forwards the one that a new message displaces.
+fn single_message_queue(name: &str, to: &str) -> CreateQueue {
     let queue = QueueSettings {
         max_length: 1,
         on_full: OnFull::DropOldest.into(),
@@ -137,8 +137,8 @@ fn ring(name: &str, to: &str) -> CreateQueue {
     };
     CreateQueue {
         queue,
-        forward: dropped_to(to),
-        ..plain(name)
+        forward: forward_dropped_to(to),
+        ..plain_queue(name)
     }
 }
 
@@ -198,7 +198,7 @@ fn schedule(version: u64, delete: bool) -> Command {
 pub fn sample_ops() -> Vec<Command> {
     let tap = Op::CreateQueue(CreateQueue {
         routes: vec!["pay.*".into()],
-        ..ring("tap", "copies")
+        ..single_message_queue("tap", "copies")
     });
     let owned = Command {
         caller: Some(Caller {
@@ -220,7 +220,7 @@ pub fn sample_ops() -> Vec<Command> {
         user: Some(User::default()),
     });
     vec![
-        Op::CreateQueue(plain("copies")).into(),
+        Op::CreateQueue(plain_queue("copies")).into(),
         owned,
         message(),
         message(),
@@ -236,8 +236,8 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
         let [peek, consume] = [Permission::Peek, Permission::Consume].map(|one| grant(one, "sec*"));
         let write = grant(Permission::Publish, "mine");
         both.set_grants(Some(Vec::new()));
-        both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
-        both.as_ben(Op::CreateQueue(ring("secret", "mine")));
+        both.run(Op::CreateQueue(plain_queue("mine"))).expect("a queue");
+        both.as_ben(Op::CreateQueue(single_message_queue("secret", "mine")));
         both.run(publish("secret", &[])).expect("the first");
         let all = Some(vec![peek.clone(), write.clone()]);
         // The last two steps delete the user, and create another one with the same name.
@@ -271,7 +271,7 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
         }]));
         both.as_ben(Op::CreateQueue(CreateQueue {
             routes: vec!["pay.*".into()],
-            ..plain("mine")
+            ..plain_queue("mine")
         }));
         both.run(publish("", &[])).expect("it is routed");
         both.set_grants(Some(Vec::new()));
@@ -285,8 +285,8 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
 fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format_2() {
     for version in [1, 2] {
         let mut both = Both::new(version);
-        both.run(Op::CreateQueue(plain("dead"))).expect("a queue");
-        both.run(Op::CreateQueue(ring("work", "dead")))
+        both.run(Op::CreateQueue(plain_queue("dead"))).expect("a queue");
+        both.run(Op::CreateQueue(single_message_queue("work", "dead")))
             .expect("a queue");
         for headers in [
             &[("forwarded-for", "shop")][..],
@@ -310,12 +310,12 @@ fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format
 #[test]
 fn cycle_of_forwarding_rules_raises_a_warning_and_does_not_loop() {
     let mut both = Both::new(2);
-    both.run(Op::CreateQueue(ring("a", ""))).expect("a queue");
-    both.run(Op::CreateQueue(ring("b", "a"))).expect("a queue");
+    both.run(Op::CreateQueue(single_message_queue("a", ""))).expect("a queue");
+    both.run(Op::CreateQueue(single_message_queue("b", "a"))).expect("a queue");
     assert_eq!(both.warnings("b"), []);
     both.run(Op::UpdateSub(UpdateSub {
         queue: "a".into(),
-        forward: dropped_to("b"),
+        forward: forward_dropped_to("b"),
         ..UpdateSub::default()
     }))
     .expect("a rule");
@@ -366,7 +366,7 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
     let mut both = Both::new(5);
     let allowed = vec![grant(Permission::Consume, "amq.*")];
     both.set_grants(Some(allowed.clone()));
-    both.run(Op::CreateQueue(plain("mine"))).expect("a queue");
+    both.run(Op::CreateQueue(plain_queue("mine"))).expect("a queue");
     both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));
     for (grants, stored) in [
         (Some(allowed.clone()), 1),
@@ -385,7 +385,7 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
 fn a_finished_run_is_kept_until_its_unread_signals_can_be_forwarded() {
     let mut both = Both::new(7);
     both.set_grants(Some(Vec::new()));
-    both.run(Op::CreateQueue(plain("unread"))).expect("a queue");
+    both.run(Op::CreateQueue(plain_queue("unread"))).expect("a queue");
     both.as_ben(Op::CreateQueue(CreateQueue {
         queue: QueueSettings {
             workflow: Some(true),
@@ -396,7 +396,7 @@ fn a_finished_run_is_kept_until_its_unread_signals_can_be_forwarded() {
             dropped: "unread".into(),
             ..Forward::default()
         },
-        ..plain("flow")
+        ..plain_queue("flow")
     }));
     both.run(publish("flow", &[])).expect("a run");
     for kind in [AddressKind::Signal, AddressKind::ForceCancel] {

@@ -19,11 +19,11 @@ fn unpark(world: &mut World, action: Action, per_second: u32) -> (u64, u64) {
 }
 
 /// A queue whose messages are all parked, and a consumer that would take each of them.
-fn parked(bodies: &[&str]) -> World {
-    parked_in(Order::None, bodies)
+fn world_with_parked(bodies: &[&str]) -> World {
+    world_with_parked_in_order(Order::None, bodies)
 }
 
-fn parked_in(order: Order, bodies: &[&str]) -> World {
+fn world_with_parked_in_order(order: Order, bodies: &[&str]) -> World {
     let mut world = World::with_queue(order);
     world.unchecked = true;
     for some in bodies.chunks(256) {
@@ -42,7 +42,7 @@ fn parked_in(order: Order, bodies: &[&str]) -> World {
 
 #[test]
 fn redrive_never_exceeds_its_rate() {
-    let mut world = parked(&["a", "b", "c", "d", "e"]);
+    let mut world = world_with_parked(&["a", "b", "c", "d", "e"]);
     assert_eq!(
         unpark(&mut world, Action::Redrive, 4),
         (1, 1),
@@ -74,7 +74,7 @@ fn redrive_never_exceeds_its_rate() {
 
 #[test]
 fn job_discarding_parked_messages_skips_those_published_after_it_started() {
-    let mut world = parked(&["a", "b"]);
+    let mut world = world_with_parked(&["a", "b"]);
     assert_eq!(unpark(&mut world, Action::Discard, 1), (1, 1));
     world.publish(&["later"]);
     let later = world.deliveries();
@@ -91,7 +91,7 @@ fn job_discarding_parked_messages_skips_those_published_after_it_started() {
 /// beyond the job's end.
 #[test]
 fn redrive_job_ends_even_if_messages_are_parked_again() {
-    let mut world = parked(&["a", "b"]);
+    let mut world = world_with_parked(&["a", "b"]);
     let command = Unpark {
         queue: "jobs".into(),
         action: Action::Redrive.into(),
@@ -126,7 +126,7 @@ fn large_redrive_runs_in_bounded_steps() {
         (Order::Key, Action::Discard),
         (Order::Total, Action::Discard),
     ] {
-        let mut world = parked_in(order, &["m"; 3000]);
+        let mut world = world_with_parked_in_order(order, &["m"; 3000]);
         world.unchecked = true;
         world.rows_max = Some(1000);
         let (at_once, job) = unpark(&mut world, action, 0);

@@ -69,7 +69,7 @@ fn attach_worker(world: &mut World, name: u8, credit: u32) -> Attached {
 /// Runs two workers until only parked messages remain. A worker that starts the poison message
 /// dies, which is detected by the end of its session or the expiry of its leases. Returns the
 /// number of deaths.
-fn work(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
+fn run_workers(world: &mut World, credit: u32, concurrency: usize, by_lease: bool) -> u32 {
     let mut deaths = 0;
     let mut steps = 0;
     let mut workers = [
@@ -143,7 +143,7 @@ fn only_the_message_that_crashes_consumers_is_parked() {
                 let what =
                     format!("{order:?} {per_key_inflight}, {credit} {concurrency} {by_lease}");
                 let mut world = world(order, per_key_inflight);
-                let deaths = work(&mut world, credit, concurrency, by_lease);
+                let deaths = run_workers(&mut world, credit, concurrency, by_lease);
                 assert_eq!(deaths, DEATHS_DEFAULT, "{what}");
                 let parked = read::peek(
                     &world.store,

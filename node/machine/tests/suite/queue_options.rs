@@ -25,7 +25,7 @@ fn world(queue: QueueSettings, options: QueueOptions) -> World {
     world
 }
 
-fn limited(max_length: u64, max_bytes: u64, on_full: OnFull) -> World {
+fn world_with_ready_limit(max_length: u64, max_bytes: u64, on_full: OnFull) -> World {
     let ready_limit = Some(ReadyLimit {
         zero_length: max_length == 0 && max_bytes == 0,
         zero_bytes: false,
@@ -65,7 +65,7 @@ fn attach(world: &mut World, name: u8, credit: u32, priority: i32, discards: boo
     attached
 }
 
-fn offer(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
+fn try_publish(world: &mut World, bodies: &[&str]) -> Result<Reply, Refusal> {
     world.run(Op::Publish(publish("jobs", (0, 0), 0, bodies)))
 }
 
@@ -90,7 +90,7 @@ fn consumer_that_attaches_once_loses_its_credit_only_if_that_entry_leases_messag
 
 #[test]
 fn length_limit_does_not_drop_leased_or_immediately_deliverable_messages() {
-    let world = &mut limited(2, 0, OnFull::DropOldest);
+    let world = &mut world_with_ready_limit(2, 0, OnFull::DropOldest);
     world.attach(1, 3);
     world.publish(&["x"; 7]);
     assert_eq!(positions(&world.deliveries()), [1, 2, 3]);
@@ -102,7 +102,7 @@ fn length_limit_does_not_drop_leased_or_immediately_deliverable_messages() {
 
 #[test]
 fn queue_with_max_length_zero_drops_messages_that_cannot_be_delivered_immediately() {
-    let world = &mut limited(0, 0, OnFull::DropOldest);
+    let world = &mut world_with_ready_limit(0, 0, OnFull::DropOldest);
     world.publish(&["a"]);
     world.attach(1, 1);
     world.publish(&["b"]);
@@ -114,23 +114,23 @@ fn queue_with_max_length_zero_drops_messages_that_cannot_be_delivered_immediatel
 
 #[test]
 fn dead_lettered_and_leased_messages_do_not_count_towards_the_reject_publish_limit() {
-    let world = &mut limited(1, 0, OnFull::Reject);
+    let world = &mut world_with_ready_limit(1, 0, OnFull::Reject);
     world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
     let first = world.deliveries()[0];
     assert!(matches!(
-        offer(world, &["d"]),
+        try_publish(world, &["d"]),
         Err(Refusal::QueueFull { holds: 1, .. })
     ));
     world.settle_one(first, Outcome::Park);
-    offer(world, &["d"]).expect("nothing is ready");
+    try_publish(world, &["d"]).expect("nothing is ready");
 }
 
 #[test]
 fn queue_byte_limit_counts_only_message_bodies() {
     for on_full in [OnFull::DropOldest, OnFull::Reject] {
-        let world = &mut limited(0, 1000, on_full);
-        (0..101).for_each(|_| drop(offer(world, &["0123456789"])));
+        let world = &mut world_with_ready_limit(0, 1000, on_full);
+        (0..101).for_each(|_| drop(try_publish(world, &["0123456789"])));
         assert_eq!(world.stat().length, 100);
     }
 }

@@ -159,7 +159,7 @@ fn resent_transaction_is_applied_once() {
 
 /// Invalid variants of [`step`], each with a label for its defect.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn refused(got: &[Delivery]) -> Vec<(&'static str, Transact)> {
+fn invalid_steps(got: &[Delivery]) -> Vec<(&'static str, Transact)> {
     let good = || step(got);
     let with = |condition| Transact {
         require: require(condition),
@@ -326,7 +326,7 @@ fn a_refused_transaction_changes_no_row() {
         .run(Op::Tick(quorate_machine::command::Tick {}))
         .expect("time passes");
     let before = world.store.clone();
-    for (what, transact) in refused(&got) {
+    for (what, transact) in invalid_steps(&got) {
         let outcome = world.run(Op::Transact(transact));
         assert!(outcome.is_err(), "{what}: {outcome:?}");
         let effects = &world.last.as_ref().expect("an entry was applied").effects;
@@ -415,7 +415,7 @@ proptest! {
     #[test]
     fn corrupt_transactions_do_not_panic(at in any::<prop::sample::Index>(), with in any::<u8>(), cut in any::<prop::sample::Index>()) {
         let (mut world, got) = world();
-        let mut all: Vec<Command> = refused(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
+        let mut all: Vec<Command> = invalid_steps(&got).into_iter().filter(|(what, _)| !what.starts_with("too many"))
             .map(|(_, transact)| Op::Transact(transact).into()).collect();
         all.push(Op::Transact(step(&got)).into());
         let mut bytes = Batch::new(world.clock_ms, all).encode().to_vec();
@@ -460,7 +460,7 @@ impl<S: Store> Store for ColdBodies<'_, S> {
     }
 }
 
-/// A follower would have to fetch the bodies of a backlog from its disk.
+/// If it did, a follower would have to fetch the bodies of a backlog from its disk.
 #[test]
 fn acking_in_a_transaction_does_not_read_message_bodies() {
     let (mut world, got) = world();

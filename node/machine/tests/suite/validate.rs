@@ -23,7 +23,7 @@ fn rows(store: &MemoryStore) -> Vec<(Vec<u8>, Bytes)> {
 
 /// Commands that are invalid in any state, each with the offending field.
 #[allow(clippy::too_many_lines)] // a table of cases
-fn invalid() -> Vec<(Op, &'static str)> {
+fn invalid_ops() -> Vec<(Op, &'static str)> {
     let long = || "x".repeat(20_000);
     let queue = || "jobs".to_owned();
     let wide = Filter {
@@ -296,7 +296,7 @@ fn invalid() -> Vec<(Op, &'static str)> {
 /// The leader's validation and the machine return the same refusal, and its message is short.
 #[test]
 fn invalid_commands_are_rejected_by_both_validate_and_apply() {
-    for (op, expected) in invalid() {
+    for (op, expected) in invalid_ops() {
         let refusal = op.validate().expect_err("unlawful");
         assert!(
             matches!(refusal, Refusal::Invalid { field, .. } if field == expected),

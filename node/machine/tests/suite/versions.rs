@@ -35,7 +35,7 @@ fn tick() -> Op {
     Op::Tick(Tick {})
 }
 
-fn raise(to: u32) -> Op {
+fn raise_version(to: u32) -> Op {
     Op::RaiseVersion(RaiseVersion { to, voters: 0 })
 }
 
@@ -44,7 +44,7 @@ fn batch_with_suffix(more: &[u8]) -> Bytes {
     [&entry_of_version(1, vec![tick()]), more].concat().into()
 }
 
-fn unreadable(by: Versions, entry: &Bytes) -> Unreadable {
+fn expect_unreadable(by: Versions, entry: &Bytes) -> Unreadable {
     let mut store = World::with_queue(Order::None).store;
     let before = store.clone();
     let Err(ApplyError::Unreadable(why)) = apply_as(by, &mut store, entry) else {
@@ -64,7 +64,7 @@ fn apply_checked(store: &mut MemoryStore, by: Versions, entry: &Bytes) -> Applie
 fn entry_with_an_unsupported_version_is_unreadable() {
     let entry = entry_of_version(2, vec![tick()]);
     assert_eq!(
-        unreadable(OLD, &entry),
+        expect_unreadable(OLD, &entry),
         Unreadable::Version {
             found: 2,
             reads: OLD
@@ -75,14 +75,14 @@ fn entry_with_an_unsupported_version_is_unreadable() {
         ..NEXT
     };
     assert_eq!(
-        unreadable(later, &entry_of_version(1, vec![])),
+        expect_unreadable(later, &entry_of_version(1, vec![])),
         Unreadable::Version {
             found: 1,
             reads: later
         }
     );
     assert_eq!(
-        unreadable(NEXT, &entry_of_version(0, vec![])),
+        expect_unreadable(NEXT, &entry_of_version(0, vec![])),
         Unreadable::Version {
             found: 0,
             reads: NEXT
@@ -91,7 +91,7 @@ fn entry_with_an_unsupported_version_is_unreadable() {
     // The version is reported even if the bytes after it are garbage.
     let garbage = [&entry[..2], &[0xff, 0xff]].concat().into();
     assert_eq!(
-        unreadable(OLD, &garbage),
+        expect_unreadable(OLD, &garbage),
         Unreadable::Version {
             found: 2,
             reads: OLD
@@ -105,25 +105,25 @@ fn unknown_operation_or_field_makes_an_entry_unreadable() {
     // Field 3 of a batch is a command. These add a command with operation 99, and a tick with a
     // field 15.
     assert_eq!(
-        unreadable(OLD, &batch_with_suffix(b"\x1a\x03\x9a\x06\x00")),
+        expect_unreadable(OLD, &batch_with_suffix(b"\x1a\x03\x9a\x06\x00")),
         Unreadable::UnknownOp { nth: 1 }
     );
     let tick_with_more = b"\x1a\x04\x52\x02\x78\x07";
     assert_eq!(
-        unreadable(OLD, &batch_with_suffix(tick_with_more)),
+        expect_unreadable(OLD, &batch_with_suffix(tick_with_more)),
         Unreadable::UnknownFields { bytes: 2 }
     );
     assert_eq!(
-        unreadable(OLD, &batch_with_suffix(b"\x78\x07")),
+        expect_unreadable(OLD, &batch_with_suffix(b"\x78\x07")),
         Unreadable::UnknownFields { bytes: 2 },
         "of the batch"
     );
     assert!(matches!(
-        unreadable(OLD, &batch_with_suffix(b"\x1a\x7f")),
+        expect_unreadable(OLD, &batch_with_suffix(b"\x1a\x7f")),
         Unreadable::Undecodable(_)
     ));
     assert!(matches!(
-        unreadable(OLD, &Bytes::from_static(b"\xff")),
+        expect_unreadable(OLD, &Bytes::from_static(b"\xff")),
         Unreadable::Undecodable(_)
     ));
 }
@@ -135,7 +135,7 @@ fn format_version_is_raised_once_and_never_lowered() {
         let applied = apply_checked(
             &mut store,
             NEXT,
-            &entry_of_version(1, vec![raise(to), tick()]),
+            &entry_of_version(1, vec![raise_version(to), tick()]),
         );
         assert_eq!(
             applied.replies[0],
@@ -153,13 +153,13 @@ fn format_version_is_raised_once_and_never_lowered() {
 #[test]
 fn replica_stops_when_the_cluster_upgrades_to_a_format_it_cannot_read() {
     assert_eq!(
-        unreadable(OLD, &entry_of_version(1, vec![raise(2)])),
+        expect_unreadable(OLD, &entry_of_version(1, vec![raise_version(2)])),
         Unreadable::Raised { to: 2, reads: OLD }
     );
     apply_checked(
         &mut MemoryStore::new(),
         OLD,
-        &entry_of_version(1, vec![raise(1)]),
+        &entry_of_version(1, vec![raise_version(1)]),
     );
 }
 

@@ -50,7 +50,7 @@ impl Home {
 
 pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require((0..4).contains(&join.kind), "kind")?;
-    fields::key(&join.key)?;
+    fields::check_key(&join.key)?;
     require(!join.removes, "removes")?;
     require(join.timeout_ms <= DELAY_MS_MAX, "timeout_ms")?;
     require(join.event.len() <= EVENT_BYTES_MAX, "event")?;
@@ -73,7 +73,7 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
 
 /// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a
 /// record.
-fn conflict(join: &Join, record: Option<&Record>) -> Option<String> {
+fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
         None => "holds a value that is no record of this step; use another name".into(),
@@ -154,7 +154,7 @@ impl Naive {
         let mut last = known["last"].as_array().cloned().unwrap_or_default();
         last.push(json!({ "key": join.key, "queue": join.queue, "reason": reason }));
         let count = known["count"].as_u64().unwrap_or(0) + 1;
-        let value = record::render(
+        let value = record::render_json(
             &json!({ "count": count, "last": last[last.len().saturating_sub(16)..] }),
         );
         let put = Put {
@@ -167,7 +167,7 @@ impl Naive {
     }
 
     /// The queue's id and purge count, or null if the queue does not exist.
-    fn epoch(&self, home: &Home, queue: &str) -> Value {
+    fn queue_epoch(&self, home: &Home, queue: &str) -> Value {
         json!(
             self.queues
                 .get(&path(&home.namespace, queue))
@@ -175,10 +175,11 @@ impl Naive {
         )
     }
 
-    /// The message of a waiter without a timer, unless its queue was purged or deleted.
+    /// The message to publish for an event's waiter that has no timer. `None` if its queue was
+    /// purged or deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
         let is_current =
-            then["epoch"].is_null() || then["epoch"] == self.epoch(home, text(&then["queue"]));
+            then["epoch"].is_null() || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
         is_current.then(|| {
             with_header(
                 decode(record::bytes(&then["message"])),
@@ -200,7 +201,7 @@ impl Naive {
         {
             return Ok(None);
         }
-        conflict(join, record.as_ref()).map_or(Ok(record), Err)
+        find_conflict(join, record.as_ref()).map_or(Ok(record), Err)
     }
 
     fn relay_join(&mut self, here: &Home, join: &Join) -> Result<u64, Refusal> {
@@ -209,7 +210,7 @@ impl Naive {
             target: join.home,
             ..Way::to_first(&here.namespace, Cargo::Joins, "")
         };
-        self.check_outbox(&way)?;
+        self.check_outbox_capacity(&way)?;
         let mut join = join.clone();
         let message = decode(join.message.clone());
         let is_free =
@@ -316,7 +317,7 @@ impl Naive {
             let body = json!({ "children": record.body, "timeout": timeout });
             return Ok((Record::new("timed_fan_in", body), JoinOutcome::Kept));
         }
-        let mut done = record.children().map(record::done).unwrap_or_default();
+        let mut done = record.children().map(record::done_flags).unwrap_or_default();
         let was_done = std::mem::replace(&mut done[join.index as usize], true);
         let is_open = done.contains(&false);
         let children = record::children(&done, &join.queue);
@@ -405,8 +406,8 @@ impl Naive {
         if let Some(placed) = home.published.as_ref().filter(|_| kind == "waiting") {
             then["timer"] = placed.positions[0].first_position.into();
         }
-        if kind != "waiting" && !self.epoch(home, &join.queue).is_null() {
-            then["epoch"] = self.epoch(home, &join.queue);
+        if kind != "waiting" && !self.queue_epoch(home, &join.queue).is_null() {
+            then["epoch"] = self.queue_epoch(home, &join.queue);
         }
         Ok((Record::new(kind, then), JoinOutcome::Kept))
     }
@@ -447,7 +448,7 @@ impl Naive {
         let queue = text(&then["queue"]).to_owned();
         let kept = decode(record::bytes(&then["message"]));
         if let Some(children) = record.children() {
-            let done = record::done(children);
+            let done = record::done_flags(children);
             let missing = Vec::from_iter(
                 (0..done.len())
                     .filter(|index| !done[*index])

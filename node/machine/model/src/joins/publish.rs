@@ -31,8 +31,8 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// Publishes a step's message. For an accepted step, it waits in an outbox if its queue rejects
-    /// it, or earlier messages are waiting.
+    /// Publishes a step's message. If the step can no longer be rejected, the message goes to an
+    /// outbox when its queue rejects it or earlier messages are waiting.
     pub(super) fn publish_join_message(
         &mut self,
         home: &mut Home,
@@ -79,7 +79,7 @@ impl Naive {
             .is_accepted
             .then(|| take_step(&mut self.told, |step| step.kind == Kind::JoinStores));
         if step.flatten().is_some_and(|step| step.first == 1) {
-            self.refuse_for_bytes(&home.namespace)?;
+            self.reject_if_byte_quota_set(&home.namespace)?;
         }
         self.transit.is_joining = true;
         let positions = self.place(&home.namespace, queue, &encoded);
@@ -87,8 +87,8 @@ impl Naive {
         positions
     }
 
-    /// Stores a waiter's message here, delayed. Returns whether it belongs to another partition, or
-    /// `None` if it gets no timer.
+    /// Sets a waiter's timer by storing its message as a delayed one in this partition. Returns
+    /// whether the message belongs to another partition, or `None` if no timer is set.
     pub(super) fn set_timer(
         &mut self,
         home: &mut Home,

@@ -67,7 +67,7 @@ impl Record {
     pub(super) fn encode(&self) -> Bytes {
         match &self.body {
             Value::Null => json!(self.kind).to_string().into(),
-            body => format!("{{\"{}\":{}}}", self.kind, render(body)).into(),
+            body => format!("{{\"{}\":{}}}", self.kind, render_json(body)).into(),
         }
     }
 
@@ -107,15 +107,15 @@ impl Kept {
     }
 }
 
-pub(super) fn render(value: &Value) -> String {
+pub(super) fn render_json(value: &Value) -> String {
     match value {
         Value::Object(fields) => {
             let each = FIELDS
                 .iter()
-                .filter_map(|name| Some(format!("\"{name}\":{}", render(fields.get(*name)?))));
+                .filter_map(|name| Some(format!("\"{name}\":{}", render_json(fields.get(*name)?))));
             format!("{{{}}}", Vec::from_iter(each).join(","))
         }
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(render)).join(",")),
+        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(render_json)).join(",")),
         other => other.to_string(),
     }
 }
@@ -129,7 +129,7 @@ pub(super) fn bytes(value: &Value) -> Vec<u8> {
 }
 
 /// Whether each child is done.
-pub(super) fn done(children: &Value) -> Vec<bool> {
+pub(super) fn done_flags(children: &Value) -> Vec<bool> {
     let bits = bytes(&children["done"]);
     let of = children["of"].as_u64().unwrap_or(0) as usize;
     (0..of)

@@ -38,7 +38,7 @@ impl Naive {
                 ..Join::default()
             };
             let way = Way::to_first(namespace, Cargo::Joins, "");
-            self.check_outbox(&way)?;
+            self.check_outbox_capacity(&way)?;
             self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
             return Ok(true);
         }
@@ -135,7 +135,7 @@ impl Naive {
     ) -> Result<bool, Refusal> {
         if cancel.position != 0
             || !cancel.id.starts_with("event/")
-            || fields::key(&cancel.id).is_err()
+            || fields::check_key(&cancel.id).is_err()
         {
             return Ok(false);
         }

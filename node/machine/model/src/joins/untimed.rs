@@ -1,4 +1,4 @@
-//! Waiters without a timer.
+//! Event waiters whose timeout is not backed by a delayed message (a timer).
 
 use quorate_machine::command::{Op, Retain};
 use quorate_machine::limits::TIMERS_WITHDRAWN_MAX;
@@ -90,7 +90,7 @@ impl Naive {
         for (key, due_ms, mut record) in waiters.drain(..limit.min(waiters.len())) {
             if self.cancel_timer(&home, &record.body, &key)?.is_some() {
                 record.kind = "waiting_without_timer".into();
-                record.body["epoch"] = self.epoch(&home, queue);
+                record.body["epoch"] = self.queue_epoch(&home, queue);
                 record
                     .body
                     .as_object_mut()

@@ -8,7 +8,7 @@ use quorate_machine::store::Read;
 use quorate_terms::partitions::bind;
 
 use super::{Parcel, Way};
-use crate::compare::{Same, read_error, same};
+use crate::compare::{Same, check_equal, read_error};
 use crate::naive::Naive;
 use crate::namespaces::path;
 use crate::publish::split_messages;
@@ -23,7 +23,7 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
             .push((*number, parcel));
     }
     let found = read::outboxes(store, None).map_err(read_error)?;
-    same(
+    check_equal(
         "the number of outboxes to other partitions",
         &found.len(),
         &expected.len(),
@@ -49,7 +49,7 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
             ..
         } = way.clone();
         let key = outbox.key.clone();
-        same(
+        check_equal(
             "an outbox",
             &outbox,
             &Outbound {
@@ -64,7 +64,7 @@ pub(crate) fn outboxes(store: &impl Read, naive: &Naive) -> Same {
         )?;
         for (given, (number, parcel)) in waiting.iter().zip(&expected[way]) {
             let numbers = *number..number + parcel.messages.len() as u64;
-            same(
+            check_equal(
                 "a parcel",
                 &(&given.numbers, &given.targets),
                 &(&numbers, &naive.targets_of(parcel)),
@@ -85,14 +85,14 @@ fn compare_parcel(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u
         .first()
         .ok_or_else(|| format!("parcel {number} cannot be relayed"))?;
     let what = format!("parcel {number}");
-    same(
+    check_equal(
         &what,
         &split_messages(&given.lengths, &given.messages),
         &parcel.messages,
     )?;
-    same(&what, &given.address.as_deref(), &parcel.address.as_ref())?;
+    check_equal(&what, &given.address.as_deref(), &parcel.address.as_ref())?;
     let routed_to = given.is_routed.then_some(given.origin);
-    same(
+    check_equal(
         &what,
         &(given.is_forwarded, routed_to),
         &(parcel.is_forwarded, parcel.routed_to),
@@ -105,7 +105,7 @@ fn compare_parcel(store: &impl Read, naive: &Naive, outbox: &Outbound, number: u
         .and_then(|queue| queue.partitioning)
         .filter(|_| outbox.cargo == Cargo::Placed)
     {
-        Some(row) => same(
+        Some(row) => check_equal(
             &what,
             &(given.origin, given.defined),
             &(row.origin, row.defined),

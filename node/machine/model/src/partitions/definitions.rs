@@ -169,11 +169,11 @@ impl Naive {
                 }
                 _ => {}
             }
-            own.set_count(command, before).map(|()| reply)
+            own.set_partition_count(command, before).map(|()| reply)
         })
     }
 
-    fn set_count(&mut self, command: &PartitionQueue, before: u32) -> Result<(), Refusal> {
+    fn set_partition_count(&mut self, command: &PartitionQueue, before: u32) -> Result<(), Refusal> {
         let CreateQueue {
             namespace, name, ..
         } = &command.create;
@@ -203,8 +203,7 @@ impl Naive {
         if command.lacks_partitions {
             return Err(Refusal::TooFewPartitions(count));
         }
-        // Partitions without the queue have to learn that the local keys are placed differently
-        // now.
+        // If the partitioning of KV keys changed, even partitions without the queue must be told.
         let targets_end = if space.key_partitions == keys_before {
             count
         } else {
@@ -244,7 +243,7 @@ impl Naive {
         targets_end: u32,
     ) -> Result<(), Refusal> {
         let way = Way::to_first(namespace, Cargo::Definitions, "");
-        self.check_outbox(&way)?;
+        self.check_outbox_capacity(&way)?;
         let place = path(namespace, &definition.name);
         if let Some(row) = self
             .queues
@@ -262,11 +261,11 @@ impl Naive {
             targets: 1..targets_end,
             ..parcel
         });
-        self.set_defined(&place, number);
+        self.set_definition_number(&place, number);
         Ok(())
     }
 
-    fn set_defined(&mut self, place: &str, number: u64) {
+    fn set_definition_number(&mut self, place: &str, number: u64) {
         if let Some(row) = self
             .queues
             .get_mut(place)
@@ -300,19 +299,19 @@ impl Naive {
             },
         );
         if partition(namespace) < sent.partitions {
-            self.adopt(&place, sent)?;
+            self.adopt_definition(&place, sent)?;
         } else if self.queues.contains_key(&place) {
             self.delete_queue(&DeleteQueue {
                 namespace: namespace.into(),
                 name: sent.name,
             })?;
         }
-        self.set_defined(&place, number);
+        self.set_definition_number(&place, number);
         Ok(())
     }
 
     /// Creates or changes this partition's queue.
-    fn adopt(&mut self, place: &str, wanted: Definition) -> Result<(), Refusal> {
+    fn adopt_definition(&mut self, place: &str, wanted: Definition) -> Result<(), Refusal> {
         let (namespace, name) = parts(place);
         let main = wanted
             .subs

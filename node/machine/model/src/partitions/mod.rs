@@ -32,7 +32,7 @@ pub struct Partitioning {
     pub turn: u32,
     /// The queue's id in partition 0.
     pub origin: u64,
-    /// The number of the last definition that this partition has.
+    /// The sequence number of the latest queue definition that this partition has applied.
     pub defined: u64,
     /// In partition 0: the number of the last definition from before a data loss.
     pub known: u64,

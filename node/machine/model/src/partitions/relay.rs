@@ -21,7 +21,7 @@ pub(super) struct Marker {
     /// The relay numbers of the messages that this partition passed on from the last relay that it
     /// accepted.
     onward: Option<Span>,
-    /// The parcels of each overtaking relay that has delivered any.
+    /// The numbers of the parcels delivered out of order, one list per relay.
     overtaken: Vec<Vec<u64>>,
 }
 
@@ -68,7 +68,7 @@ impl Naive {
             return Ok(Reply::Overtaken { next, numbers });
         }
         if command.overtakes {
-            let numbers = self.overtake(command, next);
+            let numbers = self.receive_out_of_order(command, next);
             if !numbers.is_empty() {
                 let marker = self.transit.markers.entry(key).or_default();
                 marker.next = next;
@@ -112,13 +112,14 @@ impl Naive {
         })
     }
 
-    /// Receives the children, and what is for unfinished runs, and returns their numbers.
-    fn overtake(&mut self, command: &Relay, next: u64) -> Vec<u64> {
+    /// Accepts, out of order, the parcels that start child runs or are addressed to unfinished
+    /// runs. Returns their numbers.
+    fn receive_out_of_order(&mut self, command: &Relay, next: u64) -> Vec<u64> {
         let fitting = match self.hint.take() {
             Some(Hint::Overtaken(numbers)) => numbers,
             _ => Vec::new(),
         };
-        let has_quota = self.refuse_for_bytes(&command.namespace).is_err();
+        let has_quota = self.reject_if_byte_quota_set(&command.namespace).is_err();
         let mut taken = Vec::new();
         for parcel in command.parcels.iter().filter(|it| it.number >= next) {
             let Some(address) = &parcel.address else {
@@ -185,8 +186,8 @@ impl Naive {
         })
     }
 
-    /// Placed messages wait until both partitions have the same queue, and the target has all its
-    /// changes.
+    /// Rejects messages already assigned to this partition until both partitions have the same
+    /// queue, and this one has applied all its definition changes.
     fn check_definition(&mut self, command: &Relay) -> Result<(), Refusal> {
         let row = self.queue(&command.namespace, &command.queue)?.partitioning;
         if command
@@ -239,7 +240,7 @@ impl Naive {
         if let Some(Hint::OverQuotaAt(next)) = self.hint
             && number + messages.len() as u64 > next
         {
-            self.refuse_for_bytes(&command.namespace)?;
+            self.reject_if_byte_quota_set(&command.namespace)?;
         }
         let source = if parcel.is_forwarded {
             Source::Rule

@@ -15,7 +15,7 @@ use super::{Parcel, Partitioning, Way, partition, plain};
 use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
 
-/// The receipt of a message that has its position in another partition.
+/// The placeholder receipt for a relayed message, whose position another partition assigns.
 pub(crate) const RELAYED: PositionRun = PositionRun {
     first_position: 0,
     count: 1,
@@ -34,7 +34,7 @@ pub(crate) enum Placing {
     Passing,
     /// All messages stay in this partition.
     Arrived,
-    /// All messages stay, and can be rejected like a client's.
+    /// All messages stay in this partition, and may be rejected like a client's publish.
     Chosen,
 }
 
@@ -142,7 +142,7 @@ impl Naive {
             ..Way::to_first(namespace, Cargo::Placed, name)
         };
         for (target, batch) in &batches {
-            self.check_outbox(&way(*target))?;
+            self.check_outbox_capacity(&way(*target))?;
             let more = batch
                 .iter()
                 .map(|message| message.len() as u64)
@@ -249,7 +249,7 @@ impl Naive {
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
         let way = Way::to_first(namespace, Cargo::Unplaced, queue);
-        self.check_outbox(&way)?;
+        self.check_outbox_capacity(&way)?;
         let is_forwarded = self.transit.source == Source::Rule;
         self.send_parcel(Parcel {
             is_forwarded,
@@ -316,7 +316,7 @@ impl Naive {
                 continue;
             }
             let way = Way::to_first(&command.namespace, Cargo::Unplaced, &route.queue);
-            self.check_outbox(&way)?;
+            self.check_outbox_capacity(&way)?;
             let positions = vec![RELAYED; batch.len()];
             self.send_parcel(Parcel {
                 routed_to: Some(route.id),

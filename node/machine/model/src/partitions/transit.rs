@@ -1,4 +1,4 @@
-//! Messages and definitions that wait for another partition.
+//! Messages and queue definition changes waiting to be relayed to another partition.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct Way {
     pub source: u32,
     /// The destination partition. Each definition names its own targets instead.
     pub target: u32,
-    /// What it holds.
+    /// The kind of parcels that the outbox holds.
     pub cargo: Cargo,
     /// Empty for definitions, and for messages that are routed by subject.
     pub queue: String,
@@ -55,7 +55,7 @@ pub struct Parcel {
     pub routed_to: Option<u64>,
     /// The partitions that must receive it.
     pub targets: std::ops::Range<u32>,
-    /// Connects its only message with a workflow run.
+    /// The workflow run that the parcel's single message belongs to, if any.
     pub address: Option<Address>,
 }
 
@@ -127,15 +127,16 @@ pub struct Transit {
     pub(crate) placing: Placing,
     /// The message of a fan-in or an event is being published.
     pub(crate) is_joining: bool,
-    /// A step is published again, although its queue has its id.
+    /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// The source of the current step, if it still has earlier messages for the step's queue.
+    /// The partition that relayed the current fan-in or event step, if it still has earlier
+    /// messages to relay to the step's queue.
     pub(crate) behind: Option<u32>,
-    /// The message being published replaces its timer.
+    /// The message being published replaces the delayed copy that served as its timeout.
     pub(crate) replaces_timer: bool,
     /// The source of the messages being stored.
     pub(crate) source: Source,
-    /// The address of the message being published.
+    /// The workflow address of the message being published.
     pub(crate) address: Option<Address>,
     /// The relay numbers of the messages that the current command has sent.
     pub(crate) span: Option<Span>,
@@ -180,7 +181,7 @@ impl Naive {
             .insert(way.clone(), if self.has_joins { self.now_ms } else { 0 });
     }
 
-    pub(crate) fn check_outbox(&self, way: &Way) -> Result<(), Refusal> {
+    pub(crate) fn check_outbox_capacity(&self, way: &Way) -> Result<(), Refusal> {
         if self.is_passing() {
             return Ok(());
         }
@@ -248,7 +249,7 @@ impl Naive {
                     ..parcel
                 };
                 if parcel.targets.is_empty() {
-                    self.lose_step(&parcel);
+                    self.report_lost_step(&parcel);
                 }
                 self.transit
                     .movements

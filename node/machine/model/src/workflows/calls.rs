@@ -1,4 +1,4 @@
-//! The steps that queues serve, and their outcomes.
+//! Workflow steps that are executed by a queue's consumers, and their outcomes.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,11 +19,11 @@ use crate::partitions::{Parcel, Source, Way, partition};
 pub struct Call {
     /// The id of its queue.
     pub queue: u64,
-    /// The id of the subscription that serves it.
+    /// The subscription whose handling of the message decides the step's outcome.
     pub sub: u32,
     /// Its position.
     pub position: u64,
-    /// The entry has a kind once the worker has reported.
+    /// The step's outcome. Its journal entry has no kind until the worker reports.
     pub outcome: StepOutcome,
 }
 
@@ -45,12 +45,12 @@ fn step_of(StepOutcome { caller, entry, .. }: &StepOutcome) -> [String; 3] {
     [&caller.namespace, &caller.workflow, &entry.id].map(String::clone)
 }
 
-fn missing(mut outcome: StepOutcome) -> StepOutcome {
+fn missing_outcome(mut outcome: StepOutcome) -> StepOutcome {
     outcome.entry.set_kind(EntryKind::Missing);
     outcome
 }
 
-fn reported(outcome: &StepOutcome, report: Result<Bytes, String>) -> StepOutcome {
+fn reported_outcome(outcome: &StepOutcome, report: Result<Bytes, String>) -> StepOutcome {
     let (kind, value, error) = match report {
         Ok(value) => (EntryKind::Returned, value, String::new()),
         Err(error) => (EntryKind::Rejected, Bytes::new(), error),
@@ -67,12 +67,12 @@ fn reported(outcome: &StepOutcome, report: Result<Bytes, String>) -> StepOutcome
     }
 }
 
-fn rejected(outcome: &StepOutcome, error: &str) -> StepOutcome {
-    reported(outcome, Err(cut_reason(error).into()))
+fn rejected_outcome(outcome: &StepOutcome, error: &str) -> StepOutcome {
+    reported_outcome(outcome, Err(cut_reason(error).into()))
 }
 
 /// What the last entry of a child run tells its parent.
-pub(super) fn report_of(last: &Entry) -> Result<Bytes, String> {
+pub(super) fn child_result(last: &Entry) -> Result<Bytes, String> {
     match last.kind() {
         EntryKind::Completed => Ok(last.value.clone()),
         _ => Err(last.error.clone()),
@@ -80,12 +80,12 @@ pub(super) fn report_of(last: &Entry) -> Result<Bytes, String> {
 }
 
 impl Call {
-    fn finished(&self, row: &Row) -> StepOutcome {
+    fn finished_outcome(&self, row: &Row) -> StepOutcome {
         let what = match row.outcome {
             Some(EventKind::Acknowledged) if self.outcome.entry.kind != 0 => {
                 return self.outcome.clone();
             }
-            Some(EventKind::Acknowledged) => return reported(&self.outcome, Ok(Bytes::new())),
+            Some(EventKind::Acknowledged) => return reported_outcome(&self.outcome, Ok(Bytes::new())),
             Some(EventKind::Cancelled) => "was cancelled",
             Some(EventKind::Expired) => "expired",
             Some(EventKind::Discarded) => "was discarded",
@@ -96,7 +96,7 @@ impl Call {
             .failures
             .last()
             .map(|it| format!(" after this failure: {}", it.reason));
-        rejected(
+        rejected_outcome(
             &self.outcome,
             &format!("its message {what}{}", failure.unwrap_or_default()),
         )
@@ -118,7 +118,7 @@ impl Naive {
         let is_workflow = queue.settings.workflow();
         let (queue, sub) = match queue.sub(&step.subscription) {
             Err(_) if is_relayed => {
-                self.outcomes.push(missing(outcome));
+                self.outcomes.push(missing_outcome(outcome));
                 return Ok(Vec::new());
             }
             found => found?.ids(),
@@ -137,7 +137,7 @@ impl Naive {
         let has_own_id = Message::decode(messages[0].clone()).is_ok_and(|it| it.id == step.id);
         let child = self.whole_queue(namespace, name)?.runs.get_mut(&position);
         let at_once = match child {
-            _ if !stored.duplicate && is_done => rejected(
+            _ if !stored.duplicate && is_done => rejected_outcome(
                 &outcome,
                 "its subscription has skipped or finished the message",
             ),
@@ -169,16 +169,16 @@ impl Naive {
                 if child.called_by == Some(step_of(&outcome))
                     && let Some(last) = child.ending() =>
             {
-                reported(&outcome, report_of(last))
+                reported_outcome(&outcome, child_result(last))
             }
-            _ => rejected(&outcome, "its id is in use by another message or run"),
+            _ => rejected_outcome(&outcome, "its id is in use by another message or run"),
         };
         self.outcomes.push(at_once);
         Ok(positions)
     }
 
-    /// Tells a run that its step was dropped in transit, with its queue.
-    pub(crate) fn lose_step(&mut self, parcel: &Parcel) {
+    /// Tells a run that its step was dropped in transit because the step's queue was deleted.
+    pub(crate) fn report_lost_step(&mut self, parcel: &Parcel) {
         let here = bind(&parcel.way.namespace, parcel.way.source);
         if let Some(step) = parcel
             .address
@@ -187,7 +187,7 @@ impl Naive {
         {
             let namespace = self.space(&here).map_or(0, |space| space.id);
             self.outcomes
-                .push(missing(outcome_of(step, parcel.way.source, namespace)));
+                .push(missing_outcome(outcome_of(step, parcel.way.source, namespace)));
         }
     }
 
@@ -214,7 +214,7 @@ impl Naive {
         report: Result<Bytes, String>,
     ) {
         if let Some(call) = self.call_at(queue, sub, position) {
-            call.outcome = reported(&call.outcome, report);
+            call.outcome = reported_outcome(&call.outcome, report);
         }
     }
 
@@ -238,8 +238,8 @@ impl Naive {
             let sub = subs.find(|sub| sub.ids() == (call.queue, call.sub));
             match sub.map(|sub| sub.row(call.position)) {
                 Some(row) if row.at != At::Done => self.calls.push(call),
-                Some(row) => self.outcomes.push(call.finished(row)),
-                None => self.outcomes.push(missing(call.outcome)),
+                Some(row) => self.outcomes.push(call.finished_outcome(row)),
+                None => self.outcomes.push(missing_outcome(call.outcome)),
             }
         }
     }

@@ -7,7 +7,7 @@ use quorate_machine::store::Read;
 use quorate_terms::workflows::RunState;
 
 use super::Run;
-use crate::compare::{Same, read_error, same};
+use crate::compare::{Same, check_equal, read_error};
 use crate::naive::{At, Queue};
 
 pub(super) fn finished_state(run: &Run) -> Option<RunState> {
@@ -81,12 +81,12 @@ fn compare_list(
         after = page.next;
         if after.is_none() {
             let count = |wanted| all().filter(|(.., state)| *state == wanted).count() as u64;
-            same(
+            check_equal(
                 "the counts of runs",
                 &counts.by_state,
                 &RunState::ALL.map(count),
             )?;
-            return same(
+            return check_equal(
                 &format!("the runs of {name} in the state {wanted:?}"),
                 &found,
                 &expected,
@@ -111,8 +111,8 @@ fn compare_run(
         page = read(page.next)?;
         entries.extend(page.entries.iter().cloned());
     }
-    same(&what, &entries, &run.journal())?;
-    same(
+    check_equal(&what, &entries, &run.journal())?;
+    check_equal(
         &what,
         &(page.end, page.records),
         &(run.entries.len() as u64, run.records),
@@ -121,25 +121,25 @@ fn compare_run(
         .ending()
         .map(|last| last.value.clone())
         .unwrap_or_default();
-    same(&what, &page.result, &result)?;
+    check_equal(&what, &page.result, &result)?;
     let info = page.run;
     let state = state(queue, position, run);
-    same(
+    check_equal(
         &what,
         &(info.position, &info.key, info.state),
         &(position, &run.key, state),
     )?;
     let times = (run.entries[0].time_ms, run.ended_ms.unwrap_or(0));
-    same(&what, &(info.started_ms, info.ended_ms), &times)?;
+    check_equal(&what, &(info.started_ms, info.ended_ms), &times)?;
     let unread = run.entries.iter().filter(|entry| entry.is_unread()).count() as u64;
-    same(
+    check_equal(
         &what,
         &(info.unread, info.is_cancelled),
-        &(unread, run.has(EntryKind::Cancel)),
+        &(unread, run.has_entry(EntryKind::Cancel)),
     )?;
     match state == RunState::Waiting && queue.subs["default"].row(position).attempt == 1 {
         // A plain release with a delay also looks like a suspension.
-        true => same(&what, &(info.waiting_for, info.wakes_ms), &run.waiting),
+        true => check_equal(&what, &(info.waiting_for, info.wakes_ms), &run.waiting),
         false => Ok(()),
     }
 }

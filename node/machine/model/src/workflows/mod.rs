@@ -26,12 +26,12 @@ use crate::partitions::{Parcel, Way};
 /// Whether a run can still be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Retention {
-    /// It can.
+    /// The run is retained and can be read.
     #[default]
     Kept,
-    /// It expired in the current entry.
+    /// The run expired in the current log entry.
     Expiring,
-    /// It expired in an earlier entry.
+    /// The run expired in an earlier log entry.
     Expired,
 }
 
@@ -42,7 +42,7 @@ pub struct Run {
     pub id: String,
     /// Its key.
     pub key: Bytes,
-    /// Every entry that it ever had. The index is the entry's number.
+    /// Every journal entry that the run ever had. The index is the entry's number.
     pub entries: Vec<Entry>,
     /// How many records its workers have made.
     pub records: u64,
@@ -86,11 +86,11 @@ impl Run {
         self.entries.push(Entry { time_ms, ..entry });
     }
 
-    fn has(&self, kind: EntryKind) -> bool {
+    fn has_entry(&self, kind: EntryKind) -> bool {
         self.entries.iter().any(|entry| entry.kind() == kind)
     }
 
-    /// The entry that ended it.
+    /// The journal entry that ended the run, if it has ended.
     pub fn ending(&self) -> Option<&Entry> {
         use EntryKind::{Cancelled, Completed, Failed};
         self.entries
@@ -103,7 +103,8 @@ impl Run {
         self.ended_ms = Some(now_ms);
     }
 
-    /// The entries since its latest start, after the signals that were unread then.
+    /// The current journal: the signals that were unread at the run's latest start, followed by the
+    /// entries since that start.
     pub fn journal(&self) -> Vec<(u64, Entry)> {
         let is_start = |entry: &Entry| entry.kind() == EntryKind::Started;
         let start = self.entries.iter().rposition(is_start).unwrap_or(0) as u64;
@@ -115,7 +116,7 @@ impl Run {
             .collect()
     }
 
-    /// Refuses further entries if those that count have reached these limits.
+    /// Rejects further journal entries once the entries that count against the limits reach them.
     fn check_capacity(
         &self,
         counts: fn(EntryKind) -> bool,
@@ -164,7 +165,7 @@ impl Queue {
         self.runs.get_mut(&position).expect("the run exists")
     }
 
-    fn runs_sub(&mut self) -> &mut Sub {
+    fn default_sub_mut(&mut self) -> &mut Sub {
         self.subs
             .get_mut("default")
             .expect("a workflow keeps its subscription")
@@ -199,8 +200,8 @@ impl Queue {
         !due.is_empty()
     }
 
-    /// Keeps a run that is due, because its unread signals cannot be forwarded. Returns false if it
-    /// has none.
+    /// Postpones a run's expiry, because its unread signals cannot be forwarded. Returns false if
+    /// it has none.
     pub(crate) fn renew_run(&mut self, position: u64, now_ms: u64) -> bool {
         let run = self.run_mut(position);
         run.ended_ms = Some(now_ms);
@@ -218,7 +219,7 @@ impl Queue {
 
     /// Only a cancel or a resume ends the backoff after a failure, or redrives a parked run.
     fn wake(&mut self, position: u64, is_urgent: bool) {
-        let sub = self.runs_sub();
+        let sub = self.default_sub_mut();
         let row = sub.row_mut(position);
         match row.at {
             At::Retrying { .. } if is_urgent || row.attempt == 1 => row.at = At::Ready,
@@ -250,7 +251,7 @@ impl Queue {
 }
 
 impl Naive {
-    /// Notices the runs and steps whose messages have finished.
+    /// Ends the runs, and collects the outcomes of the steps, whose messages have finished.
     pub(crate) fn collect_finished(&mut self) {
         for queue in self.queues.values_mut() {
             queue.end_finished_runs(self.now_ms);
@@ -263,7 +264,7 @@ impl Naive {
         self.collect_finished();
         self.send_outcomes();
         while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Unread) {
-            if self.forward_unread(step).is_none() {
+            if self.forward_unread_signals(step).is_none() {
                 self.record_mismatch(format!("{step:?} forwards no unread signal"));
             }
         }
@@ -275,10 +276,10 @@ impl Naive {
             .for_each(|run| run.retention = Retention::Expired);
     }
 
-    fn forward_unread(&mut self, step: Step) -> Option<()> {
+    fn forward_unread_signals(&mut self, step: Step) -> Option<()> {
         let (path, queue) = self.queues.iter_mut().find(|(_, it)| it.id == step.queue)?;
         let (namespace, workflow) = parts(path);
-        let target = queue.runs_sub().forward.dropped.clone();
+        let target = queue.default_sub_mut().forward.dropped.clone();
         let run = queue.runs.get_mut(&step.first)?;
         run.ended_ms?;
         let signal = run.entries.get_mut(step.end as usize)?;

@@ -1,10 +1,10 @@
-//! A worker's record in the reference model.
+//! Applies a worker's journal update for a workflow run in the reference model.
 
 use quorate_machine::command::{Entry, EntryKind, Outcome, Record, RunRef, SettleRange, Then};
 use quorate_machine::reply::{Journaled, Refusal};
 use quorate_terms::partitions::bind;
 
-use super::calls::report_of;
+use super::calls::child_result;
 use super::{Run, journal_limits};
 use crate::fields::require;
 use crate::naive::{At, Naive, invalid};
@@ -23,7 +23,7 @@ impl Naive {
         let leaving = self.leaving.clone();
         let queue = self.queue(namespace, &record.workflow)?;
         require(queue.settings.workflow(), "workflow")?;
-        let is_held = match queue.runs_sub().find(position).map(|row| row.at) {
+        let is_held = match queue.default_sub_mut().find(position).map(|row| row.at) {
             Some(At::Leased {
                 consumer, token, ..
             }) => token == record.token && !leaving.contains_key(&consumer),
@@ -32,7 +32,7 @@ impl Naive {
         if !is_held || queue.run_mut(position).records != record.sequence {
             return Err(Refusal::StaleLease);
         }
-        let row = queue.runs_sub().row_mut(position);
+        let row = queue.default_sub_mut().row_mut(position);
         if record.then() != Then::Retry {
             row.attempt = 1;
             row.deaths = 0;
@@ -56,8 +56,8 @@ impl Naive {
         }
         let first = run.entries.len() as u64;
         let settlement = run.apply_record(record, now_ms)?;
-        let report = run.ending().map(report_of);
-        let sub = queue.runs_sub();
+        let report = run.ending().map(child_result);
+        let sub = queue.default_sub_mut();
         let mut effects = Vec::new();
         if let Some((outcome, delay_ms)) = settlement {
             let range = SettleRange {
@@ -134,7 +134,7 @@ impl Run {
                 )));
             }
             Then::Park | Then::Retry if has_command => return Ok(Some((Outcome::Release, 0))),
-            Then::Complete | Then::Restart if has_command && self.has(EntryKind::Cancel) => {
+            Then::Complete | Then::Restart if has_command && self.has_entry(EntryKind::Cancel) => {
                 return Ok(Some((Outcome::Release, 0)));
             }
             Then::Retry => return Ok(Some((Outcome::Retry, 0))),
@@ -147,7 +147,7 @@ impl Run {
                     ..Entry::of(EntryKind::Started)
                 };
                 self.push(started, now_ms);
-                if self.has(EntryKind::Cancel) {
+                if self.has_entry(EntryKind::Cancel) {
                     self.push(Entry::of(EntryKind::Cancel), now_ms);
                 }
                 return Ok(Some((Outcome::Release, 0)));

@@ -92,7 +92,7 @@ impl Naive {
             }
             (None, AddressKind::Signal) => {
                 let argument = address.run.clone();
-                queue.keep_stray(partition(namespace), Entry { argument, ..signal }, now_ms)?;
+                queue.keep_orphan_signal(partition(namespace), Entry { argument, ..signal }, now_ms)?;
                 true
             }
             (None, _) => false,
@@ -100,7 +100,7 @@ impl Naive {
                 queue.signal(position, signal, can_refuse, now_ms)?
             }
             (Some(position), _) => {
-                self.command_run(namespace, workflow, position, address, can_refuse)?
+                self.cancel_or_resume_run(namespace, workflow, position, address, can_refuse)?
             }
         };
         Ok(vec![PositionRun {
@@ -110,8 +110,8 @@ impl Naive {
         }])
     }
 
-    /// Whether a relayed message has reached its workflow's partition, and is a child or is for an
-    /// unfinished run.
+    /// Whether a relayed message has reached its workflow's partition, and either starts a child
+    /// run or is addressed to an unfinished run.
     pub(crate) fn may_overtake(
         &mut self,
         namespace: &str,
@@ -134,14 +134,14 @@ impl Naive {
         let Some(position) = run.filter(|it| finished_state(&queue.runs[it]).is_none()) else {
             return false;
         };
-        let (queue, sub) = queue.runs_sub().ids();
+        let (queue, sub) = queue.default_sub_mut().ids();
         let parent = self.call_at(queue, sub, position);
         address.kind() != AddressKind::CancelChild
             || parent.map(|call| call.outcome.caller.clone()) == address.caller
     }
 
     /// Cancels or resumes a run. Returns false if that changes nothing.
-    fn command_run(
+    fn cancel_or_resume_run(
         &mut self,
         namespace: &str,
         workflow: &str,
@@ -151,7 +151,7 @@ impl Naive {
     ) -> Result<bool, Refusal> {
         let now_ms = self.now_ms;
         let kind = address.kind();
-        let (queue, sub) = self.whole_queue(namespace, workflow)?.runs_sub().ids();
+        let (queue, sub) = self.whole_queue(namespace, workflow)?.default_sub_mut().ids();
         let parent = self
             .call_at(queue, sub, position)
             .map(|call| call.outcome.caller.clone());
@@ -195,7 +195,7 @@ impl Naive {
                 let bound = quorate_terms::partitions::bind(namespace, partition(namespace));
                 self.cancel_in_any_state(&bound, &cancel)?;
             }
-            _ if run.has(EntryKind::Cancel) => {
+            _ if run.has_entry(EntryKind::Cancel) => {
                 queue.wake(position, true);
                 return Ok(false);
             }
@@ -245,7 +245,7 @@ impl Queue {
     }
 
     /// Keeps a relayed signal for an unknown run, in a failed run at position 0.
-    fn keep_stray(&mut self, partition: u32, signal: Entry, now_ms: u64) -> Result<(), Refusal> {
+    fn keep_orphan_signal(&mut self, partition: u32, signal: Entry, now_ms: u64) -> Result<(), Refusal> {
         match self.runs.get_mut(&0) {
             Some(run) if run.retention == Retention::Expiring => return Err(Refusal::Postponed),
             Some(run) if run.retention == Retention::Kept => {

@@ -1,4 +1,4 @@
-//! The reference model's valid settings of a workflow, and valid parts of its transactions.
+//! Validates workflow settings and the workflow parts of transactions in the reference model.
 
 use quorate_machine::command::{
     AddressKind, Filter, OnExhausted, OnFull, Order, Outcome, QueueSettings, Record, Settings,
@@ -47,7 +47,7 @@ pub(crate) fn sub_settings(
     filter: Option<&Filter>,
 ) -> Result<Settings, Refusal> {
     if !queue.workflow() {
-        return fields::settings(given);
+        return fields::resolve_settings(given);
     }
     require(given.order() != Order::Total, "order")?;
     require(
@@ -62,7 +62,7 @@ pub(crate) fn sub_settings(
     require(given.on_lag() != OnFull::DropOldest, "on_lag")?;
     require(given.max_lag == 0, "max_lag")?;
     require(filter.is_none_or(|it| *it == Filter::default()), "filter")?;
-    fields::settings(&Settings {
+    fields::resolve_settings(&Settings {
         order: Order::Key.into(),
         on_exhausted: OnExhausted::ParkKey.into(),
         max_attempts: if given.max_attempts == 0 {
@@ -75,7 +75,7 @@ pub(crate) fn sub_settings(
 }
 
 pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
-    given.record.as_deref().map_or(Ok(()), record)?;
+    given.record.as_deref().map_or(Ok(()), validate_record)?;
     require(
         given
             .addresses
@@ -130,7 +130,7 @@ pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn record(given: &Record) -> Result<(), Refusal> {
+fn validate_record(given: &Record) -> Result<(), Refusal> {
     require(fields::is_queue_name(&given.workflow), "workflow")?;
     require((0..=7).contains(&given.then), "then")?;
     require(given.value.len() <= VALUE_BYTES_MAX, "value")?;

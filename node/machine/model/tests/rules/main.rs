@@ -38,7 +38,7 @@ fn settings(order: Order) -> Settings {
     }
 }
 
-fn exhausting(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Settings {
+fn settings_with_max_attempts(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Settings {
     Settings {
         max_attempts,
         on_exhausted: on_exhausted.into(),
@@ -47,7 +47,7 @@ fn exhausting(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Set
 }
 
 /// One message per character, which is its key; `-` means no key.
-fn keyed(keys: &str) -> Vec<Message> {
+fn keyed_messages(keys: &str) -> Vec<Message> {
     let key = |key: char| {
         if key == '-' {
             Bytes::new()
@@ -251,7 +251,7 @@ impl World {
 }
 
 /// Selects the messages of a key.
-fn of_key(key: &'static str) -> Selector {
+fn select_key(key: &'static str) -> Selector {
     Selector {
         key: Some(key.into()),
         ..Selector::default()
@@ -259,7 +259,7 @@ fn of_key(key: &'static str) -> Selector {
 }
 
 /// Selects one position.
-fn at(position: u64) -> Selector {
+fn select_position(position: u64) -> Selector {
     Selector {
         from_position: position,
         to_position: position,

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn key(per_key_inflight: u32) -> Settings {
+fn key_order_settings(per_key_inflight: u32) -> Settings {
     Settings {
         per_key_inflight,
         ..settings(Order::Key)
@@ -11,8 +11,8 @@ fn key(per_key_inflight: u32) -> Settings {
 
 #[test]
 fn only_one_message_per_key_is_leased_at_a_time() {
-    let mut world = World::new(key(1));
-    world.publish(&keyed("aabb-a"));
+    let mut world = World::new(key_order_settings(1));
+    world.publish(&keyed_messages("aabb-a"));
     let one = world.attach("", 1, 9);
     let two = world.attach("", 2, 9);
     // The first consumer attached before the second, and got the head of every key. Each key's next
@@ -27,8 +27,8 @@ fn only_one_message_per_key_is_leased_at_a_time() {
 
 #[test]
 fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limit() {
-    let mut world = World::new(key(3));
-    world.publish(&keyed("aaaab"));
+    let mut world = World::new(key_order_settings(3));
+    world.publish(&keyed_messages("aaaab"));
     let one = world.attach("", 1, 9);
     // A round assigns 1 and 5 first. Then the held key continues.
     assert_eq!(
@@ -36,7 +36,7 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
         ("111r1".into(), vec![1, 5, 2, 3])
     );
     world.attach("", 2, 9);
-    world.publish(&keyed("ba"));
+    world.publish(&keyed_messages("ba"));
     // Position 6 has the same key as 5, which the first consumer holds.
     assert_eq!(world.states("default"), "111r11r");
     world.settle_one(one, To::Ack, 2);
@@ -45,7 +45,7 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
 
 #[test]
 fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() {
-    let mut world = World::new(key(3));
+    let mut world = World::new(key_order_settings(3));
     let pause = |paused| {
         let namespace = String::new();
         let queue = "q".into();
@@ -58,8 +58,8 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
         })
     };
     let holders = [world.attach("", 1, 1), world.attach("", 2, 1)];
-    world.publish(&keyed("ab"));
-    world.publish(&keyed("cba"));
+    world.publish(&keyed_messages("ab"));
+    world.publish(&keyed_messages("cba"));
     assert_eq!(world.states("default"), "12rrr");
     world.apply_ok(pause(true));
     for consumer in holders {
@@ -80,8 +80,8 @@ fn messages_for_keys_a_consumer_already_holds_are_delivered_before_other_keys() 
 
 #[test]
 fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
-    let mut world = World::new(key(3));
-    world.publish(&keyed("abaab-"));
+    let mut world = World::new(key_order_settings(3));
+    world.publish(&keyed_messages("abaab-"));
     let one = world.attach("", 1, 9);
     assert_eq!(world.states("default"), "111111");
     world.settle_one(one, To::Retry, 3);
@@ -101,16 +101,16 @@ fn retry_revokes_the_leases_of_later_messages_only_if_they_have_the_same_key() {
 
 #[test]
 fn dead_lettering_or_discarding_a_message_does_not_revoke_leases_of_later_messages() {
-    let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::Park));
-    world.publish(&keyed("--"));
+    let mut world = World::new(settings_with_max_attempts(Order::Key, 1, OnExhausted::Park));
+    world.publish(&keyed_messages("--"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 1);
     assert_eq!(
         (world.states("default"), world.revoked()),
         ("p1".into(), vec![])
     );
-    let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Discard));
-    world.publish(&keyed("---"));
+    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Discard));
+    world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 2);
     assert_eq!(
@@ -148,10 +148,10 @@ fn delayed_message_becoming_due_does_not_revoke_leases_of_later_messages() {
 
 #[test]
 fn key_leased_to_a_consumer_without_credit_is_not_delivered_to_other_consumers() {
-    let mut world = World::new(key(3));
+    let mut world = World::new(key_order_settings(3));
     let one = world.attach("", 1, 1);
     world.attach("", 2, 5);
-    world.publish(&keyed("aa"));
+    world.publish(&keyed_messages("aa"));
     assert_eq!(world.states("default"), "1r");
     world.settle_one(one, To::Ack, 1);
     assert_eq!(world.states("default"), ".2");
@@ -189,7 +189,7 @@ fn a_paused_subscription_leases_nothing_until_it_is_resumed() {
     };
     world.apply_ok(pause(true));
     let one = world.attach("", 1, 9);
-    world.publish(&keyed("--"));
+    world.publish(&keyed_messages("--"));
     assert_eq!(world.states("default"), "rr");
     world.apply_ok(pause(false));
     assert_eq!(world.states("default"), "11");

@@ -2,17 +2,17 @@
 
 use super::*;
 
-fn parking_keys(max_attempts: u32) -> Settings {
+fn park_key_settings(max_attempts: u32) -> Settings {
     Settings {
         per_key_inflight: 3,
-        ..exhausting(Order::Key, max_attempts, OnExhausted::ParkKey)
+        ..settings_with_max_attempts(Order::Key, max_attempts, OnExhausted::ParkKey)
     }
 }
 
 #[test]
 fn message_that_fails_its_last_attempt_is_dead_lettered_with_its_failure_reasons() {
-    let mut world = World::new(exhausting(Order::None, 2, OnExhausted::Park));
-    world.publish(&keyed("-"));
+    let mut world = World::new(settings_with_max_attempts(Order::None, 2, OnExhausted::Park));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Retry, 1, 1)], "no luck");
     world.tick_after(100);
@@ -42,7 +42,7 @@ fn message_that_fails_its_last_attempt_is_dead_lettered_with_its_failure_reasons
 #[test]
 fn only_the_last_eight_failure_reasons_are_kept() {
     let mut world = World::new(settings(Order::None));
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     for at in 0..10 {
         world.settle(one, &[(To::Retry, 1, 1)], if at == 5 { "" } else { "so" });
@@ -60,8 +60,8 @@ fn only_the_last_eight_failure_reasons_are_kept() {
 
 #[test]
 fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messages() {
-    let mut world = World::new(parking_keys(1));
-    world.publish(&keyed("aaab"));
+    let mut world = World::new(park_key_settings(1));
+    world.publish(&keyed_messages("aaab"));
     let one = world.attach("", 1, 9);
     assert_eq!(world.states("default"), "1111");
     world.settle_one(one, To::Retry, 2);
@@ -69,7 +69,7 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messa
         (world.states("default"), world.revoked()),
         ("1pp1".into(), vec![3])
     );
-    world.publish(&keyed("a"));
+    world.publish(&keyed_messages("a"));
     assert_eq!(world.states("default"), "1pp1p");
     let stat = world.stat("default");
     assert_eq!((stat.parked, stat.ready, stat.length), (3, 0, 5));
@@ -79,37 +79,37 @@ fn dead_lettering_a_key_includes_its_later_messages_but_not_earlier_leased_messa
         (world.states("default"), world.sub("default").row(1).attempt),
         ("ppp1p".into(), 1)
     );
-    assert_eq!(world.unpark(Action::Redrive, of_key("a")), 4);
+    assert_eq!(world.unpark(Action::Redrive, select_key("a")), 4);
     assert_eq!(world.states("default"), "1111r");
 }
 
 #[test]
 fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
-    let mut world = World::new(parking_keys(1));
-    world.publish(&keyed("aaa"));
+    let mut world = World::new(park_key_settings(1));
+    world.publish(&keyed_messages("aaa"));
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Retry, 1, 2)], "");
     assert_eq!(world.states("default"), "ppp");
     // The first two messages were parked individually.
-    assert_eq!(world.unpark(Action::Redrive, at(2)), 2);
+    assert_eq!(world.unpark(Action::Redrive, select_position(2)), 2);
     assert_eq!(
         (world.states("default"), world.assigned()),
         ("p11".into(), vec![2, 3])
     );
-    assert_eq!(world.unpark(Action::Redrive, at(3)), 0);
+    assert_eq!(world.unpark(Action::Redrive, select_position(3)), 0);
 }
 
 #[test]
 fn key_stays_dead_lettered_when_its_failed_message_is_discarded_by_position() {
-    let mut world = World::new(parking_keys(1));
-    world.publish(&keyed("aab"));
+    let mut world = World::new(park_key_settings(1));
+    world.publish(&keyed_messages("aab"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
     assert_eq!(world.states("default"), "pp1");
-    assert_eq!(world.unpark(Action::Discard, at(1)), 1);
+    assert_eq!(world.unpark(Action::Discard, select_position(1)), 1);
     assert_eq!(world.states("default"), ".p1");
-    assert_eq!(world.unpark(Action::Discard, at(2)), 0);
-    assert_eq!(world.unpark(Action::Discard, of_key("a")), 1);
+    assert_eq!(world.unpark(Action::Discard, select_position(2)), 0);
+    assert_eq!(world.unpark(Action::Discard, select_key("a")), 1);
     assert_eq!(
         (
             world.states("default"),
@@ -117,21 +117,21 @@ fn key_stays_dead_lettered_when_its_failed_message_is_discarded_by_position() {
         ),
         ("..1".into(), 2)
     );
-    world.publish(&keyed("a"));
+    world.publish(&keyed_messages("a"));
     assert_eq!(world.states("default"), "..11");
 }
 
 #[test]
 fn key_with_no_remaining_dead_letters_still_dead_letters_new_messages() {
-    let mut world = World::new(parking_keys(1));
-    world.publish(&keyed("a"));
+    let mut world = World::new(park_key_settings(1));
+    world.publish(&keyed_messages("a"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
-    assert_eq!(world.unpark(Action::Discard, at(1)), 1);
-    world.publish(&keyed("a"));
+    assert_eq!(world.unpark(Action::Discard, select_position(1)), 1);
+    world.publish(&keyed_messages("a"));
     assert_eq!(world.states("default"), ".p");
     assert_eq!(world.unpark(Action::Discard, Selector::default()), 1);
-    world.publish(&keyed("a"));
+    world.publish(&keyed_messages("a"));
     assert_eq!(world.states("default"), "..1");
 }
 
@@ -142,8 +142,8 @@ fn removing_a_dead_letter_unblocks_later_messages() {
         (Order::Total, OnExhausted::Block, "prrr", ".111"),
         (Order::None, OnExhausted::Park, "p111", ".111"),
     ] {
-        let mut world = World::new(exhausting(order, 1, on_exhausted));
-        world.publish(&keyed("aaab"));
+        let mut world = World::new(settings_with_max_attempts(order, 1, on_exhausted));
+        world.publish(&keyed_messages("aaab"));
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 1);
         assert_eq!(world.states("default"), before, "{order:?}");
@@ -154,18 +154,18 @@ fn removing_a_dead_letter_unblocks_later_messages() {
             nth: 0,
             found,
         };
-        assert_eq!(world.apply_op(take(2)), Err(refused));
-        world.apply_ok(take(1));
+        assert_eq!(world.apply_op(take_parked_op(2)), Err(refused));
+        world.apply_ok(take_parked_op(1));
         assert_eq!(
             world.states("default").replace('r', "1"),
             after,
             "{order:?}"
         );
-        assert!(world.apply_op(take(1)).is_err());
+        assert!(world.apply_op(take_parked_op(1)).is_err());
     }
 }
 
-fn take(position: u64) -> Op {
+fn take_parked_op(position: u64) -> Op {
     let take_parked = vec![TakeParked {
         queue: "q".into(),
         subscription: String::new(),
@@ -179,12 +179,12 @@ fn take(position: u64) -> Op {
 
 #[test]
 fn message_dead_lettered_only_because_of_its_key_keeps_its_attempt_count() {
-    let mut world = World::new(parking_keys(3));
-    world.publish(&keyed("aa"));
+    let mut world = World::new(park_key_settings(3));
+    world.publish(&keyed_messages("aa"));
     let one = world.attach("", 1, 9);
     world.tick_after(1000);
     world.settle_one(one, To::Park, 1);
-    assert_eq!(world.unpark(Action::Redrive, of_key("a")), 2);
+    assert_eq!(world.unpark(Action::Redrive, select_key("a")), 2);
     let attempts: Vec<u32> = world
         .sub("default")
         .rows
@@ -199,23 +199,23 @@ fn message_dead_lettered_only_because_of_its_key_keeps_its_attempt_count() {
 
 #[test]
 fn dead_lettering_a_message_without_a_key_affects_no_other_message() {
-    let mut world = World::new(parking_keys(1));
-    world.publish(&keyed("--"));
+    let mut world = World::new(park_key_settings(1));
+    world.publish(&keyed_messages("--"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 1);
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     assert_eq!(world.states("default"), "p11");
 }
 
 #[test]
 fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_due() {
-    let mut world = World::new(parking_keys(2));
+    let mut world = World::new(park_key_settings(2));
     let late = Message {
         key: "a".into(),
         delay_ms: 500,
         ..Message::default()
     };
-    world.publish(&keyed("aa"));
+    world.publish(&keyed_messages("aa"));
     world.publish(&[late]);
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 2);
@@ -233,15 +233,15 @@ fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_du
 #[test]
 fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discarded() {
     for (action, states) in [(Action::Redrive, "1111"), (Action::Discard, "1.11")] {
-        let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
-        world.publish(&keyed("---"));
+        let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+        world.publish(&keyed_messages("---"));
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 2);
         assert_eq!(
             (world.states("default"), world.revoked()),
             ("1pr".into(), vec![3])
         );
-        world.publish(&keyed("-"));
+        world.publish(&keyed_messages("-"));
         assert_eq!(world.states("default"), "1prr");
         assert_eq!(world.unpark(action, Selector::default()), 1);
         assert_eq!(world.states("default"), states);
@@ -250,11 +250,11 @@ fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discar
 
 #[test]
 fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages() {
-    let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
-    world.publish(&keyed("---"));
+    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+    world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 2);
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     assert_eq!(
         (world.states("default"), world.revoked()),
         ("1p11".into(), vec![])
@@ -269,7 +269,7 @@ fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages(
 
 #[test]
 fn discard_by_filter_skips_messages_dead_lettered_only_because_of_their_key() {
-    let mut world = World::new(parking_keys(1));
+    let mut world = World::new(park_key_settings(1));
     let message = |key: &'static str, subject: &str| Message {
         key: key.into(),
         subject: subject.into(),

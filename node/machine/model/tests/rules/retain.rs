@@ -15,7 +15,7 @@ fn world(retain: Retain) -> World {
     )
 }
 
-fn update(world: &mut World, retain: Retain) -> Outcome {
+fn update_retention(world: &mut World, retain: Retain) -> Outcome {
     let queue = QueueSettings {
         retain,
         ..QueueSettings::default()
@@ -28,7 +28,7 @@ fn update(world: &mut World, retain: Retain) -> Outcome {
 }
 
 /// The positions that are stored.
-fn stored(world: &World) -> Vec<u64> {
+fn stored_positions(world: &World) -> Vec<u64> {
     let queue = world.queue();
     (1..queue.next_position())
         .filter(|position| queue.is_stored(*position))
@@ -53,12 +53,12 @@ fn by_default_a_batch_is_deleted_once_fully_consumed() {
             ..NONE
         }
     );
-    world.publish(&keyed("--"));
+    world.publish(&keyed_messages("--"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Ack, 1);
-    assert_eq!(stored(&world), [1, 2]);
+    assert_eq!(stored_positions(&world), [1, 2]);
     world.settle_one(one, To::Ack, 2);
-    assert!(stored(&world).is_empty());
+    assert!(stored_positions(&world).is_empty());
 }
 
 #[test]
@@ -68,24 +68,24 @@ fn retention_period_of_a_work_queue_drops_only_acked_messages() {
         for_ms: 500,
         ..NONE
     });
-    world.publish(&keyed("-"));
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Ack, 1);
     assert_eq!(
-        (stored(&world), view::next_deadline(&world.naive)),
+        (stored_positions(&world), view::next_deadline(&world.naive)),
         (vec![1, 2], Some(10_500))
     );
     world.tick_after(499);
-    assert_eq!(stored(&world), [1, 2]);
+    assert_eq!(stored_positions(&world), [1, 2]);
     world.tick_after(1);
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![2], ".1".into())
     );
     world.settle_one(one, To::Ack, 2);
     assert_eq!(
-        (stored(&world), world.stat("default").counts.dropped),
+        (stored_positions(&world), world.stat("default").counts.dropped),
         (vec![], 0)
     );
 }
@@ -93,16 +93,16 @@ fn retention_period_of_a_work_queue_drops_only_acked_messages() {
 #[test]
 fn log_retention_drops_whole_batches_even_if_leased() {
     let mut world = world(Retain { count: 2, ..NONE });
-    world.publish(&keyed("---"));
+    world.publish(&keyed_messages("---"));
     world.attach("", 1, 2);
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![1, 2, 3, 4], "11rr".into())
     );
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![4, 5], "...11".into())
     );
     assert_eq!(
@@ -127,14 +127,14 @@ fn strictest_retention_limit_applies() {
         for_ms: 100,
         ..NONE
     });
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     world.tick_after(60);
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     world.tick_after(60);
-    assert_eq!(stored(&world), [2], "one is too old");
-    world.publish(&keyed("--"));
-    world.publish(&keyed("-"));
-    assert_eq!(stored(&world), [3, 4, 5], "the other has enough after it");
+    assert_eq!(stored_positions(&world), [2], "one is too old");
+    world.publish(&keyed_messages("--"));
+    world.publish(&keyed_messages("-"));
+    assert_eq!(stored_positions(&world), [3, 4, 5], "the other has enough after it");
 }
 
 #[test]
@@ -143,19 +143,19 @@ fn key_compaction_drops_superseded_messages_immediately() {
         latest_per_key: true,
         ..NONE
     });
-    world.publish(&keyed("aba"));
+    world.publish(&keyed_messages("aba"));
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![1, 2, 3], ".rr".into())
     );
-    world.publish(&keyed("a"));
+    world.publish(&keyed_messages("a"));
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![1, 2, 3, 4], ".r.r".into())
     );
-    world.publish(&keyed("b"));
+    world.publish(&keyed_messages("b"));
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![4, 5], "...rr".into())
     );
     assert_eq!(world.stat("default").counts.dropped, 3);
@@ -171,7 +171,7 @@ fn key_compaction_drops_superseded_messages_immediately() {
         refused,
         Err(Refusal::Invalid { field: "key", .. })
     ));
-    let refused = update(&mut world, Retain { count: 3, ..NONE });
+    let refused = update_retention(&mut world, Retain { count: 3, ..NONE });
     assert!(matches!(
         refused,
         Err(Refusal::Invalid {
@@ -188,7 +188,7 @@ fn compaction_that_waits_for_acks_keeps_superseded_messages_for_existing_subscri
         until_done: true,
         ..NONE
     });
-    world.publish(&keyed("aab"));
+    world.publish(&keyed_messages("aab"));
     assert_eq!(world.states("default"), "rrr");
     world
         .add_sub("s", settings(Order::None), StartKind::Earliest, 0)
@@ -197,7 +197,7 @@ fn compaction_that_waits_for_acks_keeps_superseded_messages_for_existing_subscri
         (world.states("s"), world.stat("s").counts.dropped),
         (".rr".into(), 0)
     );
-    update(
+    update_retention(
         &mut world,
         Retain {
             latest_per_key: true,
@@ -221,12 +221,12 @@ fn retention_update_applies_immediately() {
         for_ms: 1_000,
         ..NONE
     });
-    world.publish(&keyed("-"));
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 1);
     world.settle_one(one, To::Ack, 1);
     world.now_ms += 100;
-    update(
+    update_retention(
         &mut world,
         Retain {
             until_done: true,
@@ -234,8 +234,8 @@ fn retention_update_applies_immediately() {
         },
     )
     .expect("it may change");
-    assert_eq!(stored(&world), [2], "nothing keeps what is done");
-    update(
+    assert_eq!(stored_positions(&world), [2], "nothing keeps what is done");
+    update_retention(
         &mut world,
         Retain {
             for_ms: 100,
@@ -244,7 +244,7 @@ fn retention_update_applies_immediately() {
     )
     .expect("it may change");
     assert_eq!(
-        (stored(&world), world.states("default")),
+        (stored_positions(&world), world.states("default")),
         (vec![], "..".into())
     );
     assert_eq!(world.revoked(), [2]);

@@ -8,7 +8,7 @@ use super::*;
 #[test]
 fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
     let mut world = World::new(settings(Order::Total));
-    world.publish(&keyed("----"));
+    world.publish(&keyed_messages("----"));
     let one = world.attach("", 1, 9);
     // Adjacent ranges are merged, so the first retry does not revoke the second lease.
     world.settle(one, &[(To::Retry, 1, 1), (To::Retry, 2, 2)], "");
@@ -28,7 +28,7 @@ fn retrying_adjacent_messages_in_one_request_counts_an_attempt_for_each() {
 #[test]
 fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
     let mut world = World::new(settings(Order::Total));
-    world.publish(&keyed("---"));
+    world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     let refused = world
         .settle(
@@ -47,11 +47,11 @@ fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
 
 #[test]
 fn messages_retried_together_each_use_their_own_attempt_count() {
-    let mut world = World::new(exhausting(Order::Total, 2, OnExhausted::Park));
-    world.publish(&keyed("-"));
+    let mut world = World::new(settings_with_max_attempts(Order::Total, 2, OnExhausted::Park));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 1);
-    world.publish(&keyed("--"));
+    world.publish(&keyed_messages("--"));
     world.tick_after(100);
     assert_eq!(world.states("default"), "111");
     // The first is exhausted and parked. The second is requeued, which revokes the lease behind it.
@@ -85,7 +85,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
         at => panic!("{at:?}"),
     };
     let mut world = World::new(settings(Order::None));
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     for expected in [100, 200, 350, 350] {
         world.settle_one(one, To::Retry, 1);
@@ -101,7 +101,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
             ..settings(Order::None)
         };
         let mut world = World::new(settings);
-        world.publish(&keyed("--"));
+        world.publish(&keyed_messages("--"));
         let one = world.attach("", 1, 9);
         world.settle(one, &[(To::Retry, 1, 2)], "");
         let mut bytes = [0; 16];
@@ -120,7 +120,7 @@ fn backoff_doubles_up_to_the_maximum_and_jitter_shortens_it() {
 #[test]
 fn invalid_failure_reasons_are_rejected_when_settling_messages() {
     let mut world = World::new(settings(Order::None));
-    world.publish(&keyed("---"));
+    world.publish(&keyed_messages("---"));
     let consumer = world.attach("", 1, 9);
     let range = |position, outcome: To, reason| SettleRange {
         first_position: position,

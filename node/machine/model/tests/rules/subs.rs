@@ -27,11 +27,11 @@ fn seek(world: &mut World, kind: StartKind, at: u64) -> Outcome {
 #[test]
 fn batch_is_stored_until_every_subscription_has_consumed_all_its_messages() {
     let mut world = World::new(settings(Order::None));
-    world.publish(&keyed("--"));
+    world.publish(&keyed_messages("--"));
     world.now_ms += 10;
-    world.publish(&keyed("-"));
+    world.publish(&keyed_messages("-"));
     world.now_ms += 10;
-    world.publish(&keyed("--"));
+    world.publish(&keyed_messages("--"));
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Ack, 1, 1), (To::Ack, 3, 4)], "");
     assert_eq!(
@@ -70,7 +70,7 @@ fn batch_is_stored_until_every_subscription_has_consumed_all_its_messages() {
 #[test]
 fn seek_resets_delivery_state_without_reusing_lease_tokens() {
     let mut world = World::new(settings(Order::None));
-    world.publish(&keyed("---"));
+    world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Ack, 1);
     world.settle_one(one, To::Retry, 2);
@@ -226,15 +226,15 @@ fn settings_that_contradict_each_other_are_refused() {
         );
     };
     refused(
-        exhausting(Order::None, 0, OnExhausted::Park),
+        settings_with_max_attempts(Order::None, 0, OnExhausted::Park),
         "on_exhausted",
     );
     refused(
-        exhausting(Order::Total, 1, OnExhausted::ParkKey),
+        settings_with_max_attempts(Order::Total, 1, OnExhausted::ParkKey),
         "on_exhausted",
     );
     refused(
-        exhausting(Order::None, 1, OnExhausted::Block),
+        settings_with_max_attempts(Order::None, 1, OnExhausted::Block),
         "on_exhausted",
     );
     refused(
@@ -327,8 +327,8 @@ fn unspecified_subscription_settings_get_their_defaults() {
 
 #[test]
 fn purge_keeps_leased_messages() {
-    let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
-    world.publish(&keyed("abaa"));
+    let mut world = World::new(settings_with_max_attempts(Order::Key, 1, OnExhausted::ParkKey));
+    world.publish(&keyed_messages("abaa"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
     assert_eq!(world.states("default"), "p1pp");
@@ -336,7 +336,7 @@ fn purge_keeps_leased_messages() {
         namespace: String::new(),
         name: "q".into(),
     }));
-    world.publish(&keyed("a"));
+    world.publish(&keyed_messages("a"));
     assert_eq!(
         (
             world.states("default"),

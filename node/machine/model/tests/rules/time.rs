@@ -6,7 +6,7 @@ use quorate_machine::work::{Kind, Step};
 
 use super::*;
 
-fn expiring(ttl_ms: u64) -> Message {
+fn message_with_ttl(ttl_ms: u64) -> Message {
     Message {
         ttl_ms,
         ..Message::default()
@@ -37,7 +37,7 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
         delay_ms: 120,
         ..Message::default()
     };
-    world.publish(&[expiring(0), expiring(50), late, expiring(9000)]);
+    world.publish(&[message_with_ttl(0), message_with_ttl(50), late, message_with_ttl(9000)]);
     let one = world.attach("", 1, 2);
     assert_eq!(world.states("default"), "11dr");
     world.settle_one(one, To::Retry, 1);
@@ -63,7 +63,7 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
 #[test]
 fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages() {
     let mut world = World::new(settings(Order::Total));
-    world.publish(&[expiring(50), expiring(50), expiring(0)]);
+    world.publish(&[message_with_ttl(50), message_with_ttl(50), message_with_ttl(0)]);
     let one = world.attach("", 1, 9);
     world.tick_after(60);
     world.settle_one(one, To::Retry, 1);
@@ -88,8 +88,8 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages(
 
 #[test]
 fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
-    let mut world = World::new(exhausting(Order::None, 1, OnExhausted::Park));
-    world.publish(&[expiring(50)]);
+    let mut world = World::new(settings_with_max_attempts(Order::None, 1, OnExhausted::Park));
+    world.publish(&[message_with_ttl(50)]);
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
     world.unpark(Action::Redrive, Selector::default());
@@ -108,10 +108,10 @@ fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
 #[test]
 fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
-        let mut world = World::new(exhausting(Order::Key, 1, OnExhausted::ParkKey));
+        let mut world = World::new(settings_with_max_attempts(Order::Key, 1, OnExhausted::ParkKey));
         let message = Message {
             key: "a".into(),
-            ..expiring(50)
+            ..message_with_ttl(50)
         };
         world.publish(&[message.clone(), message]);
         let one = world.attach("", 1, 9);
@@ -126,8 +126,8 @@ fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
 
 #[test]
 fn failed_message_past_its_ttl_expires_instead_of_blocking_the_queue() {
-    let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
-    world.publish(&[expiring(50), expiring(0)]);
+    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+    world.publish(&[message_with_ttl(50), message_with_ttl(0)]);
     let one = world.attach("", 1, 9);
     world.now_ms += 50;
     world.settle_one(one, To::Retry, 1);
@@ -170,7 +170,7 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
     let mut world = World::new(settings(Order::None));
     let late = Message {
         delay_ms: 500,
-        ..expiring(100)
+        ..message_with_ttl(100)
     };
     world.publish(&[late.clone(), late, Message::default()]);
     world
@@ -212,7 +212,7 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
     };
     let mut world = World::new(settings);
     let one = world.attach("", 1, 9);
-    world.publish(&keyed("aaab"));
+    world.publish(&keyed_messages("aaab"));
     world.now_ms += 500;
     world.settle_one(one, To::Extend, 1);
     world.settle_one(one, To::Extend, 3);
@@ -225,7 +225,7 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
         .iter()
         .map(|row| row.attempt)
         .collect();
-    // The held key continues before the next round.
+    // The holder of a key gets that key's next message before the next round-robin pass.
     assert_eq!(
         (attempts, world.assigned()),
         (vec![1, 2, 1, 2], vec![2, 3, 4])
@@ -234,9 +234,9 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
 
 #[test]
 fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
-    let mut world = World::new(exhausting(Order::Total, 1, OnExhausted::Block));
+    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
     world.attach("", 1, 2);
-    world.publish(&keyed("---"));
+    world.publish(&keyed_messages("---"));
     world.tick_after(1000);
     assert_eq!(
         (world.states("default"), world.revoked()),

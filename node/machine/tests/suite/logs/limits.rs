@@ -17,7 +17,7 @@ use crate::common::attach;
 
 const SEGMENT_MS: u64 = 10 * LAG_MS;
 
-pub(super) fn large(key: &str) -> [Record; 1] {
+pub(super) fn large_record(key: &str) -> [Record; 1] {
     [record(key, &"x".repeat(1000))]
 }
 
@@ -44,7 +44,7 @@ fn with_segment(bytes: u64, retention_bytes: u64) -> LogSettings {
     LogSettings {
         configs,
         retention_bytes,
-        ..compacted()
+        ..compacted_settings()
     }
 }
 
@@ -69,7 +69,7 @@ fn retention_counts_batches_as_they_were_sent() {
     for _ in 0..8 {
         world.ok(Append {
             sent_bytes: Some(100),
-            ..append(&large("a"), None)
+            ..append(&large_record("a"), None)
         });
     }
     assert_eq!(offsets(&world), [3, 4, 5, 6, 7]);
@@ -85,7 +85,7 @@ fn retention_counts_the_records_of_version_6_as_before() {
     .into()];
     let ops = ops
         .into_iter()
-        .chain(vec![Op::from(append(&large("a"), None)); 4]);
+        .chain(vec![Op::from(append(&large_record("a"), None)); 4]);
     let entry = Batch {
         format_version: OUTBOXES,
         ..Batch::new(world.clock_ms, ops.map(Into::into).collect())
@@ -94,7 +94,7 @@ fn retention_counts_the_records_of_version_6_as_before() {
     for start in [1, 2, 2] {
         world.ok(Append {
             sent_bytes: Some(300),
-            ..append(&large("a"), None)
+            ..append(&large_record("a"), None)
         });
         assert_eq!(world.bounds().start, start);
     }
@@ -103,15 +103,15 @@ fn retention_counts_the_records_of_version_6_as_before() {
 #[test]
 fn retention_does_not_count_what_compaction_removes_or_still_spares() {
     let mut world = World::with_log(with_segment(1 << 20, 2500));
-    world.append(&large("quiet"), None);
+    world.append(&large_record("quiet"), None);
     for _ in 0..3 {
-        (0..5).for_each(|_| _ = world.append(&large("busy"), None));
+        (0..5).for_each(|_| _ = world.append(&large_record("busy"), None));
         world.advance_and_tick(SEGMENT_MS);
     }
     assert_eq!(offsets(&world), [0, 15]);
     ["b", "c"]
         .into_iter()
-        .for_each(|key| _ = world.append(&large(key), None));
+        .for_each(|key| _ = world.append(&large_record(key), None));
     world.advance_and_tick(SEGMENT_MS);
     assert_eq!(offsets(&world), [15, 16, 17]);
 }
@@ -119,7 +119,7 @@ fn retention_does_not_count_what_compaction_removes_or_still_spares() {
 #[test]
 fn compaction_spares_a_segment_by_size_and_by_age() {
     let mut world = World::with_log(with_segment(2000, 0));
-    (0..5).for_each(|_| _ = world.append(&large("a"), None));
+    (0..5).for_each(|_| _ = world.append(&large_record("a"), None));
     world.advance_and_tick(SEGMENT_MS - 1);
     assert_eq!(offsets(&world), [2, 3, 4]);
     world.advance_and_tick(1);
@@ -128,7 +128,7 @@ fn compaction_spares_a_segment_by_size_and_by_age() {
 
 #[test]
 fn last_tombstone_stays_until_a_record_follows() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     for (record, left) in [(("a".into(), None), 0), (record("b", "1"), 1)] {
         world.append(&[record], None);
         (0..2).for_each(|_| world.advance_and_tick(TOMBSTONE_MS));
@@ -145,7 +145,7 @@ fn event_time_in_the_future_extends_the_retention() {
     let ahead_ms = 3 * RETAIN_RECHECK_MS;
     world.ok(Append {
         time_ms: Some(world.clock_ms + ahead_ms),
-        ..append(&large("a"), None)
+        ..append(&large_record("a"), None)
     });
     world.advance_and_tick(ahead_ms + 999);
     assert_eq!(world.bounds().start, 0);
@@ -276,8 +276,8 @@ fn largest_batch_for_an_indexed_queue_stays_within_the_bound_of_every_entry() {
 #[test]
 fn retention_does_not_count_what_waits_for_the_compaction_lag() {
     let mut world = World::with_log(with_segment(1000, 2500));
-    world.append(&large("quiet"), None);
-    (0..9).for_each(|_| _ = world.append(&large("busy"), None));
+    world.append(&large_record("quiet"), None);
+    (0..9).for_each(|_| _ = world.append(&large_record("busy"), None));
     world.advance_and_tick(SEGMENT_MS);
     assert_eq!(offsets(&world), [0, 9]);
 }
@@ -290,16 +290,16 @@ fn compaction_spares_little_once_the_largest_batch_would_exceed_the_quota() {
     }];
     let mut world = World::with_log(LogSettings {
         configs,
-        ..compacted()
+        ..compacted_settings()
     });
-    (0..3).for_each(|_| _ = world.append(&large("a"), None));
+    (0..3).for_each(|_| _ = world.append(&large_record("a"), None));
     world.advance_and_tick(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [0, 1, 2]);
     set_quota(&mut world, 1 << 20);
     world.advance_and_tick(RETAIN_RECHECK_MS);
     assert_eq!(offsets(&world), [2]);
 
-    world.append(&large("a"), None);
+    world.append(&large_record("a"), None);
     world.advance_and_tick(SPARED_NEAR_QUOTA_MS - 1);
     assert_eq!(offsets(&world), [2, 3]);
     world.advance_and_tick(1);
@@ -317,7 +317,7 @@ fn compaction_spares_little_once_half_of_the_quota_is_used() {
     for (quota_mib, kept) in [(41, 20), (39, 19)] {
         let mut world = World::with_log(LogSettings {
             configs: configs.clone(),
-            ..compacted()
+            ..compacted_settings()
         });
         (0..20).for_each(|_| _ = world.append(&[record("a", &value)], None));
         set_quota(&mut world, quota_mib << 20);
@@ -350,10 +350,10 @@ fn transactions_begin_within_a_reserve_and_always_end() {
 
 #[test]
 fn last_aborted_batch_stays_until_a_record_follows() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     world.ok(mark(1, 0, 1, Marker::Begin));
     world.append(
-        &large("a"),
+        &large_record("a"),
         Some(Sequence {
             producer: 1,
             is_transactional: true,
@@ -364,7 +364,7 @@ fn last_aborted_batch_stays_until_a_record_follows() {
     for first in [0, 1] {
         world.advance_and_tick(LAG_MS);
         assert_eq!(world.records(false)[0].0, first);
-        world.append(&large("b"), None);
+        world.append(&large_record("b"), None);
     }
 }
 
@@ -432,14 +432,14 @@ fn large_batches_supersede_each_other_before_a_tick_has_run() {
 #[test]
 fn replaced_message_stays_in_range() {
     let mut world = with_latest_per_key();
-    (0..3).for_each(|_| _ = world.append(&large("a"), None));
+    (0..3).for_each(|_| _ = world.append(&large_record("a"), None));
     assert_eq!(world.bounds().start, 0);
     assert_eq!(offsets(&world), [2]);
 }
 
 #[test]
 fn compaction_frees_replaced_messages_that_have_ids_delays_and_expiries() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     let message = |number: u64| Message {
         key: "k".into(),
         id: number.to_string(),
@@ -498,16 +498,16 @@ fn unprocessed_messages_beyond_a_count_limit_stay_in_range() {
         ..CreateQueue::default()
     });
     for key in ["a", "b", "c"] {
-        world.append(&large(key), None);
+        world.append(&large_record(key), None);
     }
     assert_eq!(offsets(&world), [0, 1, 2]);
 }
 
 #[test]
 fn compaction_frees_a_large_record_among_small_ones() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     world.append(
-        &[[record("a", "1")], large("big"), [record("b", "1")]].concat(),
+        &[[record("a", "1")], large_record("big"), [record("b", "1")]].concat(),
         None,
     );
     world.append(&[record("big", "small now")], None);
@@ -524,14 +524,14 @@ fn compaction_frees_a_large_record_among_small_ones() {
 #[test]
 fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
     let mut world = World::new();
-    let mixed = [[record("a", "1")], large("big"), [record("b", "1")]].concat();
+    let mixed = [[record("a", "1")], large_record("big"), [record("b", "1")]].concat();
     let appends = [
         append(&mixed, None),
         append(&[record("big", "small now")], None),
     ]
     .map(Op::from);
     let tick = Op::Tick(quorate_machine::command::Tick {});
-    for op in [create(compacted()).into()]
+    for op in [create(compacted_settings()).into()]
         .into_iter()
         .chain(appends)
         .chain([tick])
@@ -561,10 +561,10 @@ fn large_record_that_version_6_has_only_marked_is_freed_by_the_upgrade() {
 
 #[test]
 fn tombstones_shrink_a_compacted_log_at_the_quota_within_a_reserve() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     ["a", "b"]
         .into_iter()
-        .for_each(|key| _ = world.append(&large(key), None));
+        .for_each(|key| _ = world.append(&large_record(key), None));
     set_quota(&mut world, 1500);
     let is_refused = |world: &mut World, records: &[Record]| {
         let refusal = world.run(append(records, None).into()).err();

@@ -31,7 +31,7 @@ fn record(key: &str, value: &str) -> Record {
     (key.into(), Some(value.into()))
 }
 
-fn compacted() -> LogSettings {
+fn compacted_settings() -> LogSettings {
     let compaction = Some(Compaction {
         lag_ms: LAG_MS,
         tombstone_ms: TOMBSTONE_MS,
@@ -216,7 +216,7 @@ pub fn sample_ops() -> Vec<Op> {
         .into(),
         update(LogSettings {
             configs,
-            ..compacted()
+            ..compacted_settings()
         })
         .into(),
         Append {
@@ -239,7 +239,7 @@ pub fn sample_ops() -> Vec<Op> {
     ]
 }
 
-/// The same for the fields of version 7, after [`sample_ops`].
+/// Samples for the fields added in version 7. Apply them after [`sample_ops`].
 pub fn version_7_sample_ops() -> Vec<Op> {
     let write = |key: &str, quota_use: QuotaUse| {
         let put = vec![Put {
@@ -284,7 +284,7 @@ pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
             each("Tick", world.rows());
         }
     };
-    run(&mut world, create(compacted()).into());
+    run(&mut world, create(compacted_settings()).into());
     for step in [1, 2] {
         let keys = (0..APPEND_MESSAGES_MAX).step_by(step);
         run(
@@ -301,7 +301,7 @@ pub fn apply_largest(mut each: impl FnMut(&'static str, u64)) {
         &mut world,
         update(LogSettings {
             retention_bytes: 200_000,
-            ..compacted()
+            ..compacted_settings()
         })
         .into(),
     );

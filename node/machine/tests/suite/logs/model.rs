@@ -12,7 +12,7 @@ use quorate_machine::read;
 use quorate_machine::reply::{Appended, Reply};
 
 use super::{
-    LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted, decode, mark, subscribe, trim, update,
+    LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted_settings, decode, mark, subscribe, trim, update,
 };
 use crate::common::World;
 
@@ -39,8 +39,8 @@ struct Model {
     producers: BTreeMap<u64, Producer>,
     is_compacted: bool,
     was_compacted: bool,
-    /// The records that the subscription must have from before its creation, and the offset that
-    /// follows them.
+    /// The records from before the subscription's creation that it must receive, and the offset
+    /// that follows them.
     subscribed: Option<(Vec<Record>, u64)>,
 }
 
@@ -48,10 +48,11 @@ struct Model {
 enum Step {
     /// Keys, and whether each has a value.
     Append(Option<u64>, Vec<(u8, bool)>),
-    /// Resends the producer's batch that lies this many before its last.
+    /// Resends one of a producer's batches, selected by counting back from its last.
     Repeat(u64, usize),
     SkipSequence(u64),
-    /// A batch of the previous epoch, or one that disagrees about the transaction.
+    /// A batch from the previous producer epoch, or one that is wrong about whether a transaction
+    /// is open.
     Stray(u64, bool),
     /// Begins a transaction, or ends the open one.
     Toggle {
@@ -112,7 +113,7 @@ impl Producer {
 }
 
 impl Model {
-    fn stable(&self) -> u64 {
+    fn last_stable_offset(&self) -> u64 {
         let open = self
             .log
             .iter()
@@ -122,7 +123,7 @@ impl Model {
 
     /// The committed records from an offset up to the first open transaction.
     fn committed(&self, from: u64) -> Vec<(u64, Record)> {
-        let all = (0..self.stable())
+        let all = (0..self.last_stable_offset())
             .zip(&self.log)
             .filter(|(at, it)| *at >= from && it.1 == Fate::Committed);
         all.map(|(at, (record, _))| (at, record.clone())).collect()
@@ -257,7 +258,7 @@ impl Model {
                 fences,
             } => self.toggle_transaction(world, producer, commits, fences),
             Step::Trim(more) => {
-                self.start = (self.start + more).min(self.stable()).max(self.start);
+                self.start = (self.start + more).min(self.last_stable_offset()).max(self.start);
                 world.ok(trim(self.start));
             }
             Step::Purge => {
@@ -270,9 +271,9 @@ impl Model {
                         .into(),
                     )
                     .is_ok();
-                assert_eq!(is_purged, self.stable() == self.log.len() as u64);
+                assert_eq!(is_purged, self.last_stable_offset() == self.log.len() as u64);
                 if is_purged {
-                    self.start = self.stable();
+                    self.start = self.last_stable_offset();
                     self.subscribed = self.subscribed.take().map(|_| (Vec::new(), self.start));
                 }
             }
@@ -280,7 +281,7 @@ impl Model {
                 self.is_compacted = compacts;
                 self.was_compacted = self.was_compacted || compacts;
                 world.ok(update(if compacts {
-                    compacted()
+                    compacted_settings()
                 } else {
                     LogSettings::default()
                 }));
@@ -295,7 +296,7 @@ impl Model {
             Step::Subscribe => {
                 self.subscribed = Some((
                     world.records(true).into_iter().map(|it| it.1).collect(),
-                    self.stable(),
+                    self.last_stable_offset(),
                 ));
                 world.ok(subscribe("s"));
             }
@@ -312,13 +313,13 @@ impl Model {
         let read = world.records(true);
         assert_eq!(
             [bounds.start, bounds.stable, bounds.end],
-            [self.start, self.stable(), self.log.len() as u64]
+            [self.start, self.last_stable_offset(), self.log.len() as u64]
         );
         assert!(
             read.iter().all(|one| committed.contains(one)) && read.is_sorted(),
             "{read:?}"
         );
-        assert_eq!(values(&read), values(&committed));
+        assert_eq!(latest_values(&read), latest_values(&committed));
         let native = read::messages(&world.store, "", LOG, &Start::default(), 1000)
             .expect("it exists")
             .messages;
@@ -362,9 +363,9 @@ impl Model {
             read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
         let stored = Vec::from_iter(page.messages.into_iter().map(|it| (0, decode(it.message))));
         let committed = self.committed(0);
-        let latest = values(&committed);
+        let latest = latest_values(&committed);
         assert!(
-            values(&stored)
+            latest_values(&stored)
                 .iter()
                 .all(|(key, value)| latest.get(key) == Some(value)),
             "{stored:?}"
@@ -390,7 +391,7 @@ impl Model {
         if self.is_compacted {
             assert_eq!(
                 world.records(false).len(),
-                values(&self.committed(self.start)).len()
+                latest_values(&self.committed(self.start)).len()
             );
         }
     }
@@ -418,7 +419,7 @@ fn settle(world: &mut World, count: u32, outcome: fn(u32) -> Outcome) {
 }
 
 /// The state that a reader of these records ends with.
-fn values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
+fn latest_values(records: &[(u64, Record)]) -> BTreeMap<&str, &str> {
     let latest = BTreeMap::from_iter(
         records
             .iter()
@@ -445,7 +446,7 @@ proptest! {
     /// Each entry's invariant check recounts the sizes.
     #[test]
     fn retention_leaves_the_values_after_its_start(retention_bytes in 1..60u64, retention_ms in 0..2u64, steps in collection::vec(step(), 1..60)) {
-        let world = &mut World::with_log(LogSettings { retention_bytes, retention_ms, ..compacted() });
+        let world = &mut World::with_log(LogSettings { retention_bytes, retention_ms, ..compacted_settings() });
         let mut model = Model::default();
         for step in steps {
             match step {
@@ -458,7 +459,7 @@ proptest! {
                 _ => {}
             }
             model.check_no_value_is_stale(world);
-            assert_eq!(values(&world.records(true)), values(&model.committed(world.bounds().start)));
+            assert_eq!(latest_values(&world.records(true)), latest_values(&model.committed(world.bounds().start)));
         }
     }
 }

@@ -6,7 +6,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::versions::{JOINS, OUTBOXES};
 
-use super::limits::{chunks, large, offsets, set_quota};
+use super::limits::{chunks, large_record, offsets, set_quota};
 use super::*;
 use crate::common::attach;
 
@@ -36,7 +36,7 @@ fn consume(world: &mut World, number: u8, outcomes: impl IntoIterator<Item = Out
 
 #[test]
 fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     let settings = Settings {
         order: Order::None.into(),
         ..Settings::default()
@@ -45,7 +45,7 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
         settings,
         ..subscribe("default")
     });
-    (0..4).for_each(|_| drop(world.ok(append(&large("a"), None))));
+    (0..4).for_each(|_| drop(world.ok(append(&large_record("a"), None))));
     world.ok(attach(LOG, 1, 4));
     let got = world.deliveries();
     got[1..]
@@ -63,7 +63,7 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
         parked
             .into_iter()
             .map(|it| decode(it.message))
-            .eq(large("a"))
+            .eq(large_record("a"))
     );
 
     world.ok(DeleteSub {
@@ -78,7 +78,7 @@ fn compaction_passes_an_unfinished_record_which_its_subscription_keeps() {
 #[test]
 fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
     for on_exhausted in [OnExhausted::ParkKey, OnExhausted::Block].map(i32::from) {
-        let mut world = World::with_log(compacted());
+        let mut world = World::with_log(compacted_settings());
         let settings = Settings {
             order: Order::Key.into(),
             max_attempts: 1,
@@ -108,7 +108,7 @@ fn compaction_passes_a_parked_key_and_keeps_its_tombstone() {
 
 #[test]
 fn parked_tombstone_keeps_no_later_one_and_is_purged_once_released() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     world.append(
         &[("a".into(), None), record("b", "1"), record("c", "1")],
         None,
@@ -137,7 +137,7 @@ fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() 
     let retention_ms = LAG_MS / 2;
     let mut world = World::with_log(LogSettings {
         retention_ms,
-        ..compacted()
+        ..compacted_settings()
     });
     world.append(
         &[
@@ -168,7 +168,7 @@ fn retention_does_not_revive_keys_in_a_batch_that_is_kept_for_a_parked_record() 
 fn compaction_passes_many_parked_records_in_many_subscriptions() {
     let mut world = World {
         unchecked: true,
-        ..World::with_log(compacted())
+        ..World::with_log(compacted_settings())
     };
     world.append(&vec![record("k", "v"); 256], None);
     for number in 1..=40 {
@@ -184,7 +184,7 @@ fn compaction_passes_many_parked_records_in_many_subscriptions() {
 
 #[test]
 fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     let queue = QueueSettings {
         max_length: 1,
         ..QueueSettings::default()
@@ -235,7 +235,8 @@ fn pending_copy_delays_only_the_rewrite_of_its_own_batch() {
     world.advance_and_tick(LAG_MS);
     assert_eq!(large_records(&world), 2);
 
-    // The copy needs both the reserve and what compaction will free.
+    // The forwarded copy fits only by using the quota's reserve and the space that compaction will
+    // free.
     world.ok(Purge {
         name: "dead".into(),
         ..Purge::default()
@@ -250,7 +251,7 @@ fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
     let retention_ms = LAG_MS / 2;
     let mut world = World::with_log(LogSettings {
         retention_ms,
-        ..compacted()
+        ..compacted_settings()
     });
     let settings = Settings {
         order: Order::None.into(),
@@ -260,7 +261,7 @@ fn unfinished_record_does_not_stop_retention_and_stays_in_its_subscription() {
         settings,
         ..subscribe("default")
     });
-    (0..4).for_each(|_| _ = world.append(&large("a"), None));
+    (0..4).for_each(|_| _ = world.append(&large_record("a"), None));
     world.ok(attach(LOG, 1, 4));
     let got = world.deliveries();
     got[1..]
@@ -284,7 +285,7 @@ fn copies_at_the_quota_may_use_what_compaction_will_free_in_later_batches_of_ver
         vec![large("busy")],
     ];
     let appends = batches.map(|batch| Op::from(append(&batch, None)));
-    for op in [create(compacted()).into()].into_iter().chain(appends) {
+    for op in [create(compacted_settings()).into()].into_iter().chain(appends) {
         let entry = Batch {
             format_version: OUTBOXES,
             ..Batch::new(world.clock_ms, vec![op.into()])

@@ -9,7 +9,7 @@ use quorate_machine::read::{self, ReadError, Wanted};
 use quorate_machine::reply::{Appended, Refusal, Reply};
 use quorate_machine::tables::Table;
 
-use super::{LAG_MS, LOG, PARTITION, append, compacted, create, mark, record, subscribe, trim};
+use super::{LAG_MS, LOG, PARTITION, append, compacted_settings, create, mark, record, subscribe, trim};
 use crate::common::World;
 
 fn offset(appended: Appended) -> u64 {
@@ -27,7 +27,7 @@ fn stored_bytes(world: &World) -> u64 {
 
 #[test]
 fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     for _ in 0..2 {
         assert_eq!(
             offset(world.append(&[record("a", "1")], Some(Sequence::default()))),
@@ -46,7 +46,7 @@ fn recreated_log_starts_at_offset_0_and_leaves_no_rows_behind() {
                 .all(|(key, _)| ![Table::Log as u8, Table::Deadline as u8].contains(&key[0]))
         );
         world.ok(BeginEpoch { numbers_from: 5000 });
-        world.ok(create(compacted()));
+        world.ok(create(compacted_settings()));
     }
 }
 
@@ -58,7 +58,7 @@ fn log_created_soon_after_a_data_loss_does_not_reuse_offsets() {
         let numbers_from =
             read::numbers_after_loss(&world.store, world.clock_ms).expect("it is read");
         world.ok(BeginEpoch { numbers_from });
-        world.advance(age_ms).ok(create(compacted()));
+        world.advance(age_ms).ok(create(compacted_settings()));
         let first = if is_skipped { numbers_from - 1 } else { 0 };
         assert_eq!([world.bounds().start, world.bounds().end], [0; 2]);
         assert_eq!(
@@ -145,7 +145,7 @@ fn producer_sequence_number_wraps_around_and_idle_producer_state_expires() {
 
 #[test]
 fn compaction_frees_superseded_messages_even_if_their_batch_still_has_a_live_message() {
-    let mut world = World::with_log(compacted());
+    let mut world = World::with_log(compacted_settings());
     let large = "x".repeat(1000);
     world.append(
         &[

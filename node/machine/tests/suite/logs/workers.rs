@@ -60,7 +60,7 @@ struct Model {
     has_quota: bool,
 }
 
-/// A value begins with its position.
+/// Parses the position that is written at the start of every test value.
 fn position_of(value: &[u8]) -> u64 {
     std::str::from_utf8(&value[..8])
         .ok()
@@ -79,7 +79,7 @@ fn start(is_upgraded: bool) -> World {
         version: (!is_upgraded).then_some(OUTBOXES),
         ..World::new()
     };
-    world.ok(create(compacted()));
+    world.ok(create(compacted_settings()));
     let queue = QueueSettings {
         max_length: 1,
         ..QueueSettings::default()
@@ -130,7 +130,7 @@ impl Model {
         }
     }
 
-    fn work(&mut self, world: &mut World, outcomes: impl IntoIterator<Item = Outcome>) {
+    fn settle_records(&mut self, world: &mut World, outcomes: impl IntoIterator<Item = Outcome>) {
         let Reply::Attached(session) = world.ok(attach(LOG, 1, 1)) else {
             panic!("another reply")
         };
@@ -168,7 +168,7 @@ impl Model {
     fn step(&mut self, world: &mut World, step: &Step) {
         match step {
             Step::Append(keys) => self.append(world, keys),
-            Step::Work(outcomes) => self.work(world, outcomes.iter().copied()),
+            Step::Work(outcomes) => self.settle_records(world, outcomes.iter().copied()),
             Step::TakeCopies => self.take_copies(world),
             Step::DiscardParked => {
                 world.ok(Unpark {
@@ -208,7 +208,7 @@ impl Model {
     fn finish(&mut self, world: &mut World) {
         self.step(world, &Step::Upgrade);
         world.advance_and_tick(TOMBSTONE_MS);
-        self.work(world, std::iter::repeat(Outcome::Ack));
+        self.settle_records(world, std::iter::repeat(Outcome::Ack));
         assert_eq!(
             self.unfinished,
             BTreeSet::new(),

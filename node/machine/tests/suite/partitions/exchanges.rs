@@ -19,7 +19,7 @@ use crate::outbox::{delete, set_limit, target};
 
 impl Cluster {
     /// A transaction with the routes that the partition's leader gets from partition 0.
-    fn routed(&self, at: u32, batches: &[&[Message]]) -> Transact {
+    fn routed_transaction(&self, at: u32, batches: &[&[Message]]) -> Transact {
         let found = read::routing(self.store(0), &partition_namespace(0), &batches.concat())
             .expect("they are valid");
         let publish = batches
@@ -35,7 +35,7 @@ impl Cluster {
     }
 }
 
-fn direct(key: &str, body: &str) -> Message {
+fn direct_exchange_message(key: &str, body: &str) -> Message {
     let headers = vec![Header {
         name: EXCHANGE_HEADER.into(),
         value: "amq.direct".into(),
@@ -62,12 +62,12 @@ fn with_two_queues() -> Cluster {
 #[test]
 fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
     let cluster = &mut with_two_queues();
-    let first = [direct("small", "a"), direct("both", "b")];
+    let first = [direct_exchange_message("small", "a"), direct_exchange_message("both", "b")];
     cluster.ok(
         1,
-        cluster.routed(1, &[&first, &[direct("large", "c"), direct("small", "d")]]),
+        cluster.routed_transaction(1, &[&first, &[direct_exchange_message("large", "c"), direct_exchange_message("small", "d")]]),
     );
-    cluster.ok(1, cluster.routed(1, &[&[direct("large", "e")]]));
+    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("large", "e")]]));
     cluster.drain();
     assert_eq!(
         ["small", "large"].map(|queue| cluster.bodies(0, queue)),
@@ -83,11 +83,11 @@ fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
 #[test]
 fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_allowed() {
     let cluster = &mut with_two_queues();
-    let mut command = cluster.routed(
+    let mut command = cluster.routed_transaction(
         1,
         &[
-            &[direct("large", "a")],
-            &[direct("lost", "b"), direct("both", "c")],
+            &[direct_exchange_message("large", "a")],
+            &[direct_exchange_message("lost", "b"), direct_exchange_message("both", "c")],
         ],
     );
     command
@@ -116,7 +116,7 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
 #[test]
 fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_publishes() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
+    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]));
     cluster.ok(
         1,
         transact(&partition_namespace(1), "small", &messages_for(0, "b")),
@@ -135,22 +135,22 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
     let cluster = &mut with_two_queues();
     cluster.ok(
         1,
-        cluster.routed(
+        cluster.routed_transaction(
             1,
             &[&[Message {
                 priority: 3,
-                ..direct("large", "a")
+                ..direct_exchange_message("large", "a")
             }]],
         ),
     );
     cluster.drain();
-    assert_eq!(cluster.messages(0, "large"), [direct("large", "a")]);
+    assert_eq!(cluster.messages(0, "large"), [direct_exchange_message("large", "a")]);
 }
 
 #[test]
 fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     let cluster = &mut Cluster::new();
-    let message = [direct("all", &"a".repeat(1 << 20))];
+    let message = [direct_exchange_message("all", &"a".repeat(1 << 20))];
     cluster
         .0
         .iter_mut()
@@ -160,7 +160,7 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
         cluster.ok(0, bind("amq.direct", &format!("q{nth}"), "all"));
     };
     (0..PARTITION_FAN_OUT_MAX).for_each(|nth| add(cluster, nth));
-    cluster.ok(1, cluster.routed(1, &[&message]));
+    cluster.ok(1, cluster.routed_transaction(1, &[&message]));
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
     let found = read::routing(cluster.store(0), &partition_namespace(0), &message);
@@ -189,7 +189,7 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
         ..Message::default()
     };
     for at in [0, 3] {
-        let command = cluster.routed(at, &[&[message(0), message(1)]]);
+        let command = cluster.routed_transaction(at, &[&[message(0), message(1)]]);
         cluster.ok(at, command);
     }
     cluster.drain();
@@ -211,7 +211,7 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
 #[test]
 fn in_transit_message_from_an_exchange_does_not_enter_a_recreated_queue() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed(1, &[&[direct("both", "a")]]));
+    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]));
     cluster.ok(0, delete("small"));
     cluster.define(plain("small"));
     assert_eq!(
@@ -249,9 +249,9 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
         let home = partitions / 2;
         let message = Message {
             partition: Some(1),
-            ..direct("small", &large)
+            ..direct_exchange_message("small", &large)
         };
-        cluster.ok(3, cluster.routed(3, &[&[message.clone(), message]]));
+        cluster.ok(3, cluster.routed_transaction(3, &[&[message.clone(), message]]));
         cluster.drain();
         // A rejecting queue accepts them one at a time, so that its limit still applies
         // backpressure.
@@ -281,7 +281,7 @@ fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
             EXCHANGES,
             &[Message {
                 partition: Some(1),
-                ..direct("all", "a")
+                ..direct_exchange_message("all", "a")
             }],
         ),
     );
@@ -309,7 +309,7 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
         .for_each(|op| drop(world.run(op).expect("it is accepted")));
     let messages = Vec::from_iter((0..count).map(|to| Message {
         partition: Some(to),
-        ..direct("all", "a")
+        ..direct_exchange_message("all", "a")
     }));
     let reply = world.run(transact("", EXCHANGES, &messages).into());
     assert!(
@@ -327,7 +327,7 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
 #[test]
 fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed(1, &[&[direct("large", "a")]]));
+    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("large", "a")]]));
     let relay = Relay {
         namespace: "elsewhere@0".into(),
         ..cluster.relay_of(1, 0, Cargo::Unplaced)

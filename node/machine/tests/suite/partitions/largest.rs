@@ -9,7 +9,7 @@ use quorate_machine::reply::{Refusal, Reply};
 use quorate_terms::partitions::PARTITIONS_MAX;
 
 use super::joins::{steps, wait};
-use super::{Cluster, plain, publish, raise};
+use super::{Cluster, plain, publish, raise_partition_count};
 use crate::outbox::{delete, set_limit};
 
 fn message(number: usize, partition: u32) -> Message {
@@ -106,7 +106,7 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         &mut cluster,
         "raise",
         0,
-        raise("jobs", PARTITIONS_MAX).into(),
+        raise_partition_count("jobs", PARTITIONS_MAX).into(),
     );
     (1..20).for_each(|limit| {
         run(

@@ -98,14 +98,14 @@ impl Cluster {
             .expect("the partition exists")
     }
 
-    fn waiting(&self, outbox: &Outbound) -> Vec<Waiting> {
+    fn waiting_parcels(&self, outbox: &Outbound) -> Vec<Waiting> {
         read::waiting(self.store(outbox.source), &outbox.key).expect("memory works")
     }
 
     /// The relay command for all of an outbox's parcels for `target`.
     fn relay(&self, outbox: &Outbound, target: u32) -> Relay {
         let some = self
-            .waiting(outbox)
+            .waiting_parcels(outbox)
             .into_iter()
             .filter(|one| one.targets.contains(&target));
         let numbers: Vec<u64> = some.map(|one| one.numbers.start).collect();
@@ -155,7 +155,7 @@ impl Cluster {
             .flat_map(|at| self.outboxes(at))
             .collect::<Vec<_>>()
         {
-            let mut arrived = self.waiting(&outbox);
+            let mut arrived = self.waiting_parcels(&outbox);
             for target in 0..PARTITIONS {
                 let relay = self.relay(&outbox, target);
                 let next = if relay.parcels.is_empty() {
@@ -243,7 +243,7 @@ fn partitioned(create: CreateQueue, partitions: u32) -> Op {
     .into()
 }
 
-fn raise(name: &str, partitions: u32) -> PartitionQueue {
+fn raise_partition_count(name: &str, partitions: u32) -> PartitionQueue {
     PartitionQueue {
         create: plain(name),
         partitions,

@@ -11,7 +11,7 @@ use quorate_machine::versions::OUTBOXES;
 use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, transact};
 use crate::outbox::{delete, set_limit};
 
-/// Partition 3 lacks this queue.
+/// A cluster whose queue `mail` has only two partitions, so partition 3 lacks it.
 fn with_two_partitions() -> Cluster {
     Cluster::modelled().defining([partitioned(plain("mail"), 2)])
 }
@@ -43,7 +43,7 @@ impl Cluster {
     }
 
     /// The indexes of the relay's parcels that have not reached their last partition.
-    fn pending(&self, relay: &Relay) -> Vec<usize> {
+    fn pending_parcel_indexes(&self, relay: &Relay) -> Vec<usize> {
         let numbers: Vec<u64> = relay.parcels.iter().map(|parcel| parcel.number).collect();
         let onward = read::onward(self.store(0), relay, &numbers).expect("the namespace exists");
         onward
@@ -124,13 +124,13 @@ fn only_the_parcels_for_a_stalled_partition_stay_pending() {
         cluster.define(publish("", "mail", &messages_for(stalled, "x")));
         cluster.relay_to_partition_0("mail", &messages_for(stalled, "a"));
         let relay = cluster.relay_to_partition_0("mail", &messages_for(healthy, "b"));
-        assert_eq!(cluster.pending(&relay), [0, 1]);
+        assert_eq!(cluster.pending_parcel_indexes(&relay), [0, 1]);
         cluster.forward_to(healthy);
-        assert_eq!(cluster.pending(&relay), [0]);
+        assert_eq!(cluster.pending_parcel_indexes(&relay), [0]);
         assert_eq!(cluster.bodies(healthy, "mail"), "b");
         cluster.ok(0, set_limit("mail", 9));
         cluster.drain();
-        assert!(cluster.pending(&relay).is_empty());
+        assert!(cluster.pending_parcel_indexes(&relay).is_empty());
         assert_eq!(cluster.bodies(stalled, "mail"), "xa");
     }
 }
@@ -151,9 +151,9 @@ fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
     cluster.world(0).version = None;
     let relay = cluster.relay_to_partition_0("mail", &messages_for(0, "b"));
     cluster.forward_to(0);
-    assert_eq!(cluster.pending(&relay), [0]);
+    assert_eq!(cluster.pending_parcel_indexes(&relay), [0]);
     cluster.forward_to(1);
-    assert!(cluster.pending(&relay).is_empty());
+    assert!(cluster.pending_parcel_indexes(&relay).is_empty());
     assert_eq!(cluster.bodies(1, "mail"), "a");
 }
 
@@ -237,7 +237,7 @@ fn parcel_of_version_6_does_not_wait_for_itself_in_the_shard_of_partition_0() {
         );
     }
     let relay = cluster.relay_of(2, 0, Cargo::Unplaced);
-    assert_eq!(cluster.pending(&relay), [0, 1]);
+    assert_eq!(cluster.pending_parcel_indexes(&relay), [0, 1]);
     cluster.forward_to(1);
-    assert!(cluster.pending(&relay).is_empty());
+    assert!(cluster.pending_parcel_indexes(&relay).is_empty());
 }

@@ -21,7 +21,7 @@ use quorate_terms::routing::EXCHANGES;
 
 use super::joins::{any_step, removal, steps};
 use super::{
-    Cluster, PARTITIONS, attach, batch, partition_namespace, partitioned, plain, publish, raise,
+    Cluster, PARTITIONS, attach, batch, partition_namespace, partitioned, plain, publish, raise_partition_count,
 };
 use crate::common::{holder, range};
 use crate::outbox::delete;
@@ -67,7 +67,7 @@ enum Step {
         is_late: bool,
         is_answered: bool,
     },
-    /// Any earlier relay arrives, perhaps again.
+    /// Delivers one of the relays sent earlier, possibly as a duplicate.
     Arrive(Index),
     Trim(u32),
     Tick(u32),
@@ -77,7 +77,7 @@ enum Step {
 #[derive(Clone, Copy, Debug)]
 enum Change {
     Delete,
-    /// Deletes it, and creates it again with this many partitions.
+    /// Deletes the queue, and creates it again with this many partitions.
     Replace(u32),
     Limit(u64),
     Rule,
@@ -100,7 +100,7 @@ fn messages() -> impl Strategy<Value = Vec<Message>> + Clone {
     collection::vec(one, 1..6)
 }
 
-fn count() -> impl Strategy<Value = u32> + Clone {
+fn partition_count_strategy() -> impl Strategy<Value = u32> + Clone {
     select(&[0, 2, 3, 4, 4][..])
 }
 
@@ -110,7 +110,7 @@ fn step() -> impl Strategy<Value = Step> {
     let flag = any::<bool>;
     let change = prop_oneof![
         1 => Just(Change::Delete),
-        1 => count().prop_map(Change::Replace),
+        1 => partition_count_strategy().prop_map(Change::Replace),
         3 => (0..5u64).prop_map(Change::Limit),
         2 => Just(Change::Rule),
         2 => Just(Change::Spare),
@@ -132,7 +132,7 @@ fn step() -> impl Strategy<Value = Step> {
             is_answered,
         });
     prop_oneof![
-        2 => (queue(), count()).prop_map(|(queue, count)| Step::Partition(queue, count)),
+        2 => (queue(), partition_count_strategy()).prop_map(|(queue, count)| Step::Partition(queue, count)),
         4 => (select(&NAMES[..2]), change).prop_map(|(queue, change)| Step::Change(queue, change)),
         6 => (option::weighted(0.6, at()), queue(), messages(), flag())
             .prop_map(|(at, queue, messages, in_session)| Step::Publish { at, queue, messages, in_session }),
@@ -191,8 +191,8 @@ fn routes(name: &str) -> Vec<String> {
     vec![name.into(), EVERYWHERE.into()]
 }
 
-/// A message that fails once leaves the queue.
-fn delivery() -> Delivery {
+/// Delivery settings under which a message leaves the queue after one failure.
+fn single_attempt_settings() -> Delivery {
     Delivery {
         max_attempts: 1,
         on_exhausted: OnExhausted::Discard.into(),
@@ -308,11 +308,11 @@ impl Run {
                 self.flights
                     .extend((!all.is_empty()).then(|| lane.get(&all).clone()));
                 if !is_late && !all.is_empty() {
-                    self.arrive(lane.get(&all), is_answered);
+                    self.deliver_flight(lane.get(&all), is_answered);
                 }
             }
             Step::Arrive(_) if self.flights.is_empty() => {}
-            Step::Arrive(which) => self.arrive(&which.get(&self.flights).clone(), true),
+            Step::Arrive(which) => self.deliver_flight(&which.get(&self.flights).clone(), true),
             Step::Trim(at) => self.trim(at),
             Step::Tick(at) => self.cluster.world(at).advance(STALLED_OUTBOX_MS / 3).tick(),
             Step::Drain => self.drain(),
@@ -330,13 +330,13 @@ impl Run {
     fn partition(&mut self, name: &str, partitions: u32) {
         let before = self.settings(0, name);
         let create = CreateQueue {
-            settings: delivery(),
+            settings: single_attempt_settings(),
             routes: routes(name),
             ..plain(name)
         };
         let op = match before {
             Some(before) if partitions <= before.partitions => return,
-            Some(_) => raise(name, partitions).into(),
+            Some(_) => raise_partition_count(name, partitions).into(),
             None if partitions == 0 => create.into(),
             None => partitioned(create, partitions),
         };
@@ -377,7 +377,7 @@ impl Run {
                 };
                 UpdateSub {
                     queue: queue.into(),
-                    settings: delivery(),
+                    settings: single_attempt_settings(),
                     forward,
                     ..UpdateSub::default()
                 }
@@ -473,7 +473,7 @@ impl Run {
         assert!(replies.iter().all(Result::is_ok), "{replies:?}");
     }
 
-    fn lacks(&self, outbox: &Outbound, target: u32, parcel: &read::Waiting) -> bool {
+    fn target_lacks_parcel(&self, outbox: &Outbound, target: u32, parcel: &read::Waiting) -> bool {
         let next = self.acked.get(&(outbox.source, outbox.key.clone(), target));
         parcel.targets.contains(&target) && next.is_none_or(|next| *next < parcel.numbers.end)
     }
@@ -482,11 +482,11 @@ impl Run {
     fn sendable_relays(&self, limit: usize) -> Vec<Flight> {
         let mut all = Vec::new();
         for outbox in (0..PARTITIONS).flat_map(|at| self.cluster.outboxes(at)) {
-            let waiting = self.cluster.waiting(&outbox);
+            let waiting = self.cluster.waiting_parcels(&outbox);
             for target in 0..PARTITIONS {
                 let some = waiting
                     .iter()
-                    .filter(|one| self.lacks(&outbox, target, one))
+                    .filter(|one| self.target_lacks_parcel(&outbox, target, one))
                     .take(limit);
                 let numbers = Vec::from_iter(some.map(|one| one.numbers.start));
                 if !numbers.is_empty() {
@@ -507,7 +507,7 @@ impl Run {
         all
     }
 
-    fn arrive(
+    fn deliver_flight(
         &mut self,
         Flight {
             outbox,
@@ -548,11 +548,11 @@ impl Run {
 
     fn trim(&mut self, at: u32) {
         for outbox in self.cluster.outboxes(at) {
-            let waiting = self.cluster.waiting(&outbox);
+            let waiting = self.cluster.waiting_parcels(&outbox);
             let stays = |one: &read::Waiting| {
                 one.targets
                     .clone()
-                    .any(|target| self.lacks(&outbox, target, one))
+                    .any(|target| self.target_lacks_parcel(&outbox, target, one))
             };
             let numbers: Vec<u64> = waiting
                 .iter()
@@ -571,7 +571,7 @@ impl Run {
         for _ in 0..4 {
             self.sendable_relays(usize::MAX)
                 .iter()
-                .for_each(|flight| self.arrive(flight, true));
+                .for_each(|flight| self.deliver_flight(flight, true));
             (0..PARTITIONS).for_each(|at| self.trim(at));
         }
     }
@@ -625,7 +625,7 @@ proptest! {
 
     #[test]
     fn partitions_match_the_model(
-        counts in [count(), count(), count()],
+        counts in [partition_count_strategy(), partition_count_strategy(), partition_count_strategy()],
         steps in collection::vec(step(), 0..80),
     ) {
         let mut run = Run::new();

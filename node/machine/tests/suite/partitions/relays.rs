@@ -13,7 +13,7 @@ use quorate_machine::tables::Table;
 
 use super::{
     Cluster, add_partition, attach, messages_for, partition_namespace, partitioned, plain, publish,
-    raise, transact,
+    raise_partition_count, transact,
 };
 use crate::common::{World, holder};
 use crate::outbox::{delete, limited, set_limit};
@@ -383,7 +383,7 @@ fn restored_partition_adopts_the_immutable_settings_of_a_queue_recreated_since_t
         cluster.define(partitioned(new.clone(), 2));
         cluster.world(1).store = backup;
         cluster.ok(1, BeginEpoch { numbers_from: 1000 });
-        cluster.define(raise("jobs", 2));
+        cluster.define(raise_partition_count("jobs", 2));
         cluster.ok(1, Tick {});
         assert_eq!(
             (cluster.subs(1), cluster.in_transit()),
@@ -445,7 +445,7 @@ fn recreated_queue_keeps_messages_in_other_partitions_when_partition_0_is_rolled
         cluster.world(0).store = backup;
         cluster.ok(0, BeginEpoch { numbers_from: 1000 });
         for _ in 0..2 {
-            cluster.define(raise("jobs", 2));
+            cluster.define(raise_partition_count("jobs", 2));
             cluster.ok(1, Tick {});
             assert_eq!(
                 (cluster.bodies(1, "jobs").as_str(), cluster.in_transit()),
@@ -587,7 +587,7 @@ fn partition_is_not_deleted_while_it_has_messages_in_transit() {
             what: "messages in transit"
         })
     );
-    cluster.define(raise("jobs", 2));
+    cluster.define(raise_partition_count("jobs", 2));
     assert_eq!(cluster.bodies(0, "jobs"), "a");
     // Messages in transit to a deleted queue are discarded with it.
     cluster.ok(

@@ -13,10 +13,10 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::read;
 
-use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, raise};
+use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, raise_partition_count};
 use crate::outbox::{delete, set_limit};
 
-/// These are not in the shard of partition 0.
+/// The partitions outside partition 0's shard, which the restore does not affect.
 const HEALTHY: [u32; 2] = [1, 3];
 
 impl Cluster {
@@ -104,7 +104,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
         routes,
         ..UpdateQueue::default()
     });
-    cluster.define(raise("jobs", 4));
+    cluster.define(raise_partition_count("jobs", 4));
     cluster.define(subscribe("audit"));
     HEALTHY
         .repeat(3)
@@ -114,7 +114,7 @@ fn restored_partition_0_regains_newer_subscriptions_settings_and_partitions() {
     let backlogs = cluster.backlogs(1);
 
     cluster.restore_partition_0(backup, 1000);
-    cluster.define(raise("jobs", 2));
+    cluster.define(raise_partition_count("jobs", 2));
     for at in HEALTHY {
         cluster.ok(at, Tick {});
         assert_eq!(
@@ -338,7 +338,7 @@ proptest! {
                     cluster.drain();
                 }
             }
-            cluster.define(raise("jobs", 4));
+            cluster.define(raise_partition_count("jobs", 4));
             for at in 0..4 {
                 let found = cluster.backlogs(at);
                 prop_assert!(found.keys().eq(cluster.backlogs(0).keys()));

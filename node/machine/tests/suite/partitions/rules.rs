@@ -13,7 +13,7 @@ use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Refusal, Reply};
 
 use super::{
-    Cluster, attach, messages_for, partition_namespace, partitioned, plain, publish, raise,
+    Cluster, attach, messages_for, partition_namespace, partitioned, plain, publish, raise_partition_count,
 };
 use crate::common::{Delivery, range};
 use crate::outbox::delete;
@@ -36,7 +36,7 @@ fn with_jobs(partitions: u32) -> Cluster {
 impl Cluster {
     /// Applies a command that has to be refused without changing a row.
     #[track_caller]
-    fn refusal(&mut self, at: u32, op: impl Into<Op>) -> Refusal {
+    fn expect_refusal(&mut self, at: u32, op: impl Into<Op>) -> Refusal {
         let op = op.into();
         let before = self.store(at).clone();
         let Err(refusal) = self.run(at, op.clone()) else {
@@ -48,7 +48,7 @@ impl Cluster {
 
     #[track_caller]
     fn assert_invalid(&mut self, at: u32, op: impl Into<Op>, expected: &str) {
-        let refusal = self.refusal(at, op);
+        let refusal = self.expect_refusal(at, op);
         assert!(
             matches!(refusal, Refusal::Invalid { field, .. } if field == expected),
             "{expected}: {refusal:?}"
@@ -56,7 +56,7 @@ impl Cluster {
     }
 }
 
-fn total() -> Settings {
+fn total_order_settings() -> Settings {
     Settings {
         order: Order::Total.into(),
         ..Settings::default()
@@ -123,7 +123,7 @@ fn options() -> [QueueOptions; 5] {
     ]
 }
 
-fn exclusive(namespace: &str) -> Attach {
+fn exclusive_attach(namespace: &str) -> Attach {
     Attach {
         role: Role::Exclusive.into(),
         ..attach(namespace, "jobs", 1)
@@ -137,7 +137,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
         0,
         partitioned(
             CreateQueue {
-                settings: total(),
+                settings: total_order_settings(),
                 ..plain("new")
             },
             2,
@@ -147,7 +147,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
     cluster.assert_invalid(
         0,
         CreateSub {
-            settings: total(),
+            settings: total_order_settings(),
             ..sub("new")
         },
         "order",
@@ -156,7 +156,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
         0,
         UpdateSub {
             queue: jobs(),
-            settings: total(),
+            settings: total_order_settings(),
             ..UpdateSub::default()
         },
         "order",
@@ -203,7 +203,7 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
             "queue",
         );
     }
-    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive(&partition_namespace(at)), "role"));
+    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive_attach(&partition_namespace(at)), "role"));
     for count in [0, 1, 1025] {
         cluster.assert_invalid(0, partitioned(plain("new"), count), "partitions");
     }
@@ -229,14 +229,14 @@ fn partition_count_cannot_be_increased_for_a_queue_with_incompatible_settings() 
         (
             after(
                 CreateSub {
-                    settings: total(),
+                    settings: total_order_settings(),
                     ..sub("strict")
                 }
                 .into(),
             ),
             "order",
         ),
-        (after(exclusive("").into()), "role"),
+        (after(exclusive_attach("").into()), "role"),
         (vec![latest.clone().into()], "partitions"),
         (vec![partitioned(latest, 2)], "partitions"),
         (vec![partitioned(plain("jobs"), 4)], "partitions"),
@@ -244,13 +244,13 @@ fn partition_count_cannot_be_increased_for_a_queue_with_incompatible_settings() 
     cases.extend(limits().map(|op| (after(op), "limits")));
     cases.extend(options().map(|options| (declare(options), "options")));
     for (ops, field) in cases {
-        Cluster::with(ops).assert_invalid(0, raise("jobs", 3), field);
+        Cluster::with(ops).assert_invalid(0, raise_partition_count("jobs", 3), field);
     }
     with_jobs(2).assert_invalid(
         0,
         PartitionQueue {
             remaps_keys: false,
-            ..raise("jobs", 3)
+            ..raise_partition_count("jobs", 3)
         },
         "partitions",
     );
@@ -271,23 +271,23 @@ fn too_few_partitions_error_is_returned_only_for_an_otherwise_valid_request() {
         })
     };
     assert_eq!(
-        cluster.refusal(0, create(plain("new"))),
+        cluster.expect_refusal(0, create(plain("new"))),
         Refusal::TooFewPartitions(9)
     );
     assert_eq!(
-        cluster.refusal(0, lacking(raise("jobs", 9))),
+        cluster.expect_refusal(0, lacking(raise_partition_count("jobs", 9))),
         Refusal::TooFewPartitions(9)
     );
     cluster.assert_invalid(
         0,
         create(CreateQueue {
-            settings: total(),
+            settings: total_order_settings(),
             ..plain("new")
         }),
         "order",
     );
     assert!(matches!(
-        cluster.refusal(0, create(plain("jobs"))),
+        cluster.expect_refusal(0, create(plain("jobs"))),
         Refusal::SettingsDiffer { .. }
     ));
     assert!(matches!(
@@ -373,7 +373,7 @@ fn queue_and_subscription_changes_addressed_to_one_partition_are_rejected() {
     }
 }
 
-fn requiring(condition: Condition) -> Transact {
+fn transaction_requiring(condition: Condition) -> Transact {
     Transact {
         require: vec![Require {
             condition: Some(condition),
@@ -382,7 +382,7 @@ fn requiring(condition: Condition) -> Transact {
     }
 }
 
-fn held(queue: &str) -> Condition {
+fn lease_held_condition(queue: &str) -> Condition {
     let lease = LeaseRange {
         first_position: 1,
         count: 1,
@@ -395,7 +395,7 @@ fn held(queue: &str) -> Condition {
     })
 }
 
-fn settling(queue: &str, outcome: Outcome) -> Transact {
+fn transaction_settling(queue: &str, outcome: Outcome) -> Transact {
     let lease = SettleLease {
         queue: queue.into(),
         subscription: String::new(),
@@ -427,14 +427,14 @@ fn ops_on_messages(namespace: &str) -> Vec<Op> {
         length: 9,
     };
     let transactions = [
-        settling("jobs", Outcome::Ack),
-        settling("jobs", Outcome::Retry),
-        requiring(held("jobs")),
-        requiring(Condition::Tail(RequireTail {
+        transaction_settling("jobs", Outcome::Ack),
+        transaction_settling("jobs", Outcome::Retry),
+        transaction_requiring(lease_held_condition("jobs")),
+        transaction_requiring(Condition::Tail(RequireTail {
             queue: queue(),
             position: 1,
         })),
-        requiring(Condition::LengthBelow(below)),
+        transaction_requiring(Condition::LengthBelow(below)),
         Transact {
             cancel,
             ..Transact::default()
@@ -500,7 +500,7 @@ fn operations_on_stored_messages_of_a_partitioned_queue_must_name_a_partition() 
         .into_iter()
         .chain(ops_on_messages("default"))
     {
-        assert_eq!(cluster.refusal(0, op.clone()), required, "{op:?}");
+        assert_eq!(cluster.expect_refusal(0, op.clone()), required, "{op:?}");
     }
     for op in ops_on_messages(&partition_namespace(0)) {
         assert_ne!(cluster.run(0, op.clone()), Err(required.clone()), "{op:?}");
@@ -591,7 +591,7 @@ impl Cluster {
             Transact {
                 namespace: partition_namespace(at),
                 put: put("k"),
-                ..requiring(held(queue))
+                ..transaction_requiring(lease_held_condition(queue))
             },
         ) {
             Err(Refusal::CrossPartition { keys, .. }) => Some(keys),
@@ -631,7 +631,7 @@ fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_reje
         namespace: partition_namespace(1),
         ..command
     };
-    let version = requiring(Condition::Version(RequireVersion {
+    let version = transaction_requiring(Condition::Version(RequireVersion {
         key: "k".into(),
         version: 0,
     }))
@@ -639,23 +639,23 @@ fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_reje
     for command in [
         Transact {
             put: put("k"),
-            ..settling("jobs", Outcome::Ack)
+            ..transaction_settling("jobs", Outcome::Ack)
         },
         Transact {
             put: put("k"),
-            ..settling("jobs", Outcome::Retry)
+            ..transaction_settling("jobs", Outcome::Retry)
         },
         Transact {
             put: put("k"),
-            ..requiring(held("jobs"))
+            ..transaction_requiring(lease_held_condition("jobs"))
         },
         Transact {
             require: version,
-            ..settling("jobs", Outcome::Ack)
+            ..transaction_settling("jobs", Outcome::Ack)
         },
     ] {
         assert_eq!(
-            cluster.refusal(1, in_one(command)),
+            cluster.expect_refusal(1, in_one(command)),
             Refusal::CrossPartition {
                 queue: jobs(),
                 partitions: 3,
@@ -671,21 +671,21 @@ fn transaction_on_a_queue_and_a_kv_store_with_different_partition_counts_is_reje
         1,
         in_one(Transact {
             put: record,
-            ..requiring(held("jobs"))
+            ..transaction_requiring(lease_held_condition("jobs"))
         }),
     );
     cluster.ok(
         1,
         in_one(Transact {
             put: put("reply/k"),
-            ..settling("jobs", Outcome::Ack)
+            ..transaction_settling("jobs", Outcome::Ack)
         }),
     );
     cluster.ok(
         1,
         in_one(Transact {
             put: put("k"),
-            ..settling("first", Outcome::Ack)
+            ..transaction_settling("first", Outcome::Ack)
         }),
     );
 }
@@ -701,31 +701,31 @@ fn kv_store_has_the_partition_count_of_the_first_created_queue_until_keys_are_re
         ["a", "b", "c"].map(|queue| cluster.conflicting_kv_partitions(queue))
     };
     assert_eq!(counts(cluster), [None, None, Some(2)]);
-    cluster.define(raise("c", 4));
+    cluster.define(raise_partition_count("c", 4));
     assert_eq!(
         counts(cluster),
         [None, None, Some(2)],
         "it did not have the keys, so it does not take them along"
     );
-    cluster.define(raise("a", 3));
+    cluster.define(raise_partition_count("a", 3));
     assert_eq!(counts(cluster), [None, Some(3), Some(3)]);
     cluster.define(PartitionQueue {
         remaps_keys: false,
-        ..raise("c", 4)
+        ..raise_partition_count("c", 4)
     });
     assert_eq!(counts(cluster), [None, Some(3), Some(3)]);
     cluster.define(PartitionQueue {
         is_idempotent: true,
-        ..raise("c", 4)
+        ..raise_partition_count("c", 4)
     });
     assert_eq!(
         counts(cluster),
         [None, Some(3), Some(3)],
         "a retried raise changes nothing"
     );
-    cluster.define(raise("c", 4));
+    cluster.define(raise_partition_count("c", 4));
     assert_eq!(counts(cluster), [Some(4), Some(4), None]);
-    cluster.define(raise("b", 2));
+    cluster.define(raise_partition_count("b", 2));
     assert_eq!(
         counts(cluster),
         [Some(2), None, Some(2)],

@@ -20,7 +20,7 @@ fn name_that_is_deleted_in_any_partition_can_be_used_again() {
         cluster.ok(at, again);
         cluster.drain();
     }
-    assert_eq!(cluster.ready("jobs").len(), 2);
+    assert_eq!(cluster.ready_messages("jobs").len(), 2);
 }
 
 fn cancel(at: u32, if_delayed: bool) -> Op {
@@ -58,7 +58,7 @@ fn waiters_of_other_partitions_do_not_use_the_limits_of_partition_0() {
     assert_eq!(cluster.step(0, signal("1")), Delivered);
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(
-        cluster.ready("parts"),
+        cluster.ready_messages("parts"),
         ["0 x -", "1 w 1", "2 w no event", "3 w no event"]
     );
 }
@@ -89,7 +89,7 @@ fn waiter_with_or_without_a_timer_ends_with_a_cancel_a_purge_or_its_queue() {
             }
             cluster.pass_time(waited_ms);
             assert_eq!(cluster.step(0, signal("e")), Late, "{ending:?}");
-            assert!(cluster.ready("parts").is_empty(), "{ending:?}");
+            assert!(cluster.ready_messages("parts").is_empty(), "{ending:?}");
         }
     }
 }
@@ -125,7 +125,7 @@ fn signals_and_timeouts_need_no_quota() {
         [Delivered; 2]
     );
     cluster.pass_time(TIMEOUT_MS);
-    assert_eq!(cluster.ready("jobs").len(), 2);
+    assert_eq!(cluster.ready_messages("jobs").len(), 2);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn children_of_a_begun_fan_in_need_no_quota() {
             );
         }
         cluster.step(last, child(1, 2, "parts"));
-        assert_eq!(cluster.ready("parts"), ["1 d -"]);
+        assert_eq!(cluster.ready_messages("parts"), ["1 d -"]);
     }
 }
 
@@ -195,7 +195,7 @@ fn new_names_cannot_fill_another_partition_beyond_its_reserve() {
     );
     cluster.pass_time(1);
     assert_eq!(cluster.in_transit(), 0);
-    assert_eq!(cluster.ready("parts").len(), 2);
+    assert_eq!(cluster.ready_messages("parts").len(), 2);
 }
 
 #[test]
@@ -285,7 +285,7 @@ fn next_waiter_of_a_name_is_no_duplicate_of_the_unfinished_one() {
         }
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!(
-            cluster.ready("parts"),
+            cluster.ready_messages("parts"),
             ["1", "1", "no event"].map(|header| format!("{at} w {header}"))
         );
     }
@@ -331,9 +331,9 @@ fn waiter_whose_key_is_deleted_times_out_in_its_own_partition() {
         cluster.step(at, wait("e", "parts", 1));
         cluster.ok(at, deletion(at, "event/e"));
         cluster.drain();
-        assert!(cluster.ready("parts").is_empty());
+        assert!(cluster.ready_messages("parts").is_empty());
         cluster.pass_time(TIMEOUT_MS);
-        assert_eq!(cluster.ready("parts"), ["1 w no event"]);
+        assert_eq!(cluster.ready_messages("parts"), ["1 w no event"]);
     }
 }
 
@@ -359,7 +359,7 @@ fn copy_of_a_waiter_that_a_client_publishes_is_deduplicated() {
     cluster.ok(0, steps(0, [signal("e"), wait("e", "jobs", 0)]));
     let woken = cluster.messages(0, "jobs");
     cluster.ok(0, transact("", "jobs", &woken));
-    assert_eq!(cluster.ready("jobs").len(), 1);
+    assert_eq!(cluster.ready_messages("jobs").len(), 1);
 }
 
 #[test]
@@ -376,7 +376,7 @@ fn limit_that_is_added_later_does_not_count_the_waiters_of_other_partitions() {
     cluster.define(set_limit("parts", 1));
     cluster.ok(0, transact("", "parts", &messages_for(0, "x")));
     assert_eq!(cluster.step(0, signal("7")), Delivered);
-    assert_eq!(cluster.ready("parts"), ["0 x -", "1 w 1"]);
+    assert_eq!(cluster.ready_messages("parts"), ["0 x -", "1 w 1"]);
 }
 
 #[test]
@@ -405,9 +405,9 @@ fn waiter_without_a_timer_can_be_rescheduled() {
         );
     }
     cluster.pass_time(TIMEOUT_MS);
-    assert!(cluster.ready("parts").is_empty());
+    assert!(cluster.ready_messages("parts").is_empty());
     cluster.pass_time(TIMEOUT_MS);
-    assert_eq!(cluster.ready("parts"), ["1 w no event"]);
+    assert_eq!(cluster.ready_messages("parts"), ["1 w no event"]);
 }
 
 #[test]
@@ -423,7 +423,7 @@ fn signal_wakes_its_waiter_although_its_transaction_deletes_the_name() {
             },
         );
         cluster.drain();
-        assert_eq!(cluster.ready("parts"), ["1 w 1"]);
+        assert_eq!(cluster.ready_messages("parts"), ["1 w 1"]);
     }
 }
 
@@ -468,7 +468,7 @@ fn deletion_beside_a_step_spares_an_open_name_and_frees_an_ended_one() {
             },
         );
         cluster.drain();
-        assert_eq!(cluster.ready("jobs"), ["0 d -"]);
+        assert_eq!(cluster.ready_messages("jobs"), ["0 d -"]);
         assert_eq!(
             cluster.step(0, child(0, 2, "jobs")),
             Kept,
@@ -488,9 +488,9 @@ fn waiters_that_fill_their_queue_do_not_keep_signals_out() {
         ["a", "b", "relayed"].map(|name| cluster.step(0, signal(name))),
         [Delivered; 3]
     );
-    assert_eq!(cluster.ready("jobs").len(), 2);
+    assert_eq!(cluster.ready_messages("jobs").len(), 2);
     cluster.define(set_limit("jobs", 3));
-    assert_eq!(cluster.ready("jobs").len(), 3);
+    assert_eq!(cluster.ready_messages("jobs").len(), 3);
 }
 
 #[test]
@@ -549,5 +549,5 @@ fn late_children_that_delete_their_name_do_not_complete_it() {
         );
         cluster.drain();
     }
-    assert_eq!(cluster.ready("jobs").len(), 1);
+    assert_eq!(cluster.ready_messages("jobs").len(), 1);
 }

@@ -104,7 +104,8 @@ fn put(at: u32, key: &str, value: String) -> Transact {
     }
 }
 
-/// What version 7 adds. It needs the queues `jobs` and `parts`, and partition 1.
+/// Sample commands for what format version 7 adds. They need the queues `jobs` and `parts`, and
+/// partition 1.
 pub fn sample_ops() -> Vec<Op> {
     let relay = |cargo: Cargo, queue: &str, parcel| {
         let queue = queue.into();
@@ -227,7 +228,7 @@ impl Cluster {
     }
 
     /// The partition, body and join header of each message that can be delivered.
-    fn ready(&self, queue: &str) -> Vec<String> {
+    fn ready_messages(&self, queue: &str) -> Vec<String> {
         let mut found = Vec::new();
         for at in 0..4 {
             let Ok(stat) = read::stat(self.store(at), &partition_namespace(at), queue, "") else {
@@ -279,7 +280,7 @@ fn fan_in_counts_the_children_of_all_partitions_and_publishes_once() {
     for at in [2, 1] {
         cluster.step(at, child(1, 3, "parts"));
     }
-    assert_eq!(cluster.ready("parts"), ["1 d -"]);
+    assert_eq!(cluster.ready_messages("parts"), ["1 d -"]);
     assert_eq!(cluster.obstacle("parts"), None);
     cluster.pass_time(KEPT_MS);
     assert!((0..4).all(|at| !cluster.has_rows(at, &[Table::Kv])));
@@ -292,14 +293,14 @@ fn incomplete_fan_in_times_out_once_and_later_children_are_late() {
     assert_eq!(cluster.step(0, timeout(3, "jobs")), Duplicate);
     cluster.step(3, child(1, 3, "jobs"));
     cluster.pass_time(TIMEOUT_MS - 1);
-    assert_eq!(cluster.ready("parts"), [""; 0]);
+    assert_eq!(cluster.ready_messages("parts"), [""; 0]);
     cluster.pass_time(1);
     assert_eq!(
         [0, 2].map(|index| cluster.step(0, child(index, 3, "jobs"))),
         [Late, Late]
     );
-    assert_eq!(cluster.ready("parts"), ["1 t 1 of 3 done; missing: 0, 2"]);
-    assert_eq!(cluster.ready("jobs"), [""; 0]);
+    assert_eq!(cluster.ready_messages("parts"), ["1 t 1 of 3 done; missing: 0, 2"]);
+    assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
 }
 
 #[test]
@@ -318,7 +319,7 @@ fn fan_in_that_completes_or_is_deleted_does_not_time_out() {
         cluster.step(1, timeout(1, "jobs"));
         cluster.ok(0, end);
         cluster.pass_time(TIMEOUT_MS);
-        assert_eq!(cluster.ready("jobs"), [""; 0]);
+        assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
     }
 }
 
@@ -340,7 +341,7 @@ fn signal_reaches_its_waiter_between_any_partitions_in_either_order() {
             }
             assert_eq!(cluster.step(0, signal("e")), Duplicate);
             cluster.pass_time(2 * TIMEOUT_MS);
-            assert_eq!(cluster.ready("parts"), [format!("{target} w 1")]);
+            assert_eq!(cluster.ready_messages("parts"), [format!("{target} w 1")]);
         }
     }
 }
@@ -359,7 +360,7 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!([0, 0].map(|at| cluster.step(at, signal("e"))), [Late, Late]);
         cluster.pass_time(TIMEOUT_MS);
-        assert_eq!(cluster.ready("parts"), [format!("{target} w no event")]);
+        assert_eq!(cluster.ready_messages("parts"), [format!("{target} w no event")]);
     }
 }
 
@@ -391,7 +392,7 @@ fn timer_for_another_partition_can_be_purged_or_rescheduled() {
     );
     for ms in [10, 2 * TIMEOUT_MS] {
         cluster.pass_time(ms);
-        assert_eq!(cluster.ready("parts"), ["3 w no event"]);
+        assert_eq!(cluster.ready_messages("parts"), ["3 w no event"]);
     }
 }
 
@@ -410,11 +411,11 @@ fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
         cluster.ok(3, steps(3, stuck));
         cluster.step(3, wait("e", "parts", 1));
         cluster.step(3, signal("e"));
-        assert_eq!(cluster.ready("parts"), ["1 w 1"]);
+        assert_eq!(cluster.ready_messages("parts"), ["1 w 1"]);
         cluster.pass_time(TIMEOUT_MS);
         drop(cluster.run(0, delete("jobs")));
         cluster.define(plain("jobs"));
-        assert_eq!(cluster.ready("jobs"), ["0 d -", "0 w 1", "0 w no event"]);
+        assert_eq!(cluster.ready_messages("jobs"), ["0 d -", "0 w 1", "0 w no event"]);
     }
 }
 
@@ -438,8 +439,8 @@ fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
     ));
     cluster.step(0, signal("e"));
     cluster.pass_time(TIMEOUT_MS);
-    assert_eq!(cluster.ready("parts"), ["0 w 1"]);
-    let [surplus] = &cluster.ready("jobs")[..] else {
+    assert_eq!(cluster.ready_messages("parts"), ["0 w 1"]);
+    let [surplus] = &cluster.ready_messages("jobs")[..] else {
         panic!("the second waiter times out")
     };
     assert!(surplus.contains("has had a waiter already"), "{surplus}");
@@ -523,7 +524,7 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
             cluster.step(from, Join { home, ..join });
         }
         assert_eq!(
-            [cluster.ready("parts"), cluster.ready("jobs")].concat(),
+            [cluster.ready_messages("parts"), cluster.ready_messages("jobs")].concat(),
             ["3 w 1", "0 d -"]
         );
     }
@@ -545,7 +546,7 @@ fn record_that_a_client_wrote_publishes_nothing_of_its_own() {
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(cluster.step(0, signal("a")), Late);
     assert!(cluster.run(0, steps(0, [signal("b")])).is_err());
-    assert_eq!(cluster.ready("jobs"), [""; 0]);
+    assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
 }
 
 fn deletion(at: u32, key: &str) -> Transact {

@@ -9,7 +9,7 @@ use quorate_machine::tables::Table;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RECORD_ENTRIES_MAX};
 
 use super::super::{Cluster, plain, publish};
-use super::{FLOW, address, entry, input, recording, send, with_step, worker, workflow};
+use super::{FLOW, address, entry, input, record_transaction, send, with_step, worker, workflow};
 use crate::bounded_ops::ROWS_MAX;
 use crate::common::World;
 
@@ -27,8 +27,8 @@ fn cluster() -> Cluster {
     cluster
 }
 
-/// Ticks until nothing is due, and returns how often.
-fn catch_up(world: &mut World) -> usize {
+/// Ticks until nothing is due, and returns the number of ticks.
+fn tick_until_idle(world: &mut World) -> usize {
     let mut ticks = 0;
     while world.is_due() {
         assert!(world.rows() <= ROWS_MAX, "{} rows", world.rows());
@@ -48,14 +48,14 @@ fn long_journal_is_deleted_in_bounded_steps_and_appending_costs_the_same_through
             entries: vec![entry(EntryKind::StepDone, "step"); RECORD_ENTRIES_MAX],
             ..cluster.record("a", Then::Continue)
         };
-        cluster.ok(0, recording(0, record));
+        cluster.ok(0, record_transaction(0, record));
         costs.push(cluster.world(0).rows());
     }
     assert_eq!(costs[1], costs[99]);
     cluster
         .send(AddressKind::ForceCancel, "a")
         .expect("it exists");
-    assert!(catch_up(cluster.world(0).advance(KEEP_RUNS_MS_DEFAULT)) > 1);
+    assert!(tick_until_idle(cluster.world(0).advance(KEEP_RUNS_MS_DEFAULT)) > 1);
     assert!(!cluster.has_rows(0, &[Table::Journal, Table::JournalEntry]));
 }
 
@@ -63,7 +63,7 @@ fn long_journal_is_deleted_in_bounded_steps_and_appending_costs_the_same_through
 fn purge_of_many_steps_reports_each_of_them_in_bounded_steps() {
     let mut cluster = cluster();
     for batch in 0..50 {
-        let record = recording(0, cluster.record("a", Then::Continue));
+        let record = record_transaction(0, cluster.record("a", Then::Continue));
         let steps = (0..TRANSACTION_PARTS_MAX).map(|nth| input(&format!("{batch}.{nth}"), ""));
         cluster.ok(
             0,
@@ -78,7 +78,7 @@ fn purge_of_many_steps_reports_each_of_them_in_bounded_steps() {
             ..Purge::default()
         },
     );
-    assert!(catch_up(cluster.world(0)) > 1);
+    assert!(tick_until_idle(cluster.world(0)) > 1);
     assert_eq!(
         cluster.details(0, FLOW, "a").end,
         1 + 50 * TRANSACTION_PARTS_MAX as u64

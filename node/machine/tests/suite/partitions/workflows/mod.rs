@@ -76,7 +76,7 @@ fn with_message(
     transact
 }
 
-/// Adds a step, which the queue serves.
+/// Adds a workflow step that a consumer of `queue` executes.
 fn with_step(transact: Transact, queue: &str, message: Message) -> Transact {
     let address = Address {
         name: format!("{queue}#1"),
@@ -103,7 +103,7 @@ fn send(at: u32, home: u32, address: Address) -> Transact {
     with_message(in_partition(at), FLOW, message, address)
 }
 
-fn recording(at: u32, record: Record) -> Transact {
+fn record_transaction(at: u32, record: Record) -> Transact {
     Transact {
         record: Some(record.into()),
         ..in_partition(at)
@@ -136,7 +136,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn kinds(&self, id: &str) -> Vec<EntryKind> {
+    fn journal_kinds(&self, id: &str) -> Vec<EntryKind> {
         let entries = self.details(0, FLOW, id).entries;
         entries.iter().map(|(_, entry)| entry.kind()).collect()
     }
@@ -181,8 +181,8 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn conclude(&mut self, id: &str, then: Then) {
-        self.ok(0, recording(0, self.record(id, then)));
+    fn commit_record(&mut self, id: &str, then: Then) {
+        self.ok(0, record_transaction(0, self.record(id, then)));
     }
 
     fn send(&mut self, kind: AddressKind, id: &str) -> Outcome {
@@ -219,7 +219,7 @@ pub fn sample_ops(first: u64) -> Vec<Op> {
         ..entry(EntryKind::Received, "paid#1")
     };
     let called = entry(EntryKind::Called, "jobs#1");
-    let suspend = recording(0, record(first, Then::Suspend, vec![received, called]));
+    let suspend = record_transaction(0, record(first, Then::Suspend, vec![received, called]));
     let signal = Address {
         id: "once".into(),
         ..address(AddressKind::Signal, "a")
@@ -231,6 +231,6 @@ pub fn sample_ops(first: u64) -> Vec<Op> {
         send(0, 0, signal).into(),
         with_step(suspend, "jobs", input("step", "")).into(),
         send(0, 0, address(AddressKind::Cancel, "b")).into(),
-        recording(0, record(first + 1, Then::Cancel, Vec::new())).into(),
+        record_transaction(0, record(first + 1, Then::Cancel, Vec::new())).into(),
     ]
 }

@@ -1,4 +1,4 @@
-//! Signals and commands that pass the parcels which a workflow refuses.
+//! Tests that signals and run commands overtake relayed parcels that a workflow rejects.
 
 use quorate_machine::command::{AddressKind, EntryKind, Relay, Then, TrimRelayed};
 use quorate_machine::message::Message;
@@ -9,12 +9,12 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 use super::super::{Cluster, partition_namespace, partitioned, publish, transact};
 use super::steps::beyond_the_quota;
 use super::{
-    FLOW, address, in_partition, input, recording, send, with_message, with_step, worker, workflow,
+    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker, workflow,
 };
 
 impl Cluster {
     /// The relay of an outbox's children, signals and commands, from a source that has not trimmed any.
-    pub(super) fn overtaking(&self, outbox: &Outbound) -> Relay {
+    pub(super) fn overtaking_relay(&self, outbox: &Outbound) -> Relay {
         let store = self.store(outbox.source);
         let (page, _) = read::queued(store, &outbox.key, 0).expect("memory works");
         let passing = page.iter().filter(|parcel| parcel.may_overtake);
@@ -27,7 +27,7 @@ impl Cluster {
 
     /// Returns the numbers of the parcels that the source must trim.
     #[track_caller]
-    fn overtaken_by(&mut self, relay: &Relay) -> Vec<u64> {
+    fn apply_overtaking_relay(&mut self, relay: &Relay) -> Vec<u64> {
         match self.ok(0, relay.clone()) {
             Reply::Overtaken { numbers, .. } => numbers,
             other => panic!("{other:?}"),
@@ -36,7 +36,7 @@ impl Cluster {
 }
 
 /// The run `a` has filled the quota, and the start of `b` waits in an outbox of partition 1.
-fn blocked() -> (Cluster, Outbound) {
+fn cluster_with_blocked_start() -> (Cluster, Outbound) {
     let mut cluster = beyond_the_quota(18);
     let start = transact(&partition_namespace(1), FLOW, &[input("b", "")]);
     cluster.ok(1, start);
@@ -47,29 +47,29 @@ fn blocked() -> (Cluster, Outbound) {
 
 #[test]
 fn signal_overtakes_once_and_only_if_its_run_has_arrived() {
-    let (mut cluster, outbox) = blocked();
+    let (mut cluster, outbox) = cluster_with_blocked_start();
     for run in ["b", "a"] {
         cluster.ok(1, send(1, 0, address(AddressKind::Signal, run)));
     }
     let delayed = cluster.relay(&outbox, 0);
-    let overtaking = cluster.overtaking(&outbox);
-    let numbers = cluster.overtaken_by(&overtaking);
+    let overtaking = cluster.overtaking_relay(&outbox);
+    let numbers = cluster.apply_overtaking_relay(&overtaking);
     assert_eq!(numbers, [overtaking.parcels[1].number]);
-    assert_eq!(cluster.overtaken_by(&overtaking), numbers);
+    assert_eq!(cluster.apply_overtaking_relay(&overtaking), numbers);
     assert_eq!(cluster.details(0, FLOW, "a").run.unread, 1);
 
-    cluster.conclude("a", Then::Complete);
+    cluster.commit_record("a", Then::Complete);
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
-    assert_eq!(cluster.overtaken_by(&delayed), numbers);
+    assert_eq!(cluster.apply_overtaking_relay(&delayed), numbers);
     cluster.drain();
     assert_eq!(cluster.in_transit(), 0);
-    assert_eq!(cluster.kinds("b"), [EntryKind::Started, EntryKind::Signal]);
-    assert_eq!(cluster.overtaken_by(&delayed), numbers);
+    assert_eq!(cluster.journal_kinds("b"), [EntryKind::Started, EntryKind::Signal]);
+    assert_eq!(cluster.apply_overtaking_relay(&delayed), numbers);
 }
 
 #[test]
 fn cancel_overtakes_a_signal_that_waits_at_the_quota() {
-    let (mut cluster, outbox) = blocked();
+    let (mut cluster, outbox) = cluster_with_blocked_start();
     let large = Message {
         body: vec![b'1'; 5000].into(),
         ..Message::default()
@@ -77,8 +77,8 @@ fn cancel_overtakes_a_signal_that_waits_at_the_quota() {
     let signal = || address(AddressKind::Signal, "a");
     cluster.ok(1, with_message(in_partition(1), FLOW, large, signal()));
     cluster.ok(1, send(1, 0, address(AddressKind::ForceCancel, "a")));
-    let overtaking = cluster.overtaking(&outbox);
-    let numbers = cluster.overtaken_by(&overtaking);
+    let overtaking = cluster.overtaking_relay(&outbox);
+    let numbers = cluster.apply_overtaking_relay(&overtaking);
     assert_eq!(numbers, [overtaking.parcels[1].number]);
     assert_eq!(cluster.state("a"), RunState::Cancelled);
     cluster.ok(1, TrimRelayed { numbers });
@@ -87,7 +87,7 @@ fn cancel_overtakes_a_signal_that_waits_at_the_quota() {
 
 #[test]
 fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
-    let (mut cluster, outbox) = blocked();
+    let (mut cluster, outbox) = cluster_with_blocked_start();
     cluster.define(partitioned(workflow("parent"), 2));
     cluster.ok(1, worker(1, "parent", 1));
     let parent = Message {
@@ -98,21 +98,21 @@ fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
     let start = transact(&partition_namespace(1), FLOW, &[input("c", "anna")]);
     cluster.ok(1, start);
     for (id, key) in [("free", "bob"), ("behind", "anna")] {
-        let record = recording(1, cluster.record_of(1, "parent", "p", Then::Continue));
+        let record = record_transaction(1, cluster.record_of(1, "parent", "p", Then::Continue));
         cluster.ok(1, with_step(record, FLOW, input(id, key)));
     }
     let (page, _) = read::queued(cluster.store(1), &outbox.key, 0).expect("memory works");
     assert_eq!(page[1].sequences, page[3].sequences);
     assert_ne!(page[1].sequences, page[2].sequences);
-    let mut overtaking = cluster.overtaking(&outbox);
+    let mut overtaking = cluster.overtaking_relay(&outbox);
     overtaking.parcels.truncate(1);
-    assert_eq!(cluster.overtaken_by(&overtaking), [page[2].number]);
+    assert_eq!(cluster.apply_overtaking_relay(&overtaking), [page[2].number]);
     assert_eq!(cluster.state("free"), RunState::Running);
 }
 
 #[test]
 fn full_outbox_still_accepts_a_signal() {
-    let (mut cluster, _) = blocked();
+    let (mut cluster, _) = cluster_with_blocked_start();
     let large = Message {
         body: vec![b'1'; 1 << 20].into(),
         ..Message::default()

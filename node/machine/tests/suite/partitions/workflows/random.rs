@@ -15,9 +15,9 @@ use quorate_machine::tables::Table;
 use quorate_terms::workflows::implicit_id;
 
 use super::super::{Cluster, PARTITIONS, partition_namespace, partitioned, plain, publish};
-use super::steps::answer;
+use super::steps::ack_with_result;
 use super::{
-    address, entry, in_partition, input, recording, with_message, with_step, worker, workflow,
+    address, entry, in_partition, input, record_transaction, with_message, with_step, worker, workflow,
 };
 use crate::outbox::delete;
 
@@ -51,7 +51,8 @@ enum Step {
     Settle(Index, Outcome, Result<&'static str, &'static str>),
     Operate(u32, &'static str, Operation),
     Wait(u64),
-    /// Signals and commands overtake the other parcels. Their source may not learn of it.
+    /// Signals and commands overtake the other parcels. If the flag is false, their source
+    /// partition never gets the response.
     Overtake(bool),
     Drain,
 }
@@ -270,7 +271,7 @@ fn attach(cluster: &mut Cluster, at: u32, queue: &str, credit: u32) {
 }
 
 /// One of the leases of these queues, in any partition.
-fn pick(
+fn pick_lease(
     cluster: &Cluster,
     queues: &[&'static str],
     index: Index,
@@ -358,7 +359,7 @@ fn overtake(cluster: &mut Cluster, is_answered: bool) {
         for _ in 0..2 {
             let relay = Relay {
                 overtaken,
-                ..cluster.overtaking(outbox)
+                ..cluster.overtaking_relay(outbox)
             };
             if let Ok(Reply::Overtaken { numbers, .. }) = cluster.run(outbox.target, relay)
                 && is_answered
@@ -384,7 +385,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
             sleep_ms,
             sent,
         } => {
-            let (at, name, lease) = pick(cluster, &WORKFLOWS, lease)?;
+            let (at, name, lease) = pick_lease(cluster, &WORKFLOWS, lease)?;
             let Message { id, .. } = prost::Message::decode(lease.message).ok()?;
             let id = if id.is_empty() {
                 implicit_id(at, lease.position)
@@ -405,7 +406,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
                 text: "why".into(),
                 value: "1".into(),
             };
-            (at, sent.into_iter().fold(recording(at, record), add).into())
+            (at, sent.into_iter().fold(record_transaction(at, record), add).into())
         }
         Step::Settle(lease, outcome, report) => {
             let queues = if outcome == Outcome::Ack {
@@ -413,8 +414,8 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
             } else {
                 &QUEUES[..]
             };
-            let (at, queue, lease) = pick(cluster, queues, lease)?;
-            let mut settle = answer(at, queue, lease.position, lease.token, report);
+            let (at, queue, lease) = pick_lease(cluster, queues, lease)?;
+            let mut settle = ack_with_result(at, queue, lease.position, lease.token, report);
             if outcome != Outcome::Ack {
                 settle.settle[0].range.set_outcome(outcome);
                 settle.settle[0].range.reason = 1;

@@ -15,8 +15,8 @@ use quorate_machine::reply::{Outcome, Refusal};
 use quorate_machine::tables::Table;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
-use super::super::{Cluster, attach, partitioned, plain, publish, raise};
-use super::{FLOW, address, entry, input, recording, send, with_message, worker, workflow};
+use super::super::{Cluster, attach, partitioned, plain, publish, raise_partition_count};
+use super::{FLOW, address, entry, input, record_transaction, send, with_message, worker, workflow};
 use crate::common::World;
 
 const TABLES: [Table; 5] = [
@@ -44,7 +44,7 @@ fn id_starts_one_run_until_the_finished_run_expires() {
     let mut cluster = cluster();
     assert!(cluster.start("a", ""));
     assert!(!cluster.start("a", ""));
-    cluster.conclude("a", Then::Complete);
+    cluster.commit_record("a", Then::Complete);
     cluster.wait(KEEP_RUNS_MS_DEFAULT - 1);
     assert!(!cluster.start("a", ""));
     cluster.wait(1);
@@ -58,7 +58,7 @@ fn suspended_or_parked_run_holds_its_key_but_no_other() {
         let mut cluster = cluster();
         cluster.start("first", "anna");
         cluster.start("second", "anna");
-        cluster.conclude("first", then);
+        cluster.commit_record("first", then);
         cluster.start("other", "bob");
         cluster.wait(10_000);
         assert_eq!(cluster.state("other"), RunState::Running);
@@ -71,7 +71,7 @@ fn suspended_or_parked_run_holds_its_key_but_no_other() {
             .send(AddressKind::Resume, "first")
             .expect("it exists");
         assert_eq!(cluster.state("second"), RunState::Queued);
-        cluster.conclude("first", Then::Complete);
+        cluster.commit_record("first", Then::Complete);
         assert_eq!(cluster.state("second"), RunState::Running);
     }
 }
@@ -86,7 +86,7 @@ fn record_needs_the_current_lease_and_commits_once_with_its_writes() {
             value: value.into(),
             ..Put::default()
         }],
-        ..recording(
+        ..record_transaction(
             0,
             Record {
                 entries: vec![entry(StepDone, "book#1")],
@@ -100,7 +100,7 @@ fn record_needs_the_current_lease_and_commits_once_with_its_writes() {
     let current = step(&cluster, "current");
     cluster.ok(0, current.clone());
     assert_eq!(cluster.run(0, current), Err(Refusal::StaleLease));
-    assert_eq!(cluster.kinds("a"), [Started, StepDone]);
+    assert_eq!(cluster.journal_kinds("a"), [Started, StepDone]);
     let paid = read::kv(cluster.store(0), "", &["paid".into()]).expect("memory works");
     assert_eq!((paid[0].version, &paid[0].value[..]), (1, &b"current"[..]));
 }
@@ -115,7 +115,7 @@ fn run_does_not_suspend_or_park_past_an_entry_that_it_has_not_seen() {
         cluster.start("a", "");
         let record = cluster.record("a", then);
         cluster.send(kind, "a").expect("it exists");
-        cluster.ok(0, recording(0, record));
+        cluster.ok(0, record_transaction(0, record));
         assert_eq!(cluster.state("a"), RunState::Running);
     }
 }
@@ -129,7 +129,7 @@ fn run_does_not_complete_or_fail_its_attempt_past_a_cancel_that_it_has_not_seen(
         cluster
             .send(AddressKind::Cancel, "a")
             .expect("it is unfinished");
-        cluster.ok(0, recording(0, record));
+        cluster.ok(0, record_transaction(0, record));
         assert_eq!(cluster.state("a"), RunState::Running);
         assert_eq!(cluster.details(0, FLOW, "a").end, 2);
     }
@@ -144,11 +144,11 @@ fn suspended_run_wakes_at_its_time_or_for_a_signal() {
         until_ms,
         ..cluster.record("a", Then::Suspend)
     };
-    cluster.ok(0, recording(0, record));
+    cluster.ok(0, record_transaction(0, record));
     cluster.wait(86_400_000 - 1);
     assert_eq!(cluster.state("a"), RunState::Waiting);
     cluster.wait(1);
-    cluster.conclude("a", Then::Suspend);
+    cluster.commit_record("a", Then::Suspend);
     cluster.send(AddressKind::Signal, "a").expect("it exists");
     assert_eq!(cluster.state("a"), RunState::Running);
 }
@@ -175,7 +175,7 @@ fn signal_is_refused_for_an_unknown_finished_or_full_run_and_its_id_deduplicates
         refusal,
         Err(Refusal::JournalFull { limit: 10, .. })
     ));
-    cluster.conclude("a", Then::Complete);
+    cluster.commit_record("a", Then::Complete);
     let refusal = cluster.send(AddressKind::Signal, "a");
     assert!(matches!(refusal, Err(Refusal::RunFinished { .. })));
     cluster.ok(0, send(0, 0, once));
@@ -198,8 +198,8 @@ fn restart_keeps_only_unread_signals_including_one_that_races_it() {
         ..cluster.record("a", Then::Restart)
     };
     cluster.send(AddressKind::Signal, "a").expect("it exists");
-    cluster.ok(0, recording(0, restart));
-    assert_eq!(cluster.kinds("a"), [Signal, Signal, Started]);
+    cluster.ok(0, record_transaction(0, restart));
+    assert_eq!(cluster.journal_kinds("a"), [Signal, Signal, Started]);
     let stored = cluster.store(0).rows();
     assert_eq!(
         stored
@@ -215,14 +215,14 @@ fn cancel_ends_a_run_at_once_only_if_it_never_began_or_is_forced() {
     for id in ["begun", "queued", "last"] {
         cluster.start(id, "anna");
     }
-    cluster.conclude("begun", Then::Park);
+    cluster.commit_record("begun", Then::Park);
     for id in ["queued", "begun", "begun"] {
         cluster.send(AddressKind::Cancel, id).expect("it exists");
     }
-    assert_eq!(cluster.kinds("queued"), [Started, Cancelled]);
-    assert_eq!(cluster.kinds("begun"), [Started, Cancel]);
+    assert_eq!(cluster.journal_kinds("queued"), [Started, Cancelled]);
+    assert_eq!(cluster.journal_kinds("begun"), [Started, Cancel]);
     assert_eq!(cluster.state("begun"), RunState::Running);
-    cluster.conclude("begun", Then::Park);
+    cluster.commit_record("begun", Then::Park);
     cluster
         .send(AddressKind::ForceCancel, "begun")
         .expect("it exists");
@@ -234,7 +234,7 @@ fn cancel_ends_a_run_at_once_only_if_it_never_began_or_is_forced() {
 fn run_cannot_be_removed_like_a_message() {
     let mut cluster = cluster();
     cluster.start("a", "anna");
-    cluster.conclude("a", Then::Park);
+    cluster.commit_record("a", Then::Park);
     let discard = Unpark {
         queue: FLOW.into(),
         action: Action::Discard.into(),
@@ -276,7 +276,7 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
     for _ in 0..3 {
         cluster.send(AddressKind::Resume, "a").expect("it exists");
     }
-    assert_eq!(cluster.kinds("a"), [Started, Resume]);
+    assert_eq!(cluster.journal_kinds("a"), [Started, Resume]);
     for _ in 0..1100 {
         cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
     }
@@ -285,7 +285,7 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
         entries: vec![entry(StepDone, "undo#1")],
         ..cluster.record("a", Then::Continue)
     };
-    cluster.ok(0, recording(0, record));
+    cluster.ok(0, record_transaction(0, record));
 }
 
 #[test]
@@ -311,9 +311,9 @@ fn run_that_restarts_forgets_the_ids_of_old_signals() {
             entries: vec![received],
             ..cluster.record("a", Then::Restart)
         };
-        cluster.ok(0, recording(0, record));
+        cluster.ok(0, record_transaction(0, record));
         assert_eq!(signal(&mut cluster, id), None);
-        cluster.conclude("a", Then::Suspend);
+        cluster.commit_record("a", Then::Suspend);
         cluster.wait(KEEP_RUNS_MS_DEFAULT);
         cluster.send(AddressKind::Resume, "a").expect("it exists");
     }
@@ -357,7 +357,7 @@ fn unread_late_and_stray_signals_reach_the_queue_for_them() {
     for id in ["a", "nobody"] {
         cluster.ok(1, send(1, 0, address(AddressKind::Signal, id)));
     }
-    cluster.conclude("a", Then::Complete);
+    cluster.commit_record("a", Then::Complete);
     cluster.drain();
     let unread = cluster.messages(0, "unread");
     let mut keys = Vec::from_iter(unread.iter().map(|message| &message.key[..]));
@@ -396,7 +396,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         entries: vec![large],
         ..cluster.record("a", Then::Continue)
     };
-    cluster.ok(0, recording(0, record));
+    cluster.ok(0, record_transaction(0, record));
     let large = Message {
         body: vec![1; 5000].into(),
         ..Message::default()
@@ -426,8 +426,8 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
     cluster
         .send(AddressKind::Resume, "a")
         .expect("it needs no quota");
-    cluster.conclude("a", Then::Complete);
-    assert_eq!(cluster.kinds("a")[..4], [Started, StepDone, Signal, Resume]);
+    cluster.commit_record("a", Then::Complete);
+    assert_eq!(cluster.journal_kinds("a")[..4], [Started, StepDone, Signal, Resume]);
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
     assert!(cluster.start("b", ""));
 }
@@ -502,7 +502,7 @@ fn workflow_refuses_what_would_lose_or_reorder_its_runs() {
             .into(),
             "workflow",
         ),
-        (raise("wide", 3).into(), "partitions"),
+        (raise_partition_count("wide", 3).into(), "partitions"),
         (
             with_queue(QueueSettings { ttl_ms: 5, ..own }).into(),
             "ttl_ms",

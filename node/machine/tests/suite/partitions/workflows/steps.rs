@@ -1,4 +1,4 @@
-//! Steps that queues serve, and child runs.
+//! Tests workflow steps that a queue's consumers execute, and child runs.
 
 use quorate_machine::command::EntryKind::{self, Missing, Rejected, Returned};
 use quorate_machine::command::{
@@ -12,12 +12,12 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partition_namespace, partitioned, plain, publish, transact};
 use super::{
-    FLOW, address, in_partition, input, recording, send, with_message, with_step, worker, workflow,
+    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker, workflow,
 };
 use crate::outbox::delete;
 
 /// Acknowledges a leased message with a result or a failure.
-pub(super) fn answer(
+pub(super) fn ack_with_result(
     at: u32,
     queue: &str,
     position: u64,
@@ -57,16 +57,16 @@ fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
         ttl_ms,
         ..input("step", "")
     };
-    let suspend = recording(0, cluster.record("a", Then::Suspend));
+    let suspend = record_transaction(0, cluster.record("a", Then::Suspend));
     cluster.define(with_step(suspend, "bank", message));
     assert_eq!(cluster.state("a"), RunState::Waiting);
     cluster
 }
 
-fn serve(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
+fn execute_step(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
     cluster.ok(at, attach(&partition_namespace(at), "bank", 1));
     let lease = cluster.leased(at, "bank").remove(0);
-    cluster.ok(at, answer(at, "bank", lease.position, lease.token, report));
+    cluster.ok(at, ack_with_result(at, "bank", lease.position, lease.token, report));
     cluster.drain();
 }
 
@@ -87,7 +87,7 @@ fn result_or_failure_of_a_step_wakes_its_run_from_any_partition() {
     for at in 0..3 {
         for (report, kind) in [(Ok("7"), Returned), (Err("7"), Rejected)] {
             let mut cluster = waiting_for_step(at, 0);
-            serve(&mut cluster, at, report);
+            execute_step(&mut cluster, at, report);
             assert_eq!(outcome(&cluster, "a"), (kind, "7".into()));
         }
     }
@@ -130,7 +130,7 @@ fn purge_spares_a_leased_step() {
         },
     );
     cluster.wait(0);
-    serve(&mut cluster, 0, Ok("7"));
+    execute_step(&mut cluster, 0, Ok("7"));
     assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
 }
 
@@ -142,8 +142,8 @@ fn outcome_does_not_reach_a_later_run_with_the_same_id() {
         .expect("it exists");
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
     assert!(cluster.start("a", ""));
-    serve(&mut cluster, 1, Ok("7"));
-    assert_eq!(cluster.kinds("a"), [EntryKind::Started]);
+    execute_step(&mut cluster, 1, Ok("7"));
+    assert_eq!(cluster.journal_kinds("a"), [EntryKind::Started]);
 }
 
 #[test]
@@ -152,10 +152,10 @@ fn only_its_parent_cancels_a_child_and_gets_its_ending() {
         .defining([workflow("ship").into(), worker(0, "ship", 1).into()]);
     cluster.start("parent", "");
     cluster.start("stranger", "");
-    let record = recording(0, cluster.record("parent", Then::Continue));
+    let record = record_transaction(0, cluster.record("parent", Then::Continue));
     cluster.ok(0, with_step(record, "ship", input("child", "")));
     for (id, is_cancelled) in [("stranger", false), ("parent", true)] {
-        let record = recording(0, cluster.record(id, Then::Suspend));
+        let record = record_transaction(0, cluster.record(id, Then::Suspend));
         let cancel = address(AddressKind::CancelChild, "child");
         cluster.ok(0, with_message(record, "ship", Message::default(), cancel));
         assert_eq!(
@@ -167,13 +167,13 @@ fn only_its_parent_cancels_a_child_and_gets_its_ending() {
         text: "undone".into(),
         ..cluster.record_of(0, "ship", "child", Then::Cancel)
     };
-    cluster.ok(0, recording(0, last));
+    cluster.ok(0, record_transaction(0, last));
     assert_eq!(outcome(&cluster, "parent"), (Rejected, "undone".into()));
     assert_eq!(cluster.state("stranger"), RunState::Waiting);
 }
 
-fn call(cluster: &mut Cluster, run: &str, queue: &str, id: &str) {
-    let record = recording(0, cluster.record(run, Then::Suspend));
+fn call_step(cluster: &mut Cluster, run: &str, queue: &str, id: &str) {
+    let record = record_transaction(0, cluster.record(run, Then::Suspend));
     cluster.define(with_step(record, queue, input(id, "")));
 }
 
@@ -186,7 +186,7 @@ fn with_two_subscriptions() -> Cluster {
     let mut cluster =
         Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into(), ledger.into()]);
     cluster.start("a", "");
-    call(&mut cluster, "a", "bank", "step");
+    call_step(&mut cluster, "a", "bank", "step");
     cluster
 }
 
@@ -199,11 +199,11 @@ fn step_does_not_take_over_a_run_that_it_did_not_start() {
         if has_ended {
             cluster.ok(
                 0,
-                recording(0, cluster.record_of(0, "pay", "theirs", Then::Complete)),
+                record_transaction(0, cluster.record_of(0, "pay", "theirs", Then::Complete)),
             );
         }
         cluster.start("a", "");
-        call(&mut cluster, "a", "pay", "theirs");
+        call_step(&mut cluster, "a", "pay", "theirs");
         assert_eq!(
             outcome(&cluster, "a"),
             (
@@ -219,22 +219,22 @@ fn repeated_step_gets_the_result_of_its_finished_child() {
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
         .defining([workflow("pay").into(), worker(0, "pay", 1).into()]);
     cluster.start("a", "");
-    call(&mut cluster, "a", "pay", "own");
+    call_step(&mut cluster, "a", "pay", "own");
     let last = Record {
         value: "7".into(),
         ..cluster.record_of(0, "pay", "own", Then::Complete)
     };
-    cluster.ok(0, recording(0, last));
-    call(&mut cluster, "a", "pay", "own");
-    assert_eq!(cluster.kinds("a")[1..], [Returned, Returned]);
+    cluster.ok(0, record_transaction(0, last));
+    call_step(&mut cluster, "a", "pay", "own");
+    assert_eq!(cluster.journal_kinds("a")[1..], [Returned, Returned]);
     assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
 }
 
 #[test]
 fn step_is_served_again_although_another_subscription_still_has_its_id() {
     let mut cluster = with_two_subscriptions();
-    serve(&mut cluster, 0, Err("no"));
-    call(&mut cluster, "a", "bank", "step");
+    execute_step(&mut cluster, 0, Err("no"));
+    call_step(&mut cluster, "a", "bank", "step");
     assert_eq!(cluster.state("a"), RunState::Waiting);
     assert_eq!(cluster.messages(0, "bank")[0].id, "step");
 }
@@ -249,7 +249,7 @@ fn failure_in_a_subscription_that_no_run_waits_for_parks_the_message() {
             ..attach("", "bank", 1)
         },
     );
-    let mut failure = answer(0, "bank", 1, 1, Err("declined"));
+    let mut failure = ack_with_result(0, "bank", 1, 1, Err("declined"));
     failure.settle[0].subscription = "ledger".into();
     cluster.ok(0, failure);
     let (parked, _) = read::peek(
@@ -278,7 +278,7 @@ fn step_survives_a_seek_backwards() {
     );
     cluster.wait(0);
     assert_eq!(cluster.state("a"), RunState::Waiting);
-    serve(&mut cluster, 0, Ok("7"));
+    execute_step(&mut cluster, 0, Ok("7"));
     assert_eq!(outcome(&cluster, "a"), (Returned, "7".into()));
 }
 
@@ -290,7 +290,7 @@ fn step_for_an_unknown_subscription_is_not_published() {
         subscription: "defualt".into(),
         ..Address::default()
     };
-    let record = recording(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.record("a", Then::Suspend));
     let refusal = cluster.run(0, with_message(record, "bank", input("step", ""), step));
     assert!(
         matches!(refusal, Err(Refusal::UnknownSubscription { .. })),
@@ -307,7 +307,7 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
         partition: Some(1),
         ..input("step", "")
     };
-    let record = recording(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.record("a", Then::Suspend));
     cluster.ok(0, with_step(record, "bank", message));
     cluster.define(delete("bank"));
     assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
@@ -336,7 +336,7 @@ pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
             entries: vec![large.clone()],
             ..cluster.record("a", Then::Continue)
         };
-        cluster.ok(0, recording(0, record));
+        cluster.ok(0, record_transaction(0, record));
     }
     cluster
 }
@@ -348,7 +348,7 @@ fn journals_beyond_the_quota_hold_up_neither_steps_nor_relayed_messages() {
         1,
         transact(&partition_namespace(1), "bank", &[input("relayed", "")]),
     );
-    call(&mut cluster, "a", "bank", "step");
+    call_step(&mut cluster, "a", "bank", "step");
     assert_eq!(cluster.messages(0, "bank").len(), 2);
 }
 
@@ -380,7 +380,7 @@ fn children_leave_part_of_the_reserve_to_other_steps() {
                 body: vec![1; 1_000_000].into(),
                 ..input(&format!("{queue}{number}"), "")
             };
-            let record = recording(0, cluster.record("a", Then::Continue));
+            let record = record_transaction(0, cluster.record("a", Then::Continue));
             cluster.run(0, with_step(record, queue, message)).is_ok()
         });
         attempts.count()
@@ -400,7 +400,7 @@ fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
             republishes,
             ..Address::default()
         };
-        let record = recording(0, cluster.record("a", Then::Suspend));
+        let record = record_transaction(0, cluster.record("a", Then::Suspend));
         cluster.ok(0, with_message(record, "bank", input("chosen", ""), step));
         assert_eq!(cluster.messages(0, "bank").len(), length);
     }
@@ -411,20 +411,20 @@ fn run_that_is_started_again_takes_over_its_open_step() {
     let mut cluster = with_two_subscriptions();
     // After a restore, a child has another position but the same step ids.
     cluster.start("again", "");
-    call(&mut cluster, "again", "bank", "step");
-    serve(&mut cluster, 0, Ok("7"));
+    call_step(&mut cluster, "again", "bank", "step");
+    execute_step(&mut cluster, 0, Ok("7"));
     assert_eq!(outcome(&cluster, "again"), (Returned, "7".into()));
 }
 
 #[test]
 fn step_may_reuse_an_id_that_its_subscription_has_finished() {
     let mut cluster = with_two_subscriptions();
-    serve(&mut cluster, 0, Ok("7"));
+    execute_step(&mut cluster, 0, Ok("7"));
     let other = Address {
         id: "other".into(),
         ..Address::default()
     };
-    let record = recording(0, cluster.record("a", Then::Suspend));
+    let record = record_transaction(0, cluster.record("a", Then::Suspend));
     cluster.ok(0, with_message(record, "bank", input("step", ""), other));
     assert_eq!(cluster.state("a"), RunState::Waiting);
 }
@@ -443,7 +443,7 @@ fn child_keeps_its_parent_across_a_restart() {
             ..input(id, "")
         };
         cluster.ok(0, publish("", FLOW, &[message]));
-        cluster.conclude(id, Then::Restart);
+        cluster.commit_record(id, Then::Restart);
         let (_, started) = cluster.details(0, FLOW, id).entries.remove(0);
         assert_eq!(started.name.is_empty(), count == 1);
     }
