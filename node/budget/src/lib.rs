@@ -59,7 +59,7 @@ impl fmt::Debug for Budget {
 }
 
 impl Budget {
-    /// A budget of this many bytes. A larger request counts as all of it.
+    /// Creates a budget of `bytes`. A request for more than that takes the whole budget.
     pub fn new(bytes: usize) -> Self {
         Self(Arc::new(Mutex::new(State {
             total: bytes,
@@ -125,7 +125,7 @@ impl Share {
         if let Some(permit) = self.try_acquire(bytes) {
             return permit;
         }
-        let place = self.join(bytes);
+        let place = self.enqueue_waiter(bytes);
         poll_fn(|cx| {
             let mut state = self.budget.0.lock();
             let fits = state.fits(&self.owner, bytes);
@@ -142,7 +142,7 @@ impl Share {
         .await
     }
 
-    fn join(&self, bytes: usize) -> Place<'_> {
+    fn enqueue_waiter(&self, bytes: usize) -> Place<'_> {
         let mut state = self.budget.0.lock();
         state.last_waiter += 1;
         let id = state.last_waiter;
@@ -208,14 +208,14 @@ mod tests {
 
     use super::*;
 
-    fn all(share: &Share) -> Vec<Permit> {
+    fn acquire_all(share: &Share) -> Vec<Permit> {
         std::iter::from_fn(|| share.try_acquire(1)).collect()
     }
 
     #[test]
     fn one_tenant_can_take_at_most_three_quarters_of_the_remaining_memory_budget() {
         let budget = Budget::new(640);
-        let held = ["a", "b", "c"].map(|owner| all(&budget.share(owner)));
+        let held = ["a", "b", "c"].map(|owner| acquire_all(&budget.share(owner)));
         assert_eq!(held.each_ref().map(Vec::len), [480, 120, 30]);
         assert!(
             budget.share("d").try_acquire(11).is_none()

@@ -5,11 +5,11 @@ use crate::Budget;
 const MIB: usize = 1 << 20;
 const PATTERN_THREADS: usize = 2;
 
-/// For a protocol that calls the service once per request, such as Kafka's.
+/// Budgets for a protocol that calls the service once per request, such as Kafka's.
 pub struct RequestBudgets {
     /// Requests being read or handled.
     pub requests: Budget,
-    /// Requests without messages that are still arriving.
+    /// Requests that carry no messages and are still being received.
     pub uploads: Budget,
     /// Requests that wait for messages.
     pub waiting: Budget,
@@ -41,7 +41,8 @@ impl RequestBudgets {
     }
 }
 
-/// For protocols that run on the client, such as AMQP. Clones share the budgets.
+/// Budgets for gateways built on the Quorate client library, such as AMQP's. Clones share the
+/// budgets.
 #[derive(Clone, Debug)]
 pub struct SessionBudgets {
     /// Small publishes, from their first byte until they are stored.

@@ -55,9 +55,9 @@ struct Task {
     runtime: Handle,
     /// Wakes the Tokio task that owns this one.
     owner: AtomicWaker,
-    /// It is in a chain, or its owner was woken.
+    /// The task is queued in a chain, or its owning Tokio task was woken.
     is_scheduled: AtomicBool,
-    /// It has called [`blocking`] before.
+    /// The task has called [`blocking`] in some poll.
     may_block: AtomicBool,
     slot: Mutex<Slot>,
     /// Held during a poll.
@@ -68,7 +68,7 @@ struct Task {
 struct Slot {
     /// `None` during a poll and after completion.
     future: Option<BoxFuture<'static, ()>>,
-    /// Its turn came while another thread was polling it.
+    /// The task's turn in a chain came while another thread was polling it.
     missed_turn: bool,
     is_cancelled: bool,
 }
@@ -96,16 +96,16 @@ pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static
 }
 
 /// Calls `wake`, and polls the tasks that it wakes on this thread while `is_idle` holds. Tasks that
-/// have ever blocked are left to Tokio. For a thread outside the runtime, whose wake-ups would
-/// rouse two workers.
+/// have ever blocked are left to Tokio. Meant for threads outside the runtime, where a normal
+/// wake-up would unpark two Tokio workers.
 pub fn lend_thread(wake: impl FnOnce(), is_idle: impl Fn() -> bool) {
-    run(Accepts::NonBlocking, wake, is_idle);
+    run_chain(Accepts::NonBlocking, wake, is_idle);
 }
 
 /// While the guard lives, no task waits in this thread's chain.
 pub fn blocking() -> Blocking {
     CHAIN.with_borrow_mut(|chain| (chain.blockers, chain.has_blocked) = (chain.blockers + 1, true));
-    release();
+    return_tasks_to_tokio();
     Blocking(PhantomData)
 }
 
@@ -120,27 +120,27 @@ impl Drop for Blocking {
 }
 
 /// Runs the chain that `start` begins.
-fn run(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
+fn run_chain(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
     CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
     start();
     // On a worker the chain shares one task's cooperative budget. Once that is spent, Tokio's
     // resources return `Pending`.
     for _ in (0..POLLS_MAX).take_while(|_| may_continue() && coop::has_budget_remaining()) {
-        let Some(task) = next() else { break };
+        let Some(task) = pop_ready_task() else { break };
         let _entered = matches!(accepts, Accepts::NonBlocking).then(|| task.runtime.enter());
         task.poll();
     }
     CHAIN.with_borrow_mut(|chain| chain.accepts = Accepts::Nothing);
-    release();
+    return_tasks_to_tokio();
 }
 
-fn next() -> Option<Arc<Task>> {
+fn pop_ready_task() -> Option<Arc<Task>> {
     CHAIN.with_borrow_mut(|chain| chain.ready.pop_front())
 }
 
 /// Returns the waiting tasks to Tokio.
-fn release() {
-    while let Some(task) = next() {
+fn return_tasks_to_tokio() {
+    while let Some(task) = pop_ready_task() {
         task.owner.wake();
     }
 }
@@ -165,7 +165,7 @@ impl Owner {
         let first = &self.0;
         first.owner.register(cx.waker());
         if first.is_scheduled.load(Ordering::Acquire) {
-            run(
+            run_chain(
                 Accepts::Runtime(first.runtime.id()),
                 || first.poll(),
                 || true,

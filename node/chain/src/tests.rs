@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Wakes an ordinary task and then a chained one from a chained task. Returns the order in which
 /// they ran.
-async fn order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
+async fn wake_and_record_order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
     let order = Arc::new(Mutex::new(Vec::new()));
     let waiter = |name| {
         let order = order.clone();
@@ -37,8 +37,8 @@ async fn order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'static str> {
 
 #[tokio::test]
 async fn task_woken_by_a_chained_task_runs_next() {
-    assert_eq!(order(|wake| wake()).await, ["chained", "ordinary"]);
-    let after_blocking = order(|wake| {
+    assert_eq!(wake_and_record_order(|wake| wake()).await, ["chained", "ordinary"]);
+    let after_blocking = wake_and_record_order(|wake| {
         drop(blocking());
         wake();
     });
@@ -47,12 +47,12 @@ async fn task_woken_by_a_chained_task_runs_next() {
 
 #[tokio::test]
 async fn tasks_woken_before_or_during_a_blocking_call_return_to_tokio() {
-    let before = order(|wake| {
+    let before = wake_and_record_order(|wake| {
         wake();
         drop(blocking());
     });
     assert_eq!(before.await, ["ordinary", "chained"]);
-    let during = order(|wake| {
+    let during = wake_and_record_order(|wake| {
         let _blocking = blocking();
         wake();
     });

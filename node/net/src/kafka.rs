@@ -17,9 +17,9 @@ const GREETING_BYTES: usize = 4;
 pub struct KafkaPort {
     /// The `host:port` at which its clients reach this node.
     pub advertised: String,
-    /// Accepts its connections.
+    /// Accepts the port's connections.
     pub listener: Box<dyn Listener>,
-    /// The client connections.
+    /// The connection slots, shared with the client port.
     pub slots: Slots,
 }
 

@@ -14,7 +14,7 @@ use super::listen::{Guarded, HTTP2_PREFACE_BYTES};
 /// The buffer size for each direction of an in-memory connection.
 const BUFFER_BYTES: usize = 256 * 1024;
 
-/// A gateway's listener, and its way to connect to the node.
+/// A gateway's listener, and a handle that opens in-memory connections to the node.
 pub struct GatewayPort {
     /// The gateway's listener, which uses the client port's TLS settings.
     pub listener: Box<dyn Listener>,

@@ -56,8 +56,8 @@ impl Collector for Gathered {
                     .filter(|it| *it != (PARTITION, ""))
                     .collect();
                 match labels.is_empty() {
-                    true => write(&mut metric, *kind, &sample.value)?,
-                    false => write(&mut metric.encode_family(&labels)?, *kind, &sample.value)?,
+                    true => encode_value(&mut metric, *kind, &sample.value)?,
+                    false => encode_value(&mut metric.encode_family(&labels)?, *kind, &sample.value)?,
                 }
             }
         }
@@ -65,7 +65,7 @@ impl Collector for Gathered {
     }
 }
 
-fn write(metric: &mut MetricEncoder<'_>, kind: Kind, value: &Value) -> fmt::Result {
+fn encode_value(metric: &mut MetricEncoder<'_>, kind: Kind, value: &Value) -> fmt::Result {
     match value {
         Value::Number(number) if kind == Kind::Counter => {
             metric.encode_counter::<NoLabelSet, _, f64>(number, None)

@@ -28,7 +28,7 @@ impl Place {
         }
     }
 
-    fn is_known(&self) -> bool {
+    fn is_complete(&self) -> bool {
         !self.peer_addr.is_empty() && !self.client_addr.is_empty()
     }
 }
@@ -58,7 +58,7 @@ impl Addresses {
     pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.update_addresses(id, &mut known);
-        if place.is_known() && place != Place::of(&known) {
+        if place.is_complete() && place != Place::of(&known) {
             self.claims.lock().insert(id, place);
         }
     }
@@ -82,7 +82,7 @@ impl Addresses {
             .get(&id)
             .filter(|(from, _)| *from == Place::of(written))
             .map(|(_, to)| to);
-        let own = Some(&self.own.1).filter(|place| id == self.own.0 && place.is_known());
+        let own = Some(&self.own.1).filter(|place| id == self.own.0 && place.is_complete());
         let Some(place) = own.or(found) else {
             return false;
         };

@@ -218,7 +218,7 @@ mod tests {
         ]
     }
 
-    async fn decoded(frames: Vec<Bytes>) -> Vec<wire::AppendRequest> {
+    async fn decode_all(frames: Vec<Bytes>) -> Vec<wire::AppendRequest> {
         decode(iter(frames).map(Ok))
             .map(Result::unwrap)
             .collect()
@@ -228,7 +228,7 @@ mod tests {
     #[tokio::test]
     async fn large_payloads_pass_through_without_a_copy() {
         let sent = requests();
-        let received = decoded(encode(iter(sent.clone())).collect().await).await;
+        let received = decode_all(encode(iter(sent.clone())).collect().await).await;
         assert_eq!(received, sent);
         let large = |requests: &[wire::AppendRequest]| {
             let payloads = requests
@@ -280,7 +280,7 @@ mod tests {
                 .chunks(size)
                 .map(|frame| body.slice_ref(frame))
                 .collect();
-            assert_eq!(decoded(frames).await, requests(), "{size}");
+            assert_eq!(decode_all(frames).await, requests(), "{size}");
         }
     }
 

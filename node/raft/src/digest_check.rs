@@ -84,10 +84,10 @@ impl Checkpoints {
             return;
         }
         let Some(digest) = digest() else { return }; // the store reports read errors itself
-        self.keep(Checkpoint { index, digest });
+        self.push_checkpoint(Checkpoint { index, digest });
     }
 
-    fn at(&self, index: u64) -> Option<Checkpoint> {
+    fn find_at_index(&self, index: u64) -> Option<Checkpoint> {
         let kept = self.0.lock();
         let place = kept
             .binary_search_by_key(&index, |checkpoint| checkpoint.index)
@@ -99,7 +99,7 @@ impl Checkpoints {
         self.0.lock().back().copied()
     }
 
-    fn keep(&self, checkpoint: Checkpoint) {
+    fn push_checkpoint(&self, checkpoint: Checkpoint) {
         let mut kept = self.0.lock();
         if kept
             .back()
@@ -122,7 +122,7 @@ impl Checkpoints {
     ) -> Option<Checkpoint> {
         let index = asked?.index;
         let there = self
-            .at(index)
+            .find_at_index(index)
             .or_else(|| now.filter(|now| now.index == index));
         there.or_else(|| self.newest())
     }
@@ -193,7 +193,7 @@ impl Comparison {
         }
         let before = std::mem::replace(&mut found.previous, now);
         if let Some(now) = now.filter(|_| now == before) {
-            self.mine.keep(now);
+            self.mine.push_checkpoint(now);
         }
         self.mine.newest()
     }
@@ -227,7 +227,7 @@ impl Comparison {
         if planted(Bug::DigestsNotCompared) {
             return None;
         }
-        let mine = self.mine.at(answer.index)?;
+        let mine = self.mine.find_at_index(answer.index)?;
         let mut found = self.found.lock();
         found
             .dispute

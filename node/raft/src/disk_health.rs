@@ -27,7 +27,8 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct Progress {
     durable: Option<u64>,
-    /// See [`Log::chores`].
+    /// The number of housekeeping steps that the log had finished when last checked; see
+    /// [`Log::chores`].
     chores: u64,
     /// When pending writes stopped making progress.
     since: Option<Instant>,

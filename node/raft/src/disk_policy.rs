@@ -40,14 +40,14 @@ pub struct Report {
 /// Free disk space relative to the reserve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// Less than the reserve.
+    /// Free space is below the reserve.
     Short,
-    /// Close to the reserve: a leader tries to hand over.
+    /// Free space is close to the reserve, so a leader tries to hand over.
     Low,
     /// Enough space to lead, but not to take over from a `Low` leader, which may recover a moment
     /// later.
     Fair,
-    /// Enough.
+    /// Enough space to lead, and to take over from a leader that is low on space.
     Roomy,
 }
 
@@ -84,7 +84,7 @@ impl Report {
         self.level() <= Level::Low || self.is_stalled(stall_after)
     }
 
-    /// Whether another node should lead instead.
+    /// Whether this node is unfit to lead, so that another should take over.
     pub fn is_in_need(&self, stall_after: Duration) -> bool {
         self.drained || self.is_unwell(stall_after)
     }
@@ -221,7 +221,7 @@ mod tests {
     /// The free space of a follower whose missing entries do not fit.
     const TOO_LITTLE: u64 = 33;
 
-    fn with(free_bytes: u64) -> Report {
+    fn report_with_free(free_bytes: u64) -> Report {
         Report {
             free_bytes,
             reserve_bytes: RESERVE,
@@ -229,10 +229,10 @@ mod tests {
         }
     }
 
-    fn stalled(free_bytes: u64) -> Report {
+    fn stalled_report(free_bytes: u64) -> Report {
         Report {
             stalled: STALL,
-            ..with(free_bytes)
+            ..report_with_free(free_bytes)
         }
     }
 
@@ -256,13 +256,13 @@ mod tests {
 
     #[test]
     fn free_space_level_depends_on_the_ratio_of_free_to_reserved_bytes() {
-        let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| with(free).level());
+        let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| report_with_free(free).level());
         use Level::{Fair, Low, Roomy, Short};
         assert_eq!(levels, [Short, Short, Low, Low, Fair, Fair, Roomy, Roomy]);
         assert_eq!(
             Report {
                 waiting: true,
-                ..with(9000)
+                ..report_with_free(9000)
             }
             .level(),
             Short
@@ -270,7 +270,7 @@ mod tests {
         assert_eq!(
             Report {
                 reserve_bytes: 0,
-                ..with(0)
+                ..report_with_free(0)
             }
             .level(),
             Roomy,
@@ -280,8 +280,8 @@ mod tests {
 
     #[test]
     fn accepting_new_data_requires_free_disk_space_on_a_majority_of_voters() {
-        let room = Some(with(500));
-        let short = Some(with(99));
+        let room = Some(report_with_free(500));
+        let short = Some(report_with_free(99));
         assert_eq!(check_admission(&[room, room, room], false), Ok(()));
         assert_eq!(
             check_admission(&[room, room, short], false),
@@ -315,8 +315,8 @@ mod tests {
 
     #[test]
     fn voter_without_a_disk_report_counts_as_neither_full_nor_having_space() {
-        let room = Some(with(500));
-        let short = Some(with(99));
+        let room = Some(report_with_free(500));
+        let short = Some(report_with_free(99));
         assert_eq!(
             check_admission(&[room, short, None], false),
             Err(vec![2]),
@@ -340,9 +340,9 @@ mod tests {
 
     #[test]
     fn stalled_voter_counts_as_unavailable_but_is_not_reported_as_full() {
-        let room = Some(with(500));
-        let short = Some(with(99));
-        let hung = Some(stalled(500));
+        let room = Some(report_with_free(500));
+        let short = Some(report_with_free(99));
+        let hung = Some(stalled_report(500));
         assert_eq!(check_admission(&[room, hung, room], false), Ok(()));
         assert_eq!(check_admission(&[room, hung, short], false), Err(vec![3]));
         assert_eq!(check_admission(&[room, hung, hung], false), Ok(()));
@@ -351,11 +351,11 @@ mod tests {
     #[test]
     fn joint_consensus_requires_free_space_in_both_majorities() {
         let reports: BTreeMap<u64, Report> = [
-            (1, with(500)),
-            (2, with(500)),
-            (3, with(9)),
-            (4, with(9)),
-            (5, with(9)),
+            (1, report_with_free(500)),
+            (2, report_with_free(500)),
+            (3, report_with_free(9)),
+            (4, report_with_free(9)),
+            (5, report_with_free(9)),
         ]
         .into();
         let admit = |sets: &[BTreeSet<u64>]| {
@@ -402,17 +402,17 @@ mod tests {
 
     #[test]
     fn replication_pauses_for_a_nearly_full_follower_not_needed_for_quorum() {
-        let room = Some(with(500));
-        let more = Some(with(75));
-        let less = Some(with(74));
+        let room = Some(report_with_free(500));
+        let more = Some(report_with_free(75));
+        let less = Some(report_with_free(74));
         assert_eq!(spared(&[room, room, more], &[]), NOBODY);
         assert_eq!(spared(&[room, room, less], &[]), [3]);
         assert_eq!(
-            spared(&[room, room, Some(with(99))], &[3]),
+            spared(&[room, room, Some(report_with_free(99))], &[3]),
             [3],
             "not before it has clearly more"
         );
-        assert_eq!(spared(&[room, room, Some(with(100))], &[3]), NOBODY);
+        assert_eq!(spared(&[room, room, Some(report_with_free(100))], &[3]), NOBODY);
         assert_eq!(
             spared(&[less, room, room], &[]),
             NOBODY,
@@ -423,21 +423,21 @@ mod tests {
 
     #[test]
     fn replication_continues_to_nearly_full_followers_needed_for_quorum() {
-        let room = Some(with(500));
-        let less = Some(with(49));
-        let hung = Some(stalled(500));
+        let room = Some(report_with_free(500));
+        let less = Some(report_with_free(49));
+        let hung = Some(stalled_report(500));
         assert_eq!(
-            spared(&[room, Some(with(20)), Some(with(10))], &[]),
+            spared(&[room, Some(report_with_free(20)), Some(report_with_free(10))], &[]),
             [3],
             "the fullest"
         );
         assert_eq!(
-            spared(&[room, Some(with(20)), Some(with(10))], &[2]),
+            spared(&[room, Some(report_with_free(20)), Some(report_with_free(10))], &[2]),
             [2],
             "who is spared already"
         );
         assert_eq!(
-            spared(&[room, Some(with(20)), Some(with(TOO_LITTLE))], &[2]),
+            spared(&[room, Some(report_with_free(20)), Some(report_with_free(TOO_LITTLE))], &[2]),
             [3],
             "who cannot catch up"
         );
@@ -450,7 +450,7 @@ mod tests {
         assert_eq!(spared(&[room, None, less], &[3]), NOBODY, "or says nothing");
         let waits = Report {
             waiting: true,
-            ..with(0)
+            ..report_with_free(0)
         };
         assert_eq!(
             spared(&[room, Some(waits), less], &[]),
@@ -461,7 +461,7 @@ mod tests {
 
     #[test]
     fn replication_to_a_nearly_full_learner_can_always_pause() {
-        let reports = [(1, with(500)), (2, with(500)), (3, with(9)), (4, with(9))].into();
+        let reports = [(1, report_with_free(500)), (2, report_with_free(500)), (3, report_with_free(9)), (4, report_with_free(9))].into();
         let sets = [[1, 2, 3].into()];
         let voters = Voters {
             sets: &sets,
@@ -492,30 +492,30 @@ mod tests {
     fn leadership_moves_to_a_node_with_a_clearly_healthier_disk() {
         let up = [1000, 1000, 1000];
         assert_eq!(
-            successor(&[with(500), with(900), with(900)], &up),
+            successor(&[report_with_free(500), report_with_free(900), report_with_free(900)], &up),
             None,
             "nobody is in need"
         );
-        assert_eq!(successor(&[with(110), with(500), with(500)], &up), Some(2));
-        assert_eq!(successor(&[with(110), with(140), with(500)], &up), Some(3));
+        assert_eq!(successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &up), Some(2));
+        assert_eq!(successor(&[report_with_free(110), report_with_free(140), report_with_free(500)], &up), Some(3));
         assert_eq!(
-            successor(&[with(110), with(140), with(110)], &up),
+            successor(&[report_with_free(110), report_with_free(140), report_with_free(110)], &up),
             None,
             "not better by two levels"
         );
-        assert_eq!(successor(&[with(9), with(140), with(9)], &up), Some(2));
+        assert_eq!(successor(&[report_with_free(9), report_with_free(140), report_with_free(9)], &up), Some(2));
         assert_eq!(
-            successor(&[with(9), with(9), with(9)], &up),
+            successor(&[report_with_free(9), report_with_free(9), report_with_free(9)], &up),
             None,
             "all are full: nobody hands over"
         );
         assert_eq!(
-            successor(&[with(110), with(500), with(500)], &[1000, 700, 999]),
+            successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &[1000, 700, 999]),
             Some(3),
             "2 lags"
         );
         assert_eq!(
-            successor(&[with(110), with(500), with(500)], &[1000, 1, 1]),
+            successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &[1000, 1, 1]),
             None
         );
     }
@@ -524,19 +524,19 @@ mod tests {
     fn stalled_leader_picks_a_successor_that_is_not_stalled() {
         let up = [1000, 1000, 1000];
         assert_eq!(
-            successor(&[stalled(500), with(500), with(500)], &up),
+            successor(&[stalled_report(500), report_with_free(500), report_with_free(500)], &up),
             Some(2)
         );
         assert_eq!(
-            successor(&[stalled(500), stalled(500), with(110)], &up),
+            successor(&[stalled_report(500), stalled_report(500), report_with_free(110)], &up),
             Some(3)
         );
-        assert_eq!(successor(&[stalled(500), stalled(500), with(9)], &up), None);
+        assert_eq!(successor(&[stalled_report(500), stalled_report(500), report_with_free(9)], &up), None);
         assert_eq!(
-            successor(&[stalled(500), stalled(500), stalled(500)], &up),
+            successor(&[stalled_report(500), stalled_report(500), stalled_report(500)], &up),
             None
         );
-        assert_eq!(successor(&[with(9), stalled(500), with(9)], &up), None);
+        assert_eq!(successor(&[report_with_free(9), stalled_report(500), report_with_free(9)], &up), None);
     }
 
     #[test]
@@ -544,7 +544,7 @@ mod tests {
         let soon = STALL / 10;
         let waits = |stalled| Report {
             stalled,
-            ..with(500)
+            ..report_with_free(500)
         };
         let successor = |blocked, others: [Report; 2]| {
             let reports = [(1, waits(soon)), (2, others[0]), (3, others[1])].into();
@@ -562,11 +562,11 @@ mod tests {
             voters.successor(|_| Some(1000), 1000)
         };
         assert_eq!(
-            successor(None, [with(500), with(500)]),
+            successor(None, [report_with_free(500), report_with_free(500)]),
             None,
             "it has room for what waits"
         );
-        assert_eq!(successor(Some(soon), [with(500), with(500)]), Some(2));
+        assert_eq!(successor(Some(soon), [report_with_free(500), report_with_free(500)]), Some(2));
         assert_eq!(
             successor(Some(soon), [waits(soon), waits(soon / 2)]),
             Some(3)
@@ -576,7 +576,7 @@ mod tests {
             None,
             "all disks are slow"
         );
-        assert_eq!(successor(Some(soon), [with(9), with(9)]), None);
+        assert_eq!(successor(Some(soon), [report_with_free(9), report_with_free(9)]), None);
     }
 
     #[test]
@@ -584,19 +584,19 @@ mod tests {
         let up = [1000, 1000, 1000];
         let drained = |free| Report {
             drained: true,
-            ..with(free)
+            ..report_with_free(free)
         };
         assert_eq!(
-            successor(&[drained(500), with(110), with(500)], &up),
+            successor(&[drained(500), report_with_free(110), report_with_free(500)], &up),
             Some(3),
             "the best of the others"
         );
         assert_eq!(
-            successor(&[drained(500), drained(500), with(110)], &up),
+            successor(&[drained(500), drained(500), report_with_free(110)], &up),
             Some(3)
         );
         assert_eq!(
-            successor(&[drained(500), drained(500), with(9)], &up),
+            successor(&[drained(500), drained(500), report_with_free(9)], &up),
             None,
             "it would be full next"
         );
@@ -606,16 +606,16 @@ mod tests {
             "somebody has to"
         );
         assert_eq!(
-            successor(&[with(110), drained(500), drained(500)], &up),
+            successor(&[report_with_free(110), drained(500), drained(500)], &up),
             None
         );
         assert_eq!(
-            successor(&[with(9), drained(500), with(9)], &up),
+            successor(&[report_with_free(9), drained(500), report_with_free(9)], &up),
             Some(2),
             "rather than nobody"
         );
         assert_eq!(
-            successor(&[stalled(500), drained(500), with(110)], &up),
+            successor(&[stalled_report(500), drained(500), report_with_free(110)], &up),
             Some(3)
         );
     }
@@ -628,9 +628,9 @@ mod tests {
             ..report
         };
         let figures = [0, 99, 110, 130, 160]
-            .map(with)
+            .map(report_with_free)
             .into_iter()
-            .chain([0, 110, 500].map(stalled));
+            .chain([0, 110, 500].map(stalled_report));
         let figures = figures.clone().chain(figures.map(drained));
         for one in figures.clone() {
             for other in figures.clone() {

@@ -99,7 +99,7 @@ pub enum FormationError {
 }
 
 impl Formation {
-    fn position(&self) -> Result<usize, FormationError> {
+    fn own_bootstrap_index(&self) -> Result<usize, FormationError> {
         let bad = || FormationError::BadList {
             name: self.name.clone(),
         };
@@ -127,7 +127,7 @@ impl Formation {
         &self,
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
     ) -> Result<Founding, FormationError> {
-        let first = self.position()? == 0;
+        let first = self.own_bootstrap_index()? == 0;
         let mut logged = LoggedErrors::new();
         loop {
             let answers = self.greet_all(&mut logged).await;
@@ -136,7 +136,7 @@ impl Formation {
                     if let Some(member) = answer.members.iter().find(|m| m.name == self.name) {
                         let cluster_id = answer.cluster_id.clone();
                         let node_id = member.id;
-                        return adopted(&wire::AdoptRequest {
+                        return parse_adopt_request(&wire::AdoptRequest {
                             cluster_id,
                             node_id,
                             ..Default::default()
@@ -148,7 +148,7 @@ impl Formation {
                 return Ok(founding);
             }
             match tokio::time::timeout(POLL_INTERVAL, adoptions.recv()).await {
-                Ok(Some(adoption)) => return adopted(&adoption),
+                Ok(Some(adoption)) => return parse_adopt_request(&adoption),
                 Ok(None) => {
                     return Err(FormationError::Confused("the peer API has stopped".into()));
                 }
@@ -165,7 +165,7 @@ impl Formation {
         client_addr: &str,
         count: usize,
     ) -> Result<BTreeMap<u64, Peer>, FormationError> {
-        self.position()?;
+        self.own_bootstrap_index()?;
         let mut logged = LoggedErrors::new();
         loop {
             let answers = self.greet_all(&mut logged).await;
@@ -191,7 +191,7 @@ impl Formation {
                 }
                 let Some((_, hello)) = answer else { continue };
                 if hello.cluster_id.is_empty() {
-                    self.adopt(me, id, &peer_addr, hello).await;
+                    self.send_identity(me, id, &peer_addr, hello).await;
                 } else if hello.cluster_id.as_ref() == me.cluster_id && hello.node_id == id {
                     let incarnation = hello.incarnation.as_ref().try_into();
                     let incarnation = incarnation
@@ -226,7 +226,7 @@ impl Formation {
         }
     }
 
-    async fn adopt(&self, me: &Me, node_id: u64, addr: &str, hello: &wire::HelloResponse) {
+    async fn send_identity(&self, me: &Me, node_id: u64, addr: &str, hello: &wire::HelloResponse) {
         let request = wire::AdoptRequest {
             cluster_id: Bytes::copy_from_slice(&me.cluster_id),
             node_id,
@@ -336,7 +336,7 @@ fn has_empty_log(hello: &wire::HelloResponse) -> bool {
     !hello.tails.is_empty() && hello.tails.iter().all(|tail| tail.last.is_none())
 }
 
-fn adopted(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
+fn parse_adopt_request(request: &wire::AdoptRequest) -> Result<Founding, FormationError> {
     let cluster_id = request.cluster_id.as_ref().try_into();
     let cluster_id =
         cluster_id.map_err(|_| FormationError::Confused("invalid cluster id".into()))?;

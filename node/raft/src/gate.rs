@@ -54,7 +54,7 @@ impl Gate {
     }
 
     /// Stops the replica because this build cannot read `what`.
-    pub(crate) fn cannot_read(&self, what: impl fmt::Display, why: impl fmt::Display) {
+    pub(crate) fn stop_as_unreadable(&self, what: impl fmt::Display, why: impl fmt::Display) {
         self.0.end.because(Fatal::Unreadable {
             what: what.to_string(),
             why: why.to_string(),
@@ -71,7 +71,7 @@ impl Gate {
             "it has format version {version}, but this build supports {}",
             self.versions()
         );
-        self.cannot_read(what, &why);
+        self.stop_as_unreadable(what, &why);
         Err(why)
     }
 
@@ -81,7 +81,7 @@ impl Gate {
         let index = entry.id.map_or(0, |id| id.index);
         let what = || format!("the entry at index {index}");
         let entry = entry_from_wire(entry).map_err(|why| {
-            self.cannot_read(what(), why);
+            self.stop_as_unreadable(what(), why);
             format!("{}: {why}", what())
         })?;
         let of_commands = match &entry.payload {
@@ -114,7 +114,7 @@ impl Gate {
 
     /// Stops the replica because a log entry is unreadable, and returns the error for openraft.
     pub(crate) fn unreadable_entry(&self, index: u64, why: Unreadable) -> std::io::Error {
-        self.cannot_read(format!("the entry at index {index} of the log"), why);
+        self.stop_as_unreadable(format!("the entry at index {index} of the log"), why);
         why.into()
     }
 }

@@ -83,7 +83,7 @@ impl Joiner {
                     Ok(answer) if answer.node_id != 0 => {
                         let cluster_id = answer.cluster_id.as_ref().try_into();
                         let bad =
-                            |_| self.refused("the returned cluster id is not 16 bytes".into());
+                            |_| self.refusal_error("the returned cluster id is not 16 bytes".into());
                         let cluster_id = cluster_id.map_err(bad)?;
                         let wire::JoinResponse {
                             node_id, joined_at, ..
@@ -100,7 +100,7 @@ impl Joiner {
                     }
                     Ok(_) => {}
                     Err(status) if status.code() == Code::FailedPrecondition => {
-                        return Err(self.refused(status.message().to_owned()));
+                        return Err(self.refusal_error(status.message().to_owned()));
                     }
                     Err(status) => {
                         let why = status.message().to_owned();
@@ -136,7 +136,7 @@ impl Joiner {
         }
     }
 
-    fn refused(&self, why: String) -> Refused {
+    fn refusal_error(&self, why: String) -> Refused {
         Refused {
             name: self.name.clone(),
             why,

@@ -42,7 +42,7 @@ pub(crate) async fn watch(
             // Publish the leader only if the two match.
             let vote = &seen.vote.leader_id;
             if vote.term > std::mem::replace(&mut term, vote.term) && vote.node_id == me {
-                meters.began_election();
+                meters.count_election();
             }
             Leadership {
                 term: vote.term,
@@ -73,7 +73,7 @@ pub(crate) async fn watch(
         if now.leader.is_some() {
             let before = std::mem::replace(&mut last_leader, now.leader);
             if before.is_some() && before != now.leader {
-                meters.changed_leader();
+                meters.count_leader_change();
             }
         }
         sender.send_if_modified(|before| std::mem::replace(before, now.clone()) != now);

@@ -56,7 +56,7 @@ impl LogStore {
 
     /// The byte limit of one read, which its last entry may exceed. The limit is at most an eighth
     /// of the write buffer.
-    fn read_bytes(&self) -> u64 {
+    fn read_byte_limit(&self) -> u64 {
         if buggify("raft/log_store/tiny_reads") {
             return 1;
         }
@@ -64,7 +64,7 @@ impl LogStore {
     }
 
     fn read(&self, from: u64, to: u64, bytes_max: u64) -> io::Result<Vec<Entry>> {
-        self.entries(self.log.read(from, to, bytes_max))
+        self.decode_records(self.log.read(from, to, bytes_max))
     }
 
     /// The last entry before `to` that has the same leader as the entry at `from`.
@@ -88,7 +88,7 @@ impl LogStore {
         Ok(last)
     }
 
-    fn entries(&self, read: Result<Vec<Record>, quorate_storage::Error>) -> io::Result<Vec<Entry>> {
+    fn decode_records(&self, read: Result<Vec<Record>, quorate_storage::Error>) -> io::Result<Vec<Entry>> {
         let entry = |record: Record| {
             let index = record.id.index;
             entry_from_record(record).map_err(|why| self.gate.unreadable_entry(index, why))
@@ -106,7 +106,7 @@ impl RaftLogReader<Types> for LogStore {
         &mut self,
         range: RB,
     ) -> io::Result<Vec<Entry>> {
-        let (from, to) = bounds(&range);
+        let (from, to) = half_open_bounds(&range);
         // openraft expects the available part of the range, even if its start was purged.
         self.read(from.max(self.log.first()), to, u64::MAX)
     }
@@ -119,13 +119,13 @@ impl RaftLogReader<Types> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (from, to) = bounds(&range);
+        let (from, to) = half_open_bounds(&range);
         let store = self.clone();
         stream::unfold(
             (from, Vec::new().into_iter()),
             move |(mut next, mut read)| {
                 if read.len() == 0 && next < to {
-                    read = match store.read(next, to, store.read_bytes()) {
+                    read = match store.read(next, to, store.read_byte_limit()) {
                         Ok(entries) => entries.into_iter(),
                         Err(e) => return ready(Some((Err(e), (to, read)))),
                     };
@@ -139,7 +139,7 @@ impl RaftLogReader<Types> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        let bytes_max = self.read_bytes().min(if start == self.sent_to {
+        let bytes_max = self.read_byte_limit().min(if start == self.sent_to {
             u64::MAX
         } else {
             PROBE_BYTES_MAX
@@ -149,7 +149,7 @@ impl RaftLogReader<Types> for LogStore {
         // stream.
         let entries = match self.log.read(start, end, bytes_max) {
             Err(quorate_storage::Error::Purged { .. }) => Vec::new(),
-            read => self.entries(read)?,
+            read => self.decode_records(read)?,
         };
         self.sent_to = start + entries.len() as u64;
         Ok(entries)
@@ -237,7 +237,7 @@ impl RaftLogStorage<Types> for LogStore {
 }
 
 /// Converts a range to half-open bounds: `from <= index < to`.
-fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
+fn half_open_bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let from = match range.start_bound() {
         Bound::Included(index) => *index,
         Bound::Excluded(index) => index.saturating_add(1),

@@ -198,7 +198,7 @@ impl Replica {
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
         let new = ChangeMembers::AddNodes(BTreeMap::from([(new.id, new.peer)]));
-        self.change(with_removed(gone, new), based_on).await
+        self.propose_change(with_removed(gone, new), based_on).await
     }
 
     /// Updates the members' records. Their identities must not change.
@@ -214,7 +214,7 @@ impl Replica {
             .into_iter()
             .map(|member| (member.id, member.peer))
             .collect();
-        self.change(ChangeMembers::SetNodes(nodes), based_on)
+        self.propose_change(ChangeMembers::SetNodes(nodes), based_on)
             .await
             .map(drop)
     }
@@ -228,7 +228,7 @@ impl Replica {
         ids: BTreeSet<u64>,
         based_on: &Membership,
     ) -> Result<(), NotChanged> {
-        self.change(ChangeMembers::RemoveNodes(ids), based_on)
+        self.propose_change(ChangeMembers::RemoveNodes(ids), based_on)
             .await
             .map(drop)
     }
@@ -245,12 +245,12 @@ impl Replica {
         based_on: &Membership,
     ) -> Result<(), NotChanged> {
         let voters = ChangeMembers::ReplaceAllVoters(ids);
-        self.change(with_removed(gone, voters), based_on)
+        self.propose_change(with_removed(gone, voters), based_on)
             .await
             .map(drop)
     }
 
-    async fn change(
+    async fn propose_change(
         &self,
         change: ChangeMembers<u64, Peer>,
         based_on: &Membership,

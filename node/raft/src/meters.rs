@@ -35,22 +35,22 @@ impl Default for Meters {
 
 impl Meters {
     /// Counts a snapshot delivered to another replica.
-    pub(crate) fn sent_snapshot(&self) {
+    pub(crate) fn count_snapshot_sent(&self) {
         self.sent.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a snapshot installed here.
-    pub(crate) fn installed_snapshot(&self) {
+    pub(crate) fn count_snapshot_installed(&self) {
         self.installed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts an election started by this replica.
-    pub(crate) fn began_election(&self) {
+    pub(crate) fn count_election(&self) {
         self.elections.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Counts a change of leader.
-    pub(crate) fn changed_leader(&self) {
+    pub(crate) fn count_leader_change(&self) {
         self.leader_changes.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -73,7 +73,7 @@ const STUCK_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// as unreachable, so that the log entries retained for it can be purged.
 const STUCK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Makes the connections of one shard to its other replicas.
+/// Opens this replica's connections to the shard's other replicas.
 pub struct Network {
     /// This node's identity.
     pub me: Me,
@@ -329,20 +329,20 @@ impl Connection {
     }
 
     /// Waits until the follower no longer reports a full or stalled disk, or its report expires.
-    async fn until_unstuck(&self) {
-        while self.is_stuck() {
+    async fn wait_for_follower_disk(&self) {
+        while self.is_follower_disk_stuck() {
             tokio::time::sleep(STUCK_POLL_INTERVAL).await;
         }
     }
 
     /// Waits until replication to the follower may proceed.
     async fn until_replication_allowed(&self) {
-        while self.is_stuck() || self.shared.reports.spared().contains(&self.target) {
+        while self.is_follower_disk_stuck() || self.shared.reports.spared().contains(&self.target) {
             tokio::time::sleep(STUCK_POLL_INTERVAL).await;
         }
     }
 
-    fn is_stuck(&self) -> bool {
+    fn is_follower_disk_stuck(&self) -> bool {
         let Network {
             reports,
             stuck: (age, stall_after),
@@ -531,11 +531,11 @@ impl RaftNetworkV2<Types> for Connection {
         debug_assert!(self.purpose == Purpose::Snapshot);
         // Avoid resending the whole state to a disk that accepts nothing. Fail once the disk
         // recovers, so that openraft replaces this now outdated snapshot with a current one.
-        if self.is_stuck() {
+        if self.is_follower_disk_stuck() {
             return tokio::select! {
                 biased;
                 closed = cancel => Err(StreamingError::Closed(closed)),
-                () = self.until_unstuck() => Err(StreamingError::Unreachable(self.disk_unavailable_error())),
+                () = self.wait_for_follower_disk() => Err(StreamingError::Unreachable(self.disk_unavailable_error())),
             };
         }
         tokio::select! {

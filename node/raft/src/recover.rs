@@ -45,7 +45,7 @@ pub struct Survivor {
 /// The disk failed.
 pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result<(), Error> {
     let id = survivor.id;
-    let batch = new_epoch(state, &survivor)?;
+    let batch = begin_epoch_batch(state, &survivor)?;
     let last = log.last().or_else(|| log.purged());
     let former = log
         .vote()
@@ -59,7 +59,7 @@ pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result
         committed: false,
     })
     .await
-    .map_err(stopped)?;
+    .map_err(stopped_error)?;
     let entry = |more: u64, payload| {
         let log_id = log_id_from_store(LogId {
             term,
@@ -74,8 +74,8 @@ pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result
         entry(2, Payload::Normal(Commands(batch.encode()))),
     ];
     // `wait_durable` reports any write error.
-    log.append(records, Box::new(|_| {})).map_err(stopped)?;
-    log.wait_durable(index + 2).await.map_err(stopped)
+    log.append(records, Box::new(|_| {})).map_err(stopped_error)?;
+    log.wait_durable(index + 2).await.map_err(stopped_error)
 }
 
 /// A node's record in the state's membership.
@@ -83,12 +83,12 @@ pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result
 /// # Errors
 /// The node is not a member.
 pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
-    let members = members_from_bytes(&state.applied().membership).map_err(stopped)?;
+    let members = members_from_bytes(&state.applied().membership).map_err(stopped_error)?;
     members
         .membership()
         .get_node(&id)
         .cloned()
-        .ok_or_else(|| stopped("this node is not in its own stored membership"))
+        .ok_or_else(|| stopped_error("this node is not in its own stored membership"))
 }
 
 /// Encodes a single-node membership set at entry `since`, in the state's format.
@@ -102,15 +102,15 @@ pub fn membership_of(id: u64, peer: Peer, since: LogId) -> Result<Bytes, Error> 
     )))
 }
 
-fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
+fn begin_epoch_batch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
     let rows = state.read();
-    let members = members_from_bytes(&rows.applied().membership).map_err(stopped)?;
+    let members = members_from_bytes(&rows.applied().membership).map_err(stopped_error)?;
     let above = members
         .membership()
         .nodes()
         .map(|(id, _)| *id)
         .fold(survivor.id, u64::max);
-    let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped)?;
+    let numbers_from = read::numbers_after_loss(&rows, survivor.wall_ms).map_err(stopped_error)?;
     let numbers_from = if planted(Bug::LostNumbersReused) {
         1
     } else {
@@ -129,17 +129,17 @@ fn new_epoch(state: &State, survivor: &Survivor) -> Result<Batch, Error> {
         .into(),
     ];
     commands.extend(survivor.then.iter().cloned().map(Command::from));
-    let format_version = read::active_version(&rows).map_err(stopped)?;
+    let format_version = read::active_version(&rows).map_err(stopped_error)?;
     Ok(Batch {
         format_version,
-        ..Batch::new(read::now_ms(&rows).map_err(stopped)?, commands)
+        ..Batch::new(read::now_ms(&rows).map_err(stopped_error)?, commands)
     })
 }
 
 fn single_node_membership(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {
-    Membership::new(vec![[id].into()], BTreeMap::from([(id, peer)])).map_err(stopped)
+    Membership::new(vec![[id].into()], BTreeMap::from([(id, peer)])).map_err(stopped_error)
 }
 
-fn stopped(why: impl std::fmt::Display) -> Error {
+fn stopped_error(why: impl std::fmt::Display) -> Error {
     Error::Stopped(why.to_string())
 }

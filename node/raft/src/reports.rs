@@ -169,8 +169,8 @@ impl fmt::Display for Shortage {
             } else {
                 ""
             };
-            let free = in_mib(report.free_bytes);
-            let reserve = in_mib(report.reserve_bytes);
+            let free = format_mib(report.free_bytes);
+            let reserve = format_mib(report.reserve_bytes);
             format!("{name} has {free} free (reserve: {reserve}){waits}")
         };
         let short: Vec<String> = self.nodes.iter().map(says).collect();
@@ -184,7 +184,7 @@ impl fmt::Display for Shortage {
     }
 }
 
-fn in_mib(bytes: u64) -> String {
+fn format_mib(bytes: u64) -> String {
     match bytes {
         0..0x10_0000 => format!("{} KiB", bytes >> 10),
         _ => format!("{} MiB", bytes >> 20),

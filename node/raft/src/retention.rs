@@ -43,7 +43,7 @@ pub async fn run(replica: Replica) {
             tracing::warn!("failed to flush the state: {e}");
             return; // the store has stopped
         }
-        match keep_within_bounds(&replica, bytes_max).await {
+        match purge_if_over_limit(&replica, bytes_max).await {
             Ok(upto) => asked = upto,
             Err(e) => {
                 tracing::warn!("failed to purge the log: {e}");
@@ -155,7 +155,7 @@ fn log_size_limit(is_short: bool, bytes_max: u64) -> u64 {
 /// Purges the log if it exceeds its limit. Entries whose bodies the state references are kept, so
 /// that a backlog is not written twice, unless most of the log is garbage or it uses half its
 /// quota. Returns the index up to which a purge was requested.
-async fn keep_within_bounds(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
+async fn purge_if_over_limit(replica: &Replica, bytes_max: u64) -> Result<Option<u64>, Error> {
     let log = replica.log();
     let state = replica.state();
     let to_the_tip = buggify("raft/retention/purge_to_the_tip");

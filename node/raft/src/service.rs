@@ -27,7 +27,7 @@ use crate::replica::Replica;
 use crate::reports::report_to_wire;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot};
-use convert::{append_answer, append_request, incomplete, new_node, vote_request, vote_response};
+use convert::{append_response_to_wire, append_request_from_wire, incomplete, new_node_from_wire, vote_request_from_wire, vote_response_to_wire};
 use seats::{PeerApiState, Seat};
 
 pub use port::Port;
@@ -103,7 +103,7 @@ fn stop_if_incompatible(replica: &Replica, asking: &wire::HelloRequest) {
     }
 }
 
-fn fatal(e: impl std::fmt::Display) -> Status {
+fn replica_stopped_status(e: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("the replica has stopped: {e}"))
 }
 
@@ -194,7 +194,7 @@ impl Peer for PeerApi {
                 .filter(|me| me.cluster_id == request.cluster_id[..])
                 .ok_or_else(seats::no_replica)?,
         };
-        let new = new_node(request)?;
+        let new = new_node_from_wire(request)?;
         let (answer, answered) = oneshot::channel();
         let join = Join { new, answer };
         joins
@@ -226,10 +226,10 @@ impl Peer for PeerApi {
         let own = replica.raft().server_metrics().borrow_watched().vote;
         let answer = replica
             .raft()
-            .vote(vote_request(request, Some(own))?)
+            .vote(vote_request_from_wire(request, Some(own))?)
             .await
-            .map_err(fatal)?;
-        Ok(Response::new(vote_response(answer, replica.wall_ms())))
+            .map_err(replica_stopped_status)?;
+        Ok(Response::new(vote_response_to_wire(answer, replica.wall_ms())))
     }
 
     async fn pre_vote(
@@ -240,10 +240,10 @@ impl Peer for PeerApi {
         let replica = self.replica_for_raft_message(request.route.take())?;
         let answer = replica
             .raft()
-            .pre_vote(vote_request(request, None)?)
+            .pre_vote(vote_request_from_wire(request, None)?)
             .await
-            .map_err(fatal)?;
-        Ok(Response::new(vote_response(answer, replica.wall_ms())))
+            .map_err(replica_stopped_status)?;
+        Ok(Response::new(vote_response_to_wire(answer, replica.wall_ms())))
     }
 
     type AppendStream = replicate::Answers;
@@ -267,7 +267,7 @@ impl Peer for PeerApi {
         let replica = self.replica_for_raft_message(request.route.take())?;
         let asked = digest_check::from_wire(request.checkpoint.as_ref());
         let differs = digest_check::from_wire(request.differs.as_ref());
-        let request = append_request(request, replica.gate())?;
+        let request = append_request_from_wire(request, replica.gate())?;
         replica.heard().note(&request.vote);
         // Respond within one heartbeat interval, which is how long the leader waits. It needs the
         // disk report even if Raft is blocked on the disk.
@@ -275,12 +275,12 @@ impl Peer for PeerApi {
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
         replica.health().core_answered(answered.is_ok());
         let report = replica.health().report();
-        let mut response = match answered.ok().transpose().map_err(fatal)? {
+        let mut response = match answered.ok().transpose().map_err(replica_stopped_status)? {
             // A replica with a stalled disk does not count towards the leader's quorum.
             Some(Ok(_)) if report.is_stalled(replica.settings().log_stall_after) => {
                 wire::AppendResponse::default()
             }
-            answer => answer.map(append_answer).unwrap_or_default(),
+            answer => answer.map(append_response_to_wire).unwrap_or_default(),
         };
         if buggify("raft/service/lose_heartbeat") {
             return Err(Status::unavailable(
@@ -336,7 +336,7 @@ impl Peer for PeerApi {
             request.to,
             request.last.map(log_id_from_wire),
         );
-        match raft.handle_transfer_leader(request).await.map_err(fatal)? {
+        match raft.handle_transfer_leader(request).await.map_err(replica_stopped_status)? {
             Ok(()) => Ok(Response::new(wire::TransferLeaderResponse {})),
             Err(refused) => Err(Status::failed_precondition(refused.to_string())),
         }
@@ -359,7 +359,7 @@ impl Peer for PeerApi {
             .map(Replica::status)
             .collect::<Result<_, _>>();
         Ok(Response::new(wire::PeerStatusResponse {
-            replicas: replicas.map_err(fatal)?,
+            replicas: replicas.map_err(replica_stopped_status)?,
         }))
     }
 

@@ -170,7 +170,7 @@ impl Sending {
                 .map_err(NotSent::from)
         };
         let fails = async {
-            if let Err(why) = self.produce(parts, progress).await {
+            if let Err(why) = self.send_chunks(parts, progress).await {
                 return why;
             }
             // Stay resumable no longer than the transfer took: a small snapshot is quicker to
@@ -193,7 +193,7 @@ impl Sending {
 
     /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the
     /// failure.
-    async fn produce(
+    async fn send_chunks(
         &mut self,
         parts: mpsc::Sender<wire::SnapshotRequest>,
         progress: &Progress,

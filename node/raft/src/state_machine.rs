@@ -102,7 +102,7 @@ impl StateMachine {
         let outcome = writer.apply(self.gate.versions(), entry).map_err(|e| {
             if let ApplyError::Unreadable(why) = &e {
                 self.gate
-                    .cannot_read(format!("the entry at index {}", id.index), why);
+                    .stop_as_unreadable(format!("the entry at index {}", id.index), why);
             }
             io::Error::other(e)
         })?;
@@ -126,7 +126,7 @@ impl StateMachine {
         Ok(outcome.replies)
     }
 
-    fn apply_other(&self, id: &LogId, membership: Option<bytes::Bytes>) -> io::Result<()> {
+    fn apply_non_command_entry(&self, id: &LogId, membership: Option<bytes::Bytes>) -> io::Result<()> {
         let writer = self.state.write();
         self.gate
             .check_storage_result(writer.commit(log_id_to_store(id), membership))?;
@@ -151,7 +151,7 @@ impl StateMachine {
     }
 
     /// What a snapshot of the flushed state would hold.
-    fn current(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
+    fn current_snapshot(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
         let _blocking = quorate_chain::blocking();
         let snapshot = self.gate.check_storage_result(self.state.as_flushed())?;
         let last_membership = members_from_bytes(&snapshot.membership())?;
@@ -198,12 +198,12 @@ impl RaftStateMachine<Types> for StateMachine {
                     self.apply_commands(&entry.log_id, &commands.0)?
                 }
                 EntryPayload::Blank => {
-                    self.apply_other(&entry.log_id, None)?;
+                    self.apply_non_command_entry(&entry.log_id, None)?;
                     Vec::new()
                 }
                 EntryPayload::Membership(membership) => {
                     let members = Members::new(Some(entry.log_id), membership.clone());
-                    self.apply_other(&entry.log_id, Some(members_to_bytes(&members)))?;
+                    self.apply_non_command_entry(&entry.log_id, Some(members_to_bytes(&members)))?;
                     Vec::new()
                 }
             };
@@ -240,7 +240,7 @@ impl RaftStateMachine<Types> for StateMachine {
         let membership = members_to_bytes(&meta.last_membership);
         self.gate
             .check_storage_result(received.install(log_id_to_store(last), membership).await)?;
-        self.meters.installed_snapshot();
+        self.meters.count_snapshot_installed();
         let (active, next_deadline_ms) = {
             let state = self.state.read();
             let active = quorate_machine::read::active_version(&state).map_err(io::Error::other)?;
@@ -268,7 +268,7 @@ impl RaftStateMachine<Types> for StateMachine {
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotData>>> {
         // Do not flush here, since every start would wait for it. The last flush is enough, because
         // the log is never purged beyond it.
-        Ok(Some(self.current()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
+        Ok(Some(self.current_snapshot()?).filter(|snapshot| snapshot.meta.last_log_id.is_some()))
     }
 }
 
@@ -278,6 +278,6 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
         self.gate
             .check_storage_result(self.state.snapshot().await)?;
-        self.current()
+        self.current_snapshot()
     }
 }

@@ -79,7 +79,7 @@ mod tests {
     const MAX: u64 = 8 << 20;
     const HALF: usize = MAX as usize / 2;
 
-    async fn waits(requests: &Requests, bytes: usize) -> bool {
+    async fn is_blocked(requests: &Requests, bytes: usize) -> bool {
         timeout(Duration::from_secs(9), requests.take(bytes))
             .await
             .is_err()
@@ -89,20 +89,20 @@ mod tests {
     async fn request_over_the_in_flight_byte_limit_waits_for_earlier_responses() {
         let (requests, answers) = byte_budget(MAX);
         assert!(requests.take(HALF).await && requests.take(HALF).await);
-        assert!(waits(&requests, 1).await);
+        assert!(is_blocked(&requests, 1).await);
         answers.answered();
         assert!(
             requests.take(HALF - 1).await && requests.take(0).await,
             "an empty one counts, too"
         );
-        assert!(waits(&requests, 1).await);
+        assert!(is_blocked(&requests, 1).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn request_larger_than_the_byte_limit_is_admitted_once_no_other_is_in_flight() {
         let (requests, answers) = byte_budget(MAX);
         assert!(requests.take(1).await);
-        assert!(waits(&requests, 9 * HALF).await);
+        assert!(is_blocked(&requests, 9 * HALF).await);
         answers.answered();
         assert!(requests.take(9 * HALF).await);
     }

@@ -71,8 +71,7 @@ pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
 
 /// Starts or polls a maintenance job on another member.
 ///
-/// # Errors
-/// The reason for the failure, phrased to follow the member's name.
+/// # Errors The reason for the failure, worded so that the caller can prefix the member's name.
 pub async fn ask_for_upkeep(
     transport: &Arc<dyn Transport>,
     me: &Me,

@@ -67,8 +67,7 @@ pub struct Config {
     /// The limit on client connections. At the limit, a new connection evicts the longest-idle one.
     pub client_connections_max: usize,
     /// The number of file descriptors left over after those for client connections. If the replicas
-    /// need more than this, the client connection limit is lowered. Replicas that need more reduce
-    /// that share.
+    /// need more than this, the client connection limit is lowered.
     pub spare_descriptors: usize,
     /// Per-user limits on this node.
     pub user_limits: quorate_service::UserLimits,
@@ -391,7 +390,7 @@ impl Config {
 
     /// Checks that this node's peer address matches its bootstrap entry, by which the other initial
     /// members find it.
-    pub(crate) fn check_founding(&self) -> Result<(), Invalid> {
+    pub(crate) fn check_bootstrap_address(&self) -> Result<(), Invalid> {
         let is_listed = |addr| {
             self.bootstrap
                 .iter()
@@ -403,12 +402,12 @@ impl Config {
                 problem: format!("{addr} does not match this node's address in --bootstrap"),
             }),
             Some(_) => Ok(()),
-            None => self.check_founding_port(),
+            None => self.check_bootstrap_port(),
         }
     }
 
     /// Without an advertised address, the listen port must match the bootstrap entry.
-    fn check_founding_port(&self) -> Result<(), Invalid> {
+    fn check_bootstrap_port(&self) -> Result<(), Invalid> {
         let port = |addr: &str| split_addr(addr).map_or(0, |(_, port)| port);
         let listed = self.bootstrap.iter().find(|(name, _)| *name == self.name);
         match listed {

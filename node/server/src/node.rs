@@ -152,7 +152,7 @@ impl Node {
             tasks.push(tokio::spawn(promotion.run(members, inbox)));
             None
         } else {
-            match start_first(&base, &dir, &formation, me.clone(), members, inbox).await {
+            match start_shard_zero(&base, &dir, &formation, me.clone(), members, inbox).await {
                 Err(StartError::Storage(problem)) if base.config.rejoin && problem.is_loss() => {
                     drop(dir);
                     return Err(set_aside(&base.config, &problem));
@@ -162,7 +162,8 @@ impl Node {
         };
         let keeper = Keeper::new(base.clone(), dir.clone(), end.clone(), budget);
         tasks.push(tokio::spawn(keeper.clone().run(keeper.open_all().await?)));
-        // On other nodes, the replica of shard 0 watches the root directory.
+        // A data node needs its own watcher for the root directory. On other nodes, the replica of
+        // shard 0 watches it.
         if first.is_none() {
             let watch = Watch::start_without_replica(&dir, &base.parts.disk);
             tasks.push(disk::watch(watch, &base.parts, base.stop.clone()));
@@ -398,7 +399,7 @@ async fn listen_and_serve(
     let draining = CancellationToken::new();
     let stop = CancellationToken::new();
     let admission = Admission::new(&config.admission());
-    let proofs = build_proofs(config, parts)?;
+    let proofs = build_credential_verifiers(config, parts)?;
     let to_fetch = proofs.jwt.as_ref().and_then(Jwt::to_fetch);
     let node = LocalNode {
         name: config.name.clone(),
@@ -427,7 +428,7 @@ async fn listen_and_serve(
     let (mut servers, node, budget) =
         servers::start(config, parts, ports, listeners, &service, &peer_api, &stop).await?;
     if let Some((url, fetched)) = to_fetch {
-        servers.push(keep_jwt_keys(parts, url, fetched, stop.clone())?);
+        servers.push(spawn_jwt_key_refresh(parts, url, fetched, stop.clone())?);
     }
     let kafka = kafka.into_iter().enumerate().map(|(nth, listener)| {
         let port = listener.local_addr().map_or(0, |addr| addr.port());
@@ -476,7 +477,7 @@ fn advertised_place(config: &Config, listeners: &Listeners) -> Result<Place, Sta
 }
 
 /// Sets up the verifiers of passwords, the first token and JWTs.
-fn build_proofs(config: &Config, parts: &Components) -> Result<Proofs, Invalid> {
+fn build_credential_verifiers(config: &Config, parts: &Components) -> Result<Proofs, Invalid> {
     let random = parts.random.clone();
     let jwt = config.jwt.clone().map(Jwt::new).transpose();
     let refused = |e: quorate_tls::Error| Invalid {
@@ -492,7 +493,7 @@ fn build_proofs(config: &Config, parts: &Components) -> Result<Proofs, Invalid> 
     })
 }
 
-fn keep_jwt_keys(
+fn spawn_jwt_key_refresh(
     parts: &Components,
     url: String,
     fetched: Arc<Fetched>,
@@ -555,7 +556,7 @@ async fn resolve_identity(
     let founding = match !config.is_a_first_member() || dir.has_set_aside() {
         true => Founding::Late,
         false => {
-            config.check_founding()?;
+            config.check_bootstrap_address()?;
             tracing::info!("waiting for the other --bootstrap nodes");
             formation.decide(adoptions).await?
         }
@@ -646,7 +647,7 @@ fn set_aside(config: &Config, problem: &quorate_storage::Error) -> StartError {
 }
 
 /// Starts the replica of shard 0, and forms the cluster if this node is its founder.
-async fn start_first(
+async fn start_shard_zero(
     base: &Base,
     dir: &DataDir,
     formation: &Formation,

@@ -60,7 +60,7 @@ impl Ports {
                 problem: e.to_string(),
             }
         };
-        let cluster = cluster_of(config, tls)?;
+        let cluster = certificate_cluster_name(config, tls)?;
         let identity = &tls.identity;
         let ca = &tls.peer_ca;
         // Build the acceptors in steps that each load one more file, so that an error names the
@@ -98,7 +98,7 @@ impl Ports {
 }
 
 /// The cluster name in the node's certificate.
-fn cluster_of(config: &Config, tls: &Tls) -> Result<String, Invalid> {
+fn certificate_cluster_name(config: &Config, tls: &Tls) -> Result<String, Invalid> {
     let invalid = |problem| Invalid {
         key: "tls-cert",
         problem,
@@ -191,7 +191,7 @@ impl Handshakes {
         }
     }
 
-    fn begin(&mut self, io: BoxedIo) {
+    fn begin_handshake(&mut self, io: BoxedIo) {
         if self.aborts.len() >= HANDSHAKES_MAX
             && let Some((_, oldest)) = self.aborts.pop_first()
         {
@@ -239,7 +239,7 @@ impl Listener for Handshakes {
                             Err(why) => self.report_failure(&why),
                         }
                     }
-                    io = self.listener.accept() => self.begin(io?),
+                    io = self.listener.accept() => self.begin_handshake(io?),
                 }
             }
         })

@@ -101,7 +101,7 @@ impl DataDir {
         if path.join(RESTORING).exists() {
             let (path, lock) = lock_directory(path)?;
             if check_restored(&path).is_err() {
-                remove(&path, is_data)?;
+                remove(&path, is_node_file)?;
                 // Replicas that predate the restore were set aside, and are kept.
                 shard_dirs::list(&path)?
                     .into_iter()
@@ -148,7 +148,7 @@ impl DataDir {
             return Err(Error::NeedsConversion { path });
         }
         let identity = identity::load(&path)?;
-        let environments = environments(&path)?;
+        let environments = current_environment_paths(&path)?;
         match &identity {
             None if !environments.is_empty() || path.join(LOG).exists() => {
                 return Err(Error::IdentityMissing { path });
@@ -465,7 +465,7 @@ fn check_restored(path: &Path) -> Result<(), Error> {
 
 /// Whether a node created this directory entry. The directory may also hold files that belong to
 /// the volume.
-fn is_data(name: &str) -> bool {
+fn is_node_file(name: &str) -> bool {
     let name = name.strip_suffix(".new").unwrap_or(name);
     [LOG, POD, DAMAGED].contains(&name)
         || identity::COPIES.contains(&name)
@@ -491,7 +491,7 @@ fn finish_discard(path: &Path) -> Result<(), Error> {
     if !mark.exists() {
         return Ok(());
     }
-    remove(path, is_data)?;
+    remove(path, is_node_file)?;
     let left = path.join(DISCARDED);
     fs::create_dir_all(&left).map_err(|e| Error::io("making", &left, &e))?;
     sync_dir(path)?;
@@ -576,7 +576,7 @@ fn parse_state_name(name: &str) -> Option<(u32, u64)> {
 
 /// The current environment of each shard. Replaced ones are skipped, since they may be partly
 /// deleted.
-fn environments(path: &Path) -> Result<Vec<PathBuf>, Error> {
+fn current_environment_paths(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in names(path)? {
         if let Some((shard, generation)) = parse_state_name(&name) {

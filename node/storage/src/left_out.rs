@@ -39,7 +39,7 @@ pub fn mark_demoted(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write(dir, marker, &seeds.join("\n"))
 }
 
-/// Whether a directory was marked by [`mark_demoted`] alone.
+/// Whether a directory was marked by [`mark_demoted`], and not also as left out.
 pub fn is_demoted(dir: &Path) -> bool {
     dir.join(DEMOTED).exists() && !is_marked(dir)
 }
@@ -67,7 +67,7 @@ pub fn is_marked(dir: &Path) -> bool {
 
 /// Whether a directory was marked with peer addresses at which to rejoin.
 pub fn is_to_rejoin(dir: &Path) -> bool {
-    is_demoted(dir) || !lines(&dir.join(PENDING)).is_empty()
+    is_demoted(dir) || !read_lines(&dir.join(PENDING)).is_empty()
 }
 
 /// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a
@@ -83,7 +83,7 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
 
 /// The peer addresses at which the node rejoins after its files were set aside.
 pub fn seeds(dir: &Path) -> Vec<String> {
-    lines(&dir.join(SEEDS))
+    read_lines(&dir.join(SEEDS))
 }
 
 /// Removes the markers, before the directory gets a new identity.
@@ -99,7 +99,7 @@ pub fn clear(dir: &Path) -> Result<(), Error> {
     }
 }
 
-fn lines(path: &Path) -> Vec<String> {
+fn read_lines(path: &Path) -> Vec<String> {
     fs::read_to_string(path)
         .unwrap_or_default()
         .lines()

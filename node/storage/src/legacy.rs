@@ -80,7 +80,7 @@ impl Environment {
         result.map_err(|e| Error::lmdb("reading", &self.path, &e))
     }
 
-    fn corrupt(&self, what: String) -> Error {
+    fn corruption_error(&self, what: String) -> Error {
         Error::corrupt(self.path.display().to_string(), what)
     }
 }
@@ -153,7 +153,7 @@ impl LegacyNode {
     }
 
     fn record(&self, index: u64) -> Result<Record, Error> {
-        let (id, kind, payload) = self.parse(index, true)?;
+        let (id, kind, payload) = self.parse_record(index, true)?;
         Ok(Record {
             id,
             kind,
@@ -161,8 +161,8 @@ impl LegacyNode {
         })
     }
 
-    fn parse(&self, index: u64, verify: bool) -> Result<(LogId, Kind, &[u8]), Error> {
-        let bad = |what: &str| self.log.corrupt(format!("log entry {index} {what}"));
+    fn parse_record(&self, index: u64, verify: bool) -> Result<(LogId, Kind, &[u8]), Error> {
+        let bad = |what: &str| self.log.corruption_error(format!("log entry {index} {what}"));
         let key = [&[0; 4][..], &index.to_be_bytes()].concat();
         let value = self
             .log
@@ -208,7 +208,7 @@ impl LegacyNode {
             Stored::Inline(value) => return Ok(value),
             Stored::InLog(place) => place,
         };
-        let (.., payload) = self.parse(
+        let (.., payload) = self.parse_record(
             place.index,
             verified.replace(place.index) != Some(place.index),
         )?;
@@ -217,12 +217,12 @@ impl LegacyNode {
             .and_then(|rest| rest.get(..place.len as usize));
         body.ok_or_else(|| {
             self.log
-                .corrupt(format!("log entry {} lacks a message body", place.index))
+                .corruption_error(format!("log entry {} lacks a message body", place.index))
         })
     }
 
     /// A row of the state's `Meta` table, or zeros if it is missing.
-    fn meta<const N: usize>(&self, number: u8) -> Result<[u8; N], Error> {
+    fn meta_row<const N: usize>(&self, number: u8) -> Result<[u8; N], Error> {
         let key = [Rows::Meta as u8, number];
         let Some(stored) = self
             .state
@@ -233,7 +233,7 @@ impl LegacyNode {
         let value = self.value(&key, stored, &mut None)?.try_into();
         value.map_err(|_| {
             self.state
-                .corrupt("its timestamp or checksum has the wrong length".into())
+                .corruption_error("its timestamp or checksum has the wrong length".into())
         })
     }
 
@@ -247,9 +247,9 @@ impl LegacyNode {
             cluster_id: self.identity.cluster_id,
             shard: 0,
             last: self.applied.last.unwrap_or_default(),
-            time_ms: u64::from_be_bytes(self.meta(1)?),
+            time_ms: u64::from_be_bytes(self.meta_row(1)?),
             version: quorate_machine::versions::FIRST,
-            digest: self.meta(3)?,
+            digest: self.meta_row(3)?,
             state_bytes: self.state.bytes + self.log.bytes,
             program: "1b0962f".into(),
         };
@@ -261,7 +261,7 @@ impl LegacyNode {
             let bytes = match first.take() {
                 _ if ended => return None,
                 Some(head) => Ok(head),
-                None => self.chunk(&mut after).map(|chunk| {
+                None => self.next_chunk(&mut after).map(|chunk| {
                     ended = chunk.is_none();
                     let end = || frame::encode(frame::END, &hash.finish_128().to_le_bytes());
                     chunk.map_or_else(end, |chunk| frame::encode(frame::CHUNK, &chunk))
@@ -272,7 +272,7 @@ impl LegacyNode {
     }
 
     /// The next chunk of rows after the key `after`, which is advanced; `None` at the end.
-    fn chunk(&self, after: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
+    fn next_chunk(&self, after: &mut Vec<u8>) -> Result<Option<Vec<u8>>, Error> {
         let mut filling = Filling::new(CHUNK_BYTES);
         let mut verified = None;
         let from = after.clone();

@@ -1,5 +1,5 @@
-//! One LMDB environment. It is validated before opening, reads pass through a gate that allows
-//! resizing, and writes are limited by Quorate's own quota.
+//! One LMDB environment. It is validated before opening, reads take a shared lock (the gate) that
+//! resizing takes exclusively, and writes are limited by Quorate's own quota.
 
 mod view;
 
@@ -125,7 +125,7 @@ pub(crate) struct Map {
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
     gate: RwLock<()>,
     /// The number of long read transactions, or -1 while the map is growing. They do not hold the
-    /// gate, so that nobody queues behind them.
+    /// `gate` lock, so that nobody queues behind them.
     long: AtomicIsize,
     waits_to_grow: AtomicBool,
     limit: AtomicU64,
@@ -463,7 +463,7 @@ impl Map {
         }
     }
 
-    /// Whether the volume is full, at least for this file.
+    /// Whether the volume is full, or at least too full to extend this file.
     fn is_out_of_space(&self) -> bool {
         !planted(Bug::ShortWriteFatal)
             && (is_volume_full(self.look()) || self.preallocation.is_stuck())

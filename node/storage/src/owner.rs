@@ -60,12 +60,12 @@ pub(crate) fn check(path: &Path, row: &[u8], identity: &Identity) -> Result<(), 
     }
     Err(Error::Foreign {
         path: path.to_owned(),
-        found: name(&row[8..32]),
-        expected: name(&expected[8..32]),
+        found: format_owner(&row[8..32]),
+        expected: format_owner(&expected[8..32]),
     })
 }
 
-fn name(cluster_and_node: &[u8]) -> String {
+fn format_owner(cluster_and_node: &[u8]) -> String {
     let cluster: String = cluster_and_node[..16]
         .iter()
         .map(|b| format!("{b:02x}"))

@@ -112,7 +112,7 @@ impl Preallocation {
 
     fn extend(&self, len: u64, to: u64) -> io::Result<()> {
         let taken = reserve(&self.file, len, to - len).or_else(|error| match error.kind() {
-            ErrorKind::Unsupported => self.fill(len, to),
+            ErrorKind::Unsupported => self.append_zeros(len, to),
             _ => Err(error),
         });
         if let Err(error) = taken {
@@ -129,7 +129,7 @@ impl Preallocation {
     }
 
     /// Appends zeros. The file ends at `from`, so no data is overwritten.
-    fn fill(&self, mut from: u64, to: u64) -> io::Result<()> {
+    fn append_zeros(&self, mut from: u64, to: u64) -> io::Result<()> {
         let zeros = vec![0; ZEROS.min((to - from) as usize)];
         while from < to {
             let part = zeros.len().min((to - from) as usize);
@@ -200,7 +200,7 @@ mod tests {
         (dir, preallocation)
     }
 
-    fn blocks(dir: &tempfile::TempDir) -> u64 {
+    fn allocated_bytes(dir: &tempfile::TempDir) -> u64 {
         dir.path().join("file").metadata().unwrap().blocks() * 512
     }
 
@@ -212,9 +212,9 @@ mod tests {
             taken.is_whole && taken.bytes >= AHEAD && preallocation.held_bytes() == taken.bytes
         );
         assert!(
-            blocks(&dir) >= taken.bytes,
+            allocated_bytes(&dir) >= taken.bytes,
             "no hole: {} of {}",
-            blocks(&dir),
+            allocated_bytes(&dir),
             taken.bytes
         );
         assert_eq!(
@@ -230,7 +230,7 @@ mod tests {
     fn preallocation_fills_existing_holes() {
         let (dir, preallocation) = open(32 << 20);
         assert_eq!(preallocation.held_bytes(), 32 << 20);
-        assert!(blocks(&dir) >= 32 << 20);
+        assert!(allocated_bytes(&dir) >= 32 << 20);
     }
 
     #[test]
@@ -268,7 +268,7 @@ mod tests {
     fn unsupported_preallocation_falls_back_to_appending_zeros() {
         let (dir, preallocation) = open(0);
         preallocation.file.write_all_at(b"abc", 0).unwrap();
-        preallocation.fill(3, (2 << 20) + 5).unwrap();
+        preallocation.append_zeros(3, (2 << 20) + 5).unwrap();
         let bytes = std::fs::read(dir.path().join("file")).unwrap();
         assert_eq!((bytes.len(), &bytes[..3]), ((2 << 20) + 5, &b"abc"[..]));
         assert!(bytes[3..].iter().all(|byte| *byte == 0));

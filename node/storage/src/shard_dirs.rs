@@ -31,7 +31,7 @@ pub fn list(root: &Path) -> Result<Vec<u32>, Error> {
             .ok()
             .filter(|id: &u32| *id != 0 && id.to_string() == *name)
     };
-    let mut ids: Vec<u32> = entries(root)?.iter().filter_map(is_id).collect();
+    let mut ids: Vec<u32> = list_dir_names(root)?.iter().filter_map(is_id).collect();
     ids.sort_unstable();
     Ok(ids)
 }
@@ -52,7 +52,7 @@ pub fn remove(root: &Path, shard: u32) -> Result<(), Error> {
 /// # Errors
 /// [`Error::Disk`].
 pub fn sweep(root: &Path) -> Result<(), Error> {
-    for name in entries(root)?
+    for name in list_dir_names(root)?
         .into_iter()
         .filter(|name| name.ends_with(REMOVED))
     {
@@ -74,7 +74,7 @@ pub fn sweep(root: &Path) -> Result<(), Error> {
 /// [`Error::InUse`] while it is open, [`Error::Disk`].
 pub fn set_aside(root: &Path, shard: u32) -> Result<PathBuf, Error> {
     let prefix = format!("{shard}.aside-");
-    let taken = entries(root)?
+    let taken = list_dir_names(root)?
         .iter()
         .filter_map(|name| name.strip_prefix(&prefix)?.parse::<u32>().ok())
         .max();
@@ -90,7 +90,7 @@ fn rename(root: &Path, shard: u32, name: &str) -> Result<PathBuf, Error> {
     Ok(to)
 }
 
-fn entries(root: &Path) -> Result<Vec<String>, Error> {
+fn list_dir_names(root: &Path) -> Result<Vec<String>, Error> {
     let all = root.join(SHARDS);
     if all.exists() {
         names(&all)
@@ -114,7 +114,7 @@ mod tests {
         drop(open);
         remove(root, 2).unwrap();
         assert!(set_aside(root, 3).unwrap().ends_with("shards/3.aside-1"));
-        assert_eq!(entries(root).unwrap(), ["10", "3.aside-1"]);
+        assert_eq!(list_dir_names(root).unwrap(), ["10", "3.aside-1"]);
         DataDir::set_aside(root).unwrap();
         assert_eq!(
             list(root).unwrap(),

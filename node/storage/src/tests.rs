@@ -19,7 +19,7 @@ use crate::testing::{
 };
 use crate::watch::Watch;
 
-fn used(path: &Path) -> Identity {
+fn create_used_dir(path: &Path) -> Identity {
     runtime().block_on(async {
         let dir = member(path);
         let log = open_log(&dir, 0, false);
@@ -35,8 +35,8 @@ fn used(path: &Path) -> Identity {
 }
 
 /// Opens and closes a state, and returns the path of its data file.
-fn used_state(path: &Path) -> std::path::PathBuf {
-    used(path);
+fn create_used_state(path: &Path) -> std::path::PathBuf {
+    create_used_dir(path);
     runtime().block_on(async {
         let dir = member(path);
         let runner = runner(false);
@@ -49,7 +49,7 @@ fn used_state(path: &Path) -> std::path::PathBuf {
     path.join("state-0/data.mdb")
 }
 
-fn flip(path: &Path, at: usize) {
+fn flip_bit(path: &Path, at: usize) {
     let mut bytes = fs::read(path).unwrap();
     bytes[at] ^= 1;
     fs::write(path, bytes).unwrap();
@@ -95,7 +95,7 @@ fn data_directory_is_locked_to_one_process() {
 #[test]
 fn opening_the_log_records_that_the_node_may_have_voted() {
     let tmp = tempfile::tempdir().unwrap();
-    assert!(used(tmp.path()).voted);
+    assert!(create_used_dir(tmp.path()).voted);
     assert!(DataDir::open(tmp.path()).unwrap().identity().unwrap().voted);
 }
 
@@ -104,7 +104,7 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     let tmp = tempfile::tempdir().unwrap();
     let a = tmp.path().join("identity.a");
     let b = tmp.path().join("identity.b");
-    let owner = used(tmp.path());
+    let owner = create_used_dir(tmp.path());
     let good = fs::read(&a).unwrap();
     for (copy, cut) in [(&a, 0), (&a, 20), (&b, 60), (&b, good.len() - 1)] {
         fs::write(copy, &good[..cut]).unwrap();
@@ -120,7 +120,7 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
     for at in 0..good.len() {
         fs::write(&a, &good).unwrap();
         fs::write(&b, &good[..at]).unwrap();
-        flip(&a, at);
+        flip_bit(&a, at);
         assert!(
             matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })),
             "byte {at}"
@@ -131,7 +131,7 @@ fn corrupt_identity_file_is_repaired_from_its_copy_unless_both_are_corrupt() {
 #[test]
 fn identity_file_in_a_newer_format_is_rejected() {
     let tmp = tempfile::tempdir().unwrap();
-    used(tmp.path());
+    create_used_dir(tmp.path());
     for copy in ["identity.a", "identity.b"] {
         let path = tmp.path().join(copy);
         let mut bytes = fs::read(&path).unwrap();
@@ -159,7 +159,7 @@ fn used_directory_without_a_log_is_reported_as_data_loss() {
         |p| fs::write(p.join("log/owner"), []),
     ] {
         let tmp = tempfile::tempdir().unwrap();
-        used(tmp.path());
+        create_used_dir(tmp.path());
         lose(tmp.path()).unwrap();
         assert!(matches!(
             DataDir::open(tmp.path()),
@@ -176,7 +176,7 @@ fn used_directory_without_a_log_is_reported_as_data_loss() {
 #[test]
 fn directory_with_a_log_but_no_identity_file_fails_to_open() {
     let tmp = tempfile::tempdir().unwrap();
-    used(tmp.path());
+    create_used_dir(tmp.path());
     fs::remove_file(tmp.path().join("identity.a")).unwrap();
     fs::remove_file(tmp.path().join("identity.b")).unwrap();
     assert!(matches!(
@@ -189,7 +189,7 @@ fn directory_with_a_log_but_no_identity_file_fails_to_open() {
 fn log_from_another_node_is_rejected() {
     let one = tempfile::tempdir().unwrap();
     let two = tempfile::tempdir().unwrap();
-    used(one.path());
+    create_used_dir(one.path());
     let dir = DataDir::open(two.path()).unwrap();
     dir.create(Identity {
         node_id: 2,
@@ -206,7 +206,7 @@ fn log_from_another_node_is_rejected() {
 #[test]
 fn truncated_state_file_reports_corruption_without_crashing() {
     let tmp = tempfile::tempdir().unwrap();
-    let data = used_state(tmp.path());
+    let data = create_used_state(tmp.path());
     let claimed = crate::preflight::check(&data).unwrap();
     for length in [claimed - 1, claimed / 2, 8192, 4097, 4096, 100, 1] {
         fs::File::options()
@@ -225,13 +225,13 @@ fn truncated_state_file_reports_corruption_without_crashing() {
 #[test]
 fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
     let tmp = tempfile::tempdir().unwrap();
-    let data = used_state(tmp.path());
+    let data = create_used_state(tmp.path());
     let whole = fs::read(&data).unwrap();
     // Flip a bit in each meta page's transaction number, in a higher byte of the first page's
     // number, and in the second page's magic number.
     for at in [16 + 128, 4096 + 16 + 128, 16 + 130, 4096 + 16] {
         fs::write(&data, &whole).unwrap();
-        flip(&data, at);
+        flip_bit(&data, at);
         assert!(
             matches!(DataDir::open(tmp.path()), Err(Error::Corrupt { .. })),
             "byte {at}"
@@ -242,20 +242,20 @@ fn corrupt_lmdb_meta_page_is_reported_instead_of_rolling_back() {
 #[test]
 fn data_directory_is_empty_after_its_files_are_moved_aside() {
     let tmp = tempfile::tempdir().unwrap();
-    used(tmp.path());
+    create_used_dir(tmp.path());
     let identity = fs::read(tmp.path().join("identity.a")).unwrap();
     let aside = DataDir::set_aside(tmp.path()).unwrap();
     assert_eq!(DataDir::open(tmp.path()).unwrap().contents(), Contents::New);
     assert_eq!(fs::read(aside.join("identity.a")).unwrap(), identity);
     assert!(aside.join("log/segment-1").exists());
-    used(tmp.path());
+    create_used_dir(tmp.path());
     assert_ne!(DataDir::set_aside(tmp.path()).unwrap(), aside);
 }
 
 #[test]
 fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
     let tmp = tempfile::tempdir().unwrap();
-    used(tmp.path());
+    create_used_dir(tmp.path());
     fs::create_dir(tmp.path().join("lost+found")).unwrap();
     fs::create_dir(tmp.path().join("aside-1")).unwrap();
     DataDir::open(tmp.path()).unwrap().note_pod("one").unwrap();
@@ -277,7 +277,7 @@ fn wiping_a_data_directory_completes_even_if_interrupted_by_a_crash() {
             Err(Error::InUse { .. })
         ));
         drop(dir);
-        used(tmp.path());
+        create_used_dir(tmp.path());
         DataDir::discard(tmp.path()).unwrap();
     }
 }

@@ -102,7 +102,7 @@ async fn accept(
     me: Option<MemberId>,
     clients: &Slots,
 ) -> io::Result<(usize, Guarded)> {
-    let (protocol, leader, user) = read(&mut io).await?;
+    let (protocol, leader, user) = read_handshake(&mut io).await?;
     if Some(leader) != me {
         return Err(io::Error::other("it is meant for another node or cluster"));
     }
@@ -121,7 +121,7 @@ async fn accept(
     Ok((protocol, io))
 }
 
-async fn read(
+async fn read_handshake(
     io: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<(usize, MemberId, Option<Arc<str>>)> {
     let mut magic = [0; 4];

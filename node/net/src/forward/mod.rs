@@ -120,7 +120,7 @@ impl Forwarder {
             return Forwarded::Kept(request);
         };
         let link =
-            tokio::time::timeout(CONNECT_TIMEOUT, self.link(&connection, shard, only_to)).await;
+            tokio::time::timeout(CONNECT_TIMEOUT, self.link_to_leader(&connection, shard, only_to)).await;
         let Ok(Some(link)) = link else {
             return Forwarded::Kept(request);
         };
@@ -133,7 +133,7 @@ impl Forwarder {
         link.send(request, self.0.service.until_stopping()).await
     }
 
-    async fn link(
+    async fn link_to_leader(
         &self,
         connection: &Connection,
         shard: u32,

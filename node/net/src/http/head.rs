@@ -27,7 +27,7 @@ impl HeadTracker {
     /// Records that a request's head has arrived.
     pub(super) fn complete(&self, version: http::Version) -> Option<RequestGuard> {
         if version == http::Version::HTTP_2 {
-            self.stop();
+            self.disable_timeout();
             return None;
         }
         self.0.fetch_add(1, Ordering::Relaxed);
@@ -36,7 +36,7 @@ impl HeadTracker {
 
     /// Disables the timeout permanently. HTTP/2 sends frames between requests, and has its own
     /// keep-alive.
-    pub(super) fn stop(&self) {
+    pub(super) fn disable_timeout(&self) {
         self.0.store(1, Ordering::Relaxed);
     }
 
@@ -59,7 +59,7 @@ impl Drop for RequestGuard {
 pub(super) struct HeadTimeoutIo<T> {
     io: T,
     heads: HeadTracker,
-    /// The counter's value and the time when the current head began.
+    /// The request counter's value and the time at which the current request head began to arrive.
     begun: Option<(u64, Instant)>,
     /// The timer for the deadline, created only if a request head does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,

@@ -123,7 +123,7 @@ async fn serve_connection(
         .max_frame_size(FRAME_BYTES_MAX)
         .max_header_list_size(2 * HEAD_BYTES_MAX);
     if is_forwarded {
-        timed.stop();
+        timed.disable_timeout();
     } else {
         http2.max_concurrent_streams(STREAMS_MAX);
     }

@@ -59,7 +59,7 @@ pub struct Port {
     pub needs_certificate: bool,
     /// Sends requests to their leaders.
     pub forwarder: Forwarder,
-    /// The client connections.
+    /// The slots that limit the number of client connections.
     pub clients: Slots,
     /// The budget for request bodies.
     pub half_read: HalfRead,

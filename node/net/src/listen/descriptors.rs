@@ -25,9 +25,9 @@ const PER_NODE: (usize, usize) = (2, 4);
 
 /// Divides a node's descriptors between its clients and its replicas.
 pub struct Budget {
-    /// The client connections.
+    /// The slots that limit the number of client connections.
     pub clients: Slots,
-    /// The connections from other nodes.
+    /// The slots that limit the number of connections from other nodes.
     pub peers: Slots,
     /// The configured limit of client connections.
     pub clients_max: usize,

@@ -20,11 +20,11 @@ fn message(length: usize) -> Vec<u8> {
 }
 
 fn budgeted_body(pieces: Vec<Vec<u8>>, budgets: &HalfRead) -> BudgetedBody {
-    on_connection(pieces, budgets, None)
+    body_on_connection(pieces, budgets, None)
 }
 
 /// A body that yields these pieces and then stays pending forever.
-fn on_connection(
+fn body_on_connection(
     pieces: Vec<Vec<u8>>,
     budgets: &HalfRead,
     slot: Option<Arc<Slot>>,
@@ -51,7 +51,7 @@ fn to_status(error: Description) -> Status {
     Status::resource_exhausted(error.message)
 }
 
-async fn next(body: &mut BudgetedBody) -> Result<usize, Status> {
+async fn next_frame_size(body: &mut BudgetedBody) -> Result<usize, Status> {
     let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))
         .await
         .expect("it goes on");
@@ -59,19 +59,19 @@ async fn next(body: &mut BudgetedBody) -> Result<usize, Status> {
 }
 
 /// The sizes of the frames that are available immediately.
-async fn now(body: &mut BudgetedBody) -> Vec<usize> {
+async fn ready_frame_sizes(body: &mut BudgetedBody) -> Vec<usize> {
     let mut found = Vec::new();
-    while let Ok(Ok(bytes)) = tokio::time::timeout(Duration::ZERO, next(body)).await {
+    while let Ok(Ok(bytes)) = tokio::time::timeout(Duration::ZERO, next_frame_size(body)).await {
         found.push(bytes);
     }
     found
 }
 
 /// Waits for the error. Returns how long that took, and its message.
-async fn refused(body: &mut BudgetedBody) -> (Duration, String) {
+async fn wait_for_error(body: &mut BudgetedBody) -> (Duration, String) {
     let begun = Instant::now();
     loop {
-        let in_a_day = tokio::time::timeout(Duration::from_secs(86_400), next(body));
+        let in_a_day = tokio::time::timeout(Duration::from_secs(86_400), next_frame_size(body));
         if let Err(status) = in_a_day.await.expect("a refusal") {
             return (begun.elapsed(), status.message().to_owned());
         }
@@ -95,14 +95,14 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
         second,
     ];
     let mut body = budgeted_body(pieces, &budgets);
-    assert_eq!(next(&mut body).await.expect("a piece"), 3);
+    assert_eq!(next_frame_size(&mut body).await.expect("a piece"), 3);
     assert_eq!(free_bytes(&budgets), all, "its length is not known yet");
-    assert_eq!(next(&mut body).await.expect("a piece"), 897);
+    assert_eq!(next_frame_size(&mut body).await.expect("a piece"), 897);
     assert_eq!(free_bytes(&budgets), all - LONG);
-    assert_eq!(now(&mut body).await, [LONG + 5 - 900, 105]);
+    assert_eq!(ready_frame_sizes(&mut body).await, [LONG + 5 - 900, 105]);
     assert_eq!(free_bytes(&budgets), all);
     let mut body = budgeted_body(vec![message(LONG)[..99].to_vec()], &budgets);
-    assert_eq!(now(&mut body).await, [99]);
+    assert_eq!(ready_frame_sizes(&mut body).await, [99]);
     assert_eq!(free_bytes(&budgets), all - LONG);
     drop(body);
     assert_eq!(free_bytes(&budgets), all);
@@ -110,7 +110,7 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
     let whole = message(LONG);
     let pieces = vec![whole[..99].to_vec(), [&whole[99..], &[0, 0]].concat()];
     let mut body = budgeted_body(pieces, &budgets);
-    assert_eq!(now(&mut body).await, [99, LONG + 5 - 99 + 2]);
+    assert_eq!(ready_frame_sizes(&mut body).await, [99, LONG + 5 - 99 + 2]);
     assert_eq!(free_bytes(&budgets), all);
 }
 
@@ -123,22 +123,22 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
         budgeted_body(half(), &budgets),
     ];
     for other in &mut others {
-        assert_eq!(now(other).await, [99]);
+        assert_eq!(ready_frame_sizes(other).await, [99]);
     }
     let mut third = budgeted_body(vec![[message(10), half().concat()].concat()], &budgets);
-    assert_eq!(now(&mut third).await, [15], "the complete one goes on");
+    assert_eq!(ready_frame_sizes(&mut third).await, [15], "the complete one goes on");
     let mut short = budgeted_body(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
-    assert_eq!(now(&mut short).await, [99]);
+    assert_eq!(ready_frame_sizes(&mut short).await, [99]);
     let mut smaller = budgeted_body(vec![message(LONG / 16)[..99].to_vec()], &budgets);
     let mut stranger = BudgetedBody {
         credentials: "Bearer other".parse().ok(),
         ..budgeted_body(half(), &budgets)
     };
-    assert_eq!(now(&mut smaller).await, [99]);
+    assert_eq!(ready_frame_sizes(&mut smaller).await, [99]);
     drop(smaller);
-    assert_eq!(now(&mut stranger).await, [99]);
+    assert_eq!(ready_frame_sizes(&mut stranger).await, [99]);
     drop(others);
-    assert_eq!(next(&mut third).await.expect("its turn has come"), 99);
+    assert_eq!(next_frame_size(&mut third).await.expect("its turn has come"), 99);
 }
 
 #[tokio::test(start_paused = true)]
@@ -146,8 +146,8 @@ async fn waiting_for_memory_budget_times_out() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = budgeted_body(half(), &budgets);
-    assert_eq!(now(&mut first).await, [99]);
-    let (took, says) = refused(&mut budgeted_body(half(), &budgets)).await;
+    assert_eq!(ready_frame_sizes(&mut first).await, [99]);
+    let (took, says) = wait_for_error(&mut budgeted_body(half(), &budgets)).await;
     assert!(
         took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT,
         "{took:?}"
@@ -160,30 +160,30 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
     let half = || vec![message(LONG)[..99].to_vec()];
     let mut first = budgeted_body(half(), &budgets);
-    assert_eq!(now(&mut first).await, [99]);
+    assert_eq!(ready_frame_sizes(&mut first).await, [99]);
     let slots = super::super::slots::Slots::new("tests", 2);
     let one = slots.take();
     let other = slots.take();
-    let mut waits = on_connection(half(), &budgets, one.clone());
-    assert!(now(&mut waits).await.is_empty());
-    let (took, says) = refused(&mut on_connection(half(), &budgets, one.clone())).await;
+    let mut waits = body_on_connection(half(), &budgets, one.clone());
+    assert!(ready_frame_sizes(&mut waits).await.is_empty());
+    let (took, says) = wait_for_error(&mut body_on_connection(half(), &budgets, one.clone())).await;
     assert!(
         took < Duration::from_millis(10) && says.contains("partially received"),
         "{took:?}: {says}"
     );
-    let (took, _) = refused(&mut on_connection(half(), &budgets, other)).await;
+    let (took, _) = wait_for_error(&mut body_on_connection(half(), &budgets, other)).await;
     assert!(took >= BUDGET_TIMEOUT, "another connection's: {took:?}");
     drop(waits);
-    let mut next = on_connection(half(), &budgets, one);
-    assert!(now(&mut next).await.is_empty());
+    let mut next = body_on_connection(half(), &budgets, one);
+    assert!(ready_frame_sizes(&mut next).await.is_empty());
     drop(first);
-    assert_eq!(now(&mut next).await, [99], "its turn has come");
+    assert_eq!(ready_frame_sizes(&mut next).await, [99], "its turn has come");
 }
 
 #[tokio::test(start_paused = true)]
 async fn read_deadline_applies_within_a_message_but_not_between_messages() {
     let budgets = budgets();
-    let (took, says) = refused(&mut budgeted_body(
+    let (took, says) = wait_for_error(&mut budgeted_body(
         vec![message(500)[..9].to_vec()],
         &budgets,
     ))
@@ -193,7 +193,7 @@ async fn read_deadline_applies_within_a_message_but_not_between_messages() {
         "{took:?}"
     );
     assert!(says.contains("4 of 500 bytes"), "{says}");
-    let (took, _) = refused(&mut budgeted_body(
+    let (took, _) = wait_for_error(&mut budgeted_body(
         vec![message(LONG)[..9].to_vec()],
         &budgets,
     ))
@@ -202,20 +202,20 @@ async fn read_deadline_applies_within_a_message_but_not_between_messages() {
         took > Duration::from_secs(60),
         "a long one has longer: {took:?}"
     );
-    let (took, says) = refused(&mut budgeted_body(Vec::new(), &budgets)).await;
+    let (took, says) = wait_for_error(&mut budgeted_body(Vec::new(), &budgets)).await;
     assert!(
         took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
         "{took:?}, {says}"
     );
-    let (took, says) = refused(&mut budgeted_body(vec![Vec::new()], &budgets)).await;
+    let (took, says) = wait_for_error(&mut budgeted_body(vec![Vec::new()], &budgets)).await;
     assert!(
         took >= FIRST_MESSAGE_TIMEOUT && says.contains("no request"),
         "an empty piece: {says}"
     );
     let mut between = budgeted_body(vec![message(500)], &budgets);
-    assert_eq!(now(&mut between).await, [505]);
+    assert_eq!(ready_frame_sizes(&mut between).await, [505]);
     assert!(
-        tokio::time::timeout(Duration::from_secs(86_400), next(&mut between))
+        tokio::time::timeout(Duration::from_secs(86_400), next_frame_size(&mut between))
             .await
             .is_err()
     );
@@ -226,6 +226,6 @@ async fn oversized_length_prefix_reserves_no_memory() {
     let budgets = budgets();
     let all = free_bytes(&budgets);
     let mut body = budgeted_body(vec![header(u32::MAX as usize)], &budgets);
-    assert_eq!(now(&mut body).await, [5]);
+    assert_eq!(ready_frame_sizes(&mut body).await, [5]);
     assert_eq!(free_bytes(&budgets), all);
 }

@@ -127,7 +127,7 @@ impl Slots {
         let now = Instant::now();
         let mut table = self.0.table.lock();
         if table.open.len() >= self.max() && !table.evict_idle(now) {
-            table.refuse(self.0.port_name, self.max(), now);
+            table.record_refusal(self.0.port_name, self.max(), now);
             return None;
         }
         table.last_id += 1;
@@ -184,7 +184,7 @@ impl Table {
         true
     }
 
-    fn refuse(&mut self, port_name: &str, max: usize, now: Instant) {
+    fn record_refusal(&mut self, port_name: &str, max: usize, now: Instant) {
         self.refused += 1;
         if self
             .warned_at

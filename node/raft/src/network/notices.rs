@@ -94,7 +94,7 @@ mod tests {
     }
 
     /// Whether the next request has entries, its commit index, and the milliseconds since `from`.
-    async fn sent(
+    async fn next_request_summary(
         from: Instant,
         requests: &mut (impl Stream<Item = AppendEntriesRequest<Types>> + Unpin),
     ) -> (bool, u64, u128) {
@@ -115,27 +115,27 @@ mod tests {
 
         ask(false, 1);
         assert_eq!(
-            sent(from, &mut requests).await,
+            next_request_summary(from, &mut requests).await,
             (false, 1, 0),
             "the first asks for the end of the log"
         );
         ask(false, 2);
         ask(true, 3);
         assert_eq!(
-            sent(from, &mut requests).await,
+            next_request_summary(from, &mut requests).await,
             (true, 3, 0),
             "entries wait for nothing"
         );
         ask(false, 4);
         ask(false, 5);
         assert_eq!(
-            sent(from, &mut requests).await,
+            next_request_summary(from, &mut requests).await,
             (false, 5, 2),
             "the last notice says it all"
         );
         ask(false, 6);
         assert_eq!(
-            sent(from, &mut requests).await,
+            next_request_summary(from, &mut requests).await,
             (false, 6, 4),
             "each waits as long"
         );

@@ -51,7 +51,7 @@ impl Connection {
             Ok(Ok(vote)) => {
                 self.problem.clear();
                 transfer.arrived();
-                shared.meters.sent_snapshot();
+                shared.meters.count_snapshot_sent();
                 Ok(SnapshotResponse::new(vote))
             }
             Ok(Err(e)) => {

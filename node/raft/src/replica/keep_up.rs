@@ -17,7 +17,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// scrub would otherwise block other jobs for days.
 const ABANDONED_AFTER: Duration = Duration::from_secs(3);
 
-fn running(last: &Last) -> Option<Upkeep> {
+fn running_job(last: &Last) -> Option<Upkeep> {
     match last {
         Some((upkeep, Ok(SoFar { done: false, .. }))) => Some(*upkeep),
         _ => None,
@@ -28,15 +28,14 @@ impl Replica {
     /// Starts the job `asked`, or only polls it if it is already the latest job. Waits briefly,
     /// then returns its progress.
     ///
-    /// # Errors
-    /// The reason for the failure, phrased to follow this node's name.
+    /// # Errors The reason for the failure, worded so that the caller can prefix this node's name.
     pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
         self.0.upkeep.send_if_modified(|last| {
             let mut asked_at = self.0.upkeep_asked_at.lock();
             let gives_way =
                 |other: Upkeep| other.work != Work::Compact && asked_at.elapsed() > ABANDONED_AFTER;
             let is_known = last.as_ref().is_some_and(|(last, _)| *last == asked);
-            let begins = !is_known && running(last).is_none_or(gives_way);
+            let begins = !is_known && running_job(last).is_none_or(gives_way);
             if begins {
                 *last = Some((asked, Ok(SoFar::default())));
             }
@@ -49,7 +48,7 @@ impl Replica {
         drop(
             tokio::time::timeout(
                 WAIT_TIMEOUT,
-                last.wait_for(|last| running(last) != Some(asked)),
+                last.wait_for(|last| running_job(last) != Some(asked)),
             )
             .await,
         );
@@ -60,9 +59,9 @@ impl Replica {
     /// Runs the requested work until the replica stops.
     pub(super) async fn run_maintenance(self) {
         let mut last = self.0.upkeep.subscribe();
-        while last.wait_for(|last| running(last).is_some()).await.is_ok() {
+        while last.wait_for(|last| running_job(last).is_some()).await.is_ok() {
             let now = last.borrow().clone();
-            let Some(upkeep) = running(&now) else {
+            let Some(upkeep) = running_job(&now) else {
                 continue;
             };
             let outcome = match upkeep.work {
@@ -72,18 +71,18 @@ impl Replica {
                     .map_err(|e| format!("was not compacted: {e}")),
                 Work::Scrub { bytes_per_second } => tokio::select! {
                     biased;
-                    _ = last.wait_for(|last| running(last) != Some(upkeep)) => continue,
+                    _ = last.wait_for(|last| running_job(last) != Some(upkeep)) => continue,
                     done = self.scrub(upkeep, bytes_per_second) => done.map_err(|e| format!("was not scrubbed: {e}")),
                 },
             };
-            self.report(upkeep, outcome.map(|bytes| SoFar { done: true, bytes }));
+            self.publish_progress(upkeep, outcome.map(|bytes| SoFar { done: true, bytes }));
         }
     }
 
     /// Publishes a job's progress, unless another job has replaced it.
-    fn report(&self, upkeep: Upkeep, outcome: Result<SoFar, String>) {
+    fn publish_progress(&self, upkeep: Upkeep, outcome: Result<SoFar, String>) {
         self.0.upkeep.send_modify(|last| {
-            if running(last) == Some(upkeep) {
+            if running_job(last) == Some(upkeep) {
                 *last = Some((upkeep, outcome));
             }
         });
@@ -110,7 +109,7 @@ impl Replica {
         while !scrub.is_done() {
             let before = scrub.bytes;
             scrub = self.0.state.scrub(scrub).await?;
-            self.report(
+            self.publish_progress(
                 upkeep,
                 Ok(SoFar {
                     done: false,

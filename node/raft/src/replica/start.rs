@@ -29,10 +29,10 @@ impl Replica {
     /// Recovers the replica from its log and state, and starts it.
     // Boxed, so that openraft is compiled here, and not in every crate that starts a replica.
     pub fn start(parts: Parts) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::begin(parts))
+        Box::pin(Self::start_unboxed(parts))
     }
 
-    async fn begin(parts: Parts) -> Result<Self, Error> {
+    async fn start_unboxed(parts: Parts) -> Result<Self, Error> {
         let Parts {
             me,
             settings,

@@ -15,7 +15,7 @@ pub(super) fn incomplete(what: &str) -> Status {
     Status::invalid_argument(format!("the request has no {what}"))
 }
 
-pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
+pub(super) fn new_node_from_wire(request: wire::JoinRequest) -> Result<NewNode, Status> {
     let incarnation = request.incarnation.as_ref().try_into();
     Ok(NewNode {
         name: request.name,
@@ -30,7 +30,7 @@ pub(super) fn new_node(request: wire::JoinRequest) -> Result<NewNode, Status> {
 
 /// Converts a vote request from the wire format. Candidates of older releases do not name the
 /// leader that handed over to them, so the voter's `own` vote is used instead.
-pub(super) fn vote_request(
+pub(super) fn vote_request_from_wire(
     request: wire::VoteRequest,
     own: Option<Vote>,
 ) -> Result<VoteRequest<Types>, Status> {
@@ -44,7 +44,7 @@ pub(super) fn vote_request(
     Ok(vote_request)
 }
 
-pub(super) fn vote_response(
+pub(super) fn vote_response_to_wire(
     answer: openraft::raft::VoteResponse<Types>,
     clock_ms: u64,
 ) -> wire::VoteResponse {
@@ -56,7 +56,7 @@ pub(super) fn vote_response(
     }
 }
 
-pub(super) fn append_request(
+pub(super) fn append_request_from_wire(
     request: wire::AppendRequest,
     gate: &Gate,
 ) -> Result<AppendEntriesRequest<Types>, Status> {
@@ -76,7 +76,7 @@ pub(super) fn append_request(
     })
 }
 
-pub(super) fn append_answer(answer: AppendResult<Types>) -> wire::AppendResponse {
+pub(super) fn append_response_to_wire(answer: AppendResult<Types>) -> wire::AppendResponse {
     let result = match answer {
         Ok(last) => Answer::Matched(wire::Matched {
             last: last.as_ref().map(log_id_to_wire),

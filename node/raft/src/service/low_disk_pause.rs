@@ -48,10 +48,10 @@ impl LowDiskPause {
         if bytes <= SHORT_BYTES || planted(Bug::FullFollowerHurries) {
             return;
         }
-        let unappended = self.add(request, bytes as u64);
+        let unappended = self.record_admitted(request, bytes as u64);
         let mut then = self.replica.health().report();
-        // Only a pause during which the disk report shows the shortage tells the leader anything,
-        // so requests keep pausing until there has been one.
+        // The leader learns of the shortage only if the disk report shows it during a pause, so
+        // requests keep pausing until that has happened.
         let is_reported = then.is_nearly_full(false);
         then.free_bytes = then.free_bytes.saturating_sub(unappended);
         let is_nearly_full = then.is_nearly_full(false);
@@ -63,7 +63,7 @@ impl LowDiskPause {
 
     /// Records an admitted request. Returns the total size of the admitted requests that are not in
     /// the log yet, including this one.
-    fn add(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
+    fn record_admitted(&self, request: &wire::AppendRequest, bytes: u64) -> u64 {
         let appended = self.replica.log().last().map(|id| id.index);
         let last = request
             .entries

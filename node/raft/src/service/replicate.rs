@@ -7,10 +7,10 @@ use quorate_proto::peer::v1 as wire;
 use quorate_simpoint::buggify;
 use tonic::{Code, Status};
 
-use super::convert::{append_answer, append_request};
+use super::convert::{append_response_to_wire, append_request_from_wire};
 use super::in_batches::InBatches;
 use super::low_disk_pause::LowDiskPause;
-use super::{PeerApi, fatal};
+use super::{PeerApi, replica_stopped_status};
 use crate::unanswered;
 
 pub(super) type Answers = BoxStream<'static, Result<wire::AppendResponse, Status>>;
@@ -34,7 +34,7 @@ impl PeerApi {
         let pause = LowDiskPause::new(replica.clone());
         pause.pass(&first).await;
         taken.take(first.encoded_len()).await;
-        let first = append_request(first, &gate)?;
+        let first = append_request_from_wire(first, &gate)?;
         replica.heard().note(&first.vote);
         // An unreadable request ends the stream, and the leader reopens it from the last
         // acknowledged entry. If this build is too old for the request, the gate has stopped the
@@ -52,7 +52,7 @@ impl PeerApi {
                     log.ready().await;
                     pause.pass(&request).await;
                     match taken.take(bytes).await {
-                        true => append_request(request, &gate),
+                        true => append_request_from_wire(request, &gate),
                         false => Err(Status::cancelled("the leader disconnected")),
                     }
                 }
@@ -78,7 +78,7 @@ impl PeerApi {
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.answered();
-            answer.map(append_answer).map_err(fatal)
+            answer.map(append_response_to_wire).map_err(replica_stopped_status)
         });
         Ok(answers.take_until(replica.shut_down()).boxed())
     }

@@ -151,7 +151,7 @@ impl PeerApi {
                 .as_ref()
                 .ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
             check_recipient(me, &route)?;
-            replica.clone().ok_or_else(not_available)?
+            replica.clone().ok_or_else(shard_unavailable_status)?
         };
         match replica.incarnation_of(route.from) {
             Some(known)
@@ -216,6 +216,6 @@ pub(super) fn no_replica() -> Status {
     Status::not_found("this node has no replica of the shard")
 }
 
-fn not_available() -> Status {
+fn shard_unavailable_status() -> Status {
     Status::unavailable("the shard is not available here yet")
 }

@@ -32,11 +32,11 @@ pub async fn receive(
     let vote = head
         .vote
         .map(vote_from_wire)
-        .ok_or_else(|| missing("vote"))?;
+        .ok_or_else(|| missing_field_status("vote"))?;
     let last = head
         .last
         .map(log_id_from_wire)
-        .ok_or_else(|| missing("log id"))?;
+        .ok_or_else(|| missing_field_status("log id"))?;
     if last.leader_id > vote.leader_id {
         return Err(Status::failed_precondition(
             "the snapshot is from a later Raft term than its sender",
@@ -63,7 +63,7 @@ pub async fn receive(
         ));
     }
     let progress = Progress::new(replica.settings().snapshot_stall);
-    let rows = rows(replica, &head, parts, &progress);
+    let rows = receive_rows(replica, &head, parts, &progress);
     let arrived = progress
         .watch(rows)
         .await
@@ -92,7 +92,7 @@ pub async fn receive(
 }
 
 /// Receives all rows and verifies the final digest.
-async fn rows(
+async fn receive_rows(
     replica: &Replica,
     head: &wire::SnapshotHead,
     mut parts: Streaming<wire::SnapshotRequest>,
@@ -173,7 +173,7 @@ fn log_covers(log: &Log, vote: &Vote, last: &LogId) -> Result<bool, Error> {
     Ok(log.id_at(last.index) == Some(last))
 }
 
-fn missing(what: &str) -> Status {
+fn missing_field_status(what: &str) -> Status {
     Status::invalid_argument(format!("the snapshot header has no {what}"))
 }
 
@@ -240,7 +240,7 @@ mod tests {
         log
     }
 
-    fn held(log: &Log, vote: &Vote, last: Id) -> bool {
+    fn is_covered(log: &Log, vote: &Vote, last: Id) -> bool {
         log_covers(log, vote, &log_id_from_store(last)).expect("it can be read")
     }
 
@@ -255,15 +255,15 @@ mod tests {
             (id(4, 5), false), // beyond the end of the log
             (id(1, 2), false), // a different entry is at that index
         ] {
-            assert_eq!(held(&log, &vote(4, 1), last), expected, "{last:?}");
+            assert_eq!(is_covered(&log, &vote(4, 1), last), expected, "{last:?}");
         }
-        assert!(!held(&log, &vote(5, 2), id(2, 3)), "another leader");
+        assert!(!is_covered(&log, &vote(5, 2), id(2, 3)), "another leader");
         log.purge(id(2, 2)).expect("it is purged");
         assert!(
-            held(&log, &vote(4, 1), id(2, 2)) && held(&log, &vote(4, 1), id(1, 1)),
+            is_covered(&log, &vote(4, 1), id(2, 2)) && is_covered(&log, &vote(4, 1), id(1, 1)),
             "it was committed"
         );
-        assert!(held(&log, &vote(4, 1), id(2, 3)));
+        assert!(is_covered(&log, &vote(4, 1), id(2, 3)));
     }
 
     /// Raft, figure 8: S1 wrote X in term 2, to a minority. S5 led term 3 with other votes and
@@ -281,9 +281,9 @@ mod tests {
             y >= x && y.index >= x.index,
             "which was enough to be mistaken"
         );
-        assert!(!held(&s5, &vote(4, 1), x));
+        assert!(!is_covered(&s5, &vote(4, 1), x));
         assert!(
-            held(&s5, &vote(4, 1), id(1, 6)),
+            is_covered(&s5, &vote(4, 1), id(1, 6)),
             "what is before it is the same"
         );
     }

@@ -52,8 +52,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Waits until the actor is idle first; otherwise it would continue with the writes after the
-    /// current one.
+    /// Suspends or resumes the log actor. Waits until the actor is idle first; otherwise it would
+    /// continue with the writes after the current one.
     pub fn hang(&self, hangs: bool) {
         let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);

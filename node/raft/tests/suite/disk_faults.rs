@@ -16,7 +16,7 @@ fn others(nodes: &[Node], at: usize) -> Vec<&Node> {
         .collect()
 }
 
-fn refusal(node: &Node) -> Option<String> {
+fn write_refusal(node: &Node) -> Option<String> {
     node.replica
         .refusal()
         .borrow()
@@ -174,20 +174,20 @@ async fn new_data_is_rejected_before_a_majority_of_disks_is_full() {
     followers[0].disk.has(RESERVE / 4 + (1 << 19));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(
-        refusal(&nodes[lead]),
+        write_refusal(&nodes[lead]),
         None,
         "a minority that is full stops nobody"
     );
     followers[1].disk.has(RESERVE / 2 + (1 << 19));
-    until("it is refused", || refusal(&nodes[lead]).is_some()).await;
-    let why = refusal(&nodes[lead]).expect("just seen");
+    until("it is refused", || write_refusal(&nodes[lead]).is_some()).await;
+    let why = write_refusal(&nodes[lead]).expect("just seen");
     for (follower, figure) in followers.iter().zip(["16 MiB", "32 MiB"]) {
         let named = format!("n{} has {figure} free (reserve: 64 MiB)", follower.id);
         assert!(why.contains(&named), "{why}");
     }
     nodes[lead].serves().await; // proposals still commit, because settles free space
     followers[0].disk.has(ROOMY);
-    until("it is taken again", || refusal(&nodes[lead]).is_none()).await;
+    until("it is taken again", || write_refusal(&nodes[lead]).is_none()).await;
     assert!(nodes[lead].leads(), "nobody was better off");
 }
 
@@ -202,7 +202,7 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     .await;
     let new = leader(&nodes).await;
     assert_eq!(
-        (refusal(&nodes[old]), refusal(&nodes[new])),
+        (write_refusal(&nodes[old]), write_refusal(&nodes[new])),
         (None, None),
         "there was room all the time"
     );
@@ -221,7 +221,8 @@ async fn leader_low_on_disk_space_transfers_leadership_and_stays_follower() {
     );
 }
 
-/// The entries that would free its space come after more entries than it can store.
+/// The follower cannot catch up from the log: its disk would fill before it reaches the entries
+/// that free space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     let every = Duration::from_secs(3);
@@ -243,7 +244,7 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
         lead.serves().await;
     }
     assert_eq!(
-        (refusal(lead), full.leadership().leader),
+        (write_refusal(lead), full.leadership().leader),
         (None, Some(lead.id))
     );
     let mark = last(lead);
@@ -260,7 +261,7 @@ async fn nearly_full_follower_skips_entries_and_catches_up_by_snapshot() {
     assert!(lead.leads());
 }
 
-/// The new leader sends it no entries, and so never learns where its log ends.
+/// The new leader sends this follower no entries, and so never learns where its log ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
     let nodes = cluster(settings()).await;
@@ -278,8 +279,8 @@ async fn nearly_full_follower_also_gets_a_snapshot_from_a_new_leader() {
         );
         old.serves().await;
     }
-    // Keeps it from answering any probe that the new leader sends before it has the follower's
-    // report.
+    // Keeps the follower from answering any probe that the new leader sends before it has the
+    // follower's report.
     full.disk.hang(true);
     old.replica
         .hand_over_to(new.id, Duration::from_secs(5))
@@ -299,7 +300,7 @@ async fn cluster_keeps_a_leader_when_all_disks_are_full() {
     others(&nodes, old)
         .into_iter()
         .for_each(|node| node.disk.has(RESERVE / 4));
-    until("it is refused", || refusal(&nodes[old]).is_some()).await;
+    until("it is refused", || write_refusal(&nodes[old]).is_some()).await;
     nodes[old].disk.has(RESERVE / 4);
     let term = nodes[old].leadership().term;
     tokio::time::sleep(Duration::from_secs(2)).await;
@@ -318,7 +319,7 @@ async fn cluster_keeps_a_leader_when_all_disks_are_full() {
     );
     nodes[new].serves().await; // operations that free space still commit
     nodes.iter().for_each(|node| node.disk.has(ROOMY));
-    until("it is taken again", || refusal(&nodes[new]).is_none()).await;
+    until("it is taken again", || write_refusal(&nodes[new]).is_none()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -338,7 +339,7 @@ async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
     }
     assert_eq!(answered, 0, "nobody else has it on disk");
     assert_eq!(
-        refusal(&nodes[lead]),
+        write_refusal(&nodes[lead]),
         None,
         "it is not room that is missing"
     );

@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 pub use names::PARTIAL;
-use names::{name_of, outdated, time_of};
+use names::{backup_name, names_to_delete, parse_backup_time};
 use quorate_raft::hex;
 use quorate_service::Service;
 use quorate_service::error::describe::Describe;
@@ -73,7 +73,7 @@ impl Schedule {
 
     /// Writes a backup if one is due, and prunes old ones. Returns the time until the next check.
     async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
-        let context = service.admit_node(String::new()).map_err(message)?;
+        let context = service.admit_node(String::new()).map_err(error_message)?;
         let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
         // One object with an odd name can fail a listing, and that must not stop the backups.
         let names = self.store.list().await.unwrap_or_else(|error| {
@@ -83,7 +83,7 @@ impl Schedule {
             Vec::new()
         });
         let now_ms = shard.time.now_ms();
-        let last_ms = names.iter().filter_map(|name| time_of(name, &prefix)).max();
+        let last_ms = names.iter().filter_map(|name| parse_backup_time(name, &prefix)).max();
         if let Some(last_ms) = last_ms.filter(|_| !planted(Bug::LastBackupIgnored)) {
             service.meters().set_backup(last_ms);
             let left = self
@@ -93,14 +93,14 @@ impl Schedule {
                 return Ok(left);
             }
         }
-        let name = name_of(now_ms, &prefix);
+        let name = backup_name(now_ms, &prefix);
         let backup = service
             .backup(&context, self.bytes_per_second)
             .await
-            .map_err(message)?;
+            .map_err(error_message)?;
         let made = self
             .store
-            .store(&name, backup.map_err(message).boxed())
+            .store(&name, backup.map_err(error_message).boxed())
             .await?;
         tracing::info!(
             index = made.head.last.index,
@@ -109,7 +109,7 @@ impl Schedule {
             self.store
         );
         service.meters().set_backup(now_ms);
-        for name in outdated(&names, &prefix, self.keep) {
+        for name in names_to_delete(&names, &prefix, self.keep) {
             if let Err(error) = self.store.remove(name).await {
                 tracing::warn!("failed to delete the old backup {name}: {error}");
             }
@@ -120,6 +120,6 @@ impl Schedule {
     }
 }
 
-fn message(error: impl Describe) -> String {
+fn error_message(error: impl Describe) -> String {
     error.describe().message
 }

@@ -8,7 +8,7 @@ pub const PARTIAL: &str = ".partial";
 const SUFFIX: &str = ".backup";
 
 /// The file name of a backup. It has no colons, which some file systems reject.
-pub(super) fn name_of(time_ms: u64, prefix: &str) -> String {
+pub(super) fn backup_name(time_ms: u64, prefix: &str) -> String {
     let time = i64::try_from(time_ms)
         .ok()
         .and_then(|ms| Timestamp::from_millisecond(ms).ok());
@@ -18,7 +18,7 @@ pub(super) fn name_of(time_ms: u64, prefix: &str) -> String {
     )
 }
 
-pub(super) fn time_of(name: &str, prefix: &str) -> Option<u64> {
+pub(super) fn parse_backup_time(name: &str, prefix: &str) -> Option<u64> {
     let time: Timestamp = name
         .strip_prefix(prefix)?
         .strip_suffix(SUFFIX)?
@@ -30,10 +30,10 @@ pub(super) fn time_of(name: &str, prefix: &str) -> Option<u64> {
 
 /// The names to delete once a newer backup exists: the oldest ones, and partial files left by
 /// crashes.
-pub(super) fn outdated<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
+pub(super) fn names_to_delete<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
     let mut whole: Vec<_> = names
         .iter()
-        .filter_map(|name| Some((time_of(name, prefix)?, name)))
+        .filter_map(|name| Some((parse_backup_time(name, prefix)?, name)))
         .collect();
     whole.sort_unstable();
     whole.truncate(if keep == 0 {
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn backup_file_name_format_is_stable() {
         assert_eq!(
-            name_of(1_798_440_602_000, "a-"),
+            backup_name(1_798_440_602_000, "a-"),
             "a-2026-12-28T06_50_02.000Z.backup"
         );
     }
@@ -66,17 +66,17 @@ mod tests {
     #[test]
     fn pruning_deletes_only_this_clusters_oldest_backups() {
         let names = [
-            name_of(3_500, "a-"),
-            name_of(2_000, "a-"),
-            name_of(1_000, "b-"),
+            backup_name(3_500, "a-"),
+            backup_name(2_000, "a-"),
+            backup_name(1_000, "b-"),
             "a-by-hand.backup".into(),
-            format!("{}.x{PARTIAL}", name_of(4_000, "a-")),
+            format!("{}.x{PARTIAL}", backup_name(4_000, "a-")),
         ];
-        assert_eq!(time_of(&names[0], "a-"), Some(3_500));
-        assert_eq!(outdated(&names, "a-", 1), [&names[1], &names[0], &names[4]]);
-        assert_eq!(outdated(&names, "a-", 2), [&names[1], &names[4]]);
+        assert_eq!(parse_backup_time(&names[0], "a-"), Some(3_500));
+        assert_eq!(names_to_delete(&names, "a-", 1), [&names[1], &names[0], &names[4]]);
+        assert_eq!(names_to_delete(&names, "a-", 2), [&names[1], &names[4]]);
         for keep in [0, 3, 9] {
-            assert_eq!(outdated(&names, "a-", keep), [&names[4]]);
+            assert_eq!(names_to_delete(&names, "a-", keep), [&names[4]]);
         }
     }
 }

@@ -36,7 +36,7 @@ pub async fn convert(
     allow_minority: bool,
 ) -> Result<Restored, StartError> {
     config.check()?;
-    let old = newest(from, allow_minority)?;
+    let old = most_up_to_date_node(from, allow_minority)?;
     let dir = DataDir::open_to_restore(&config.data_dir)?;
     let node = restore::begin(
         &dir,
@@ -54,7 +54,7 @@ pub async fn convert(
 }
 
 /// Opens the old directories, and returns the node that would win an election among them.
-fn newest(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
+fn most_up_to_date_node(from: &[PathBuf], allow_minority: bool) -> Result<LegacyNode, StartError> {
     // Deduplicate, since opening a directory twice would fail on its own lock.
     let from: BTreeSet<PathBuf> = from
         .iter()

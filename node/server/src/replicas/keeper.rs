@@ -376,7 +376,7 @@ impl Keeper {
                 }
             },
             disposal = self.await_superseded(&shard) => disposal,
-            Some(()) = self.await_overtaken(&shard) => Disposal::SetAside,
+            Some(()) = self.await_old_majority_return(&shard) => Disposal::SetAside,
         };
         self.0.caught_up.lock().remove(&shard.id());
         drop(shard);
@@ -384,9 +384,9 @@ impl Keeper {
         disposal
     }
 
-    /// Returns `Some` if the former majority leads again before this replica's recovery is
-    /// recorded.
-    async fn await_overtaken(&self, shard: &Shard) -> Option<()> {
+    /// Returns `Some` if the shard's former majority elects a leader again before this replica's
+    /// forced recovery is recorded.
+    async fn await_old_majority_return(&self, shard: &Shard) -> Option<()> {
         let directory = self.directory();
         while shard.replica.membership().members.len() <= 1 {
             let is_unrecorded = || {

@@ -1,5 +1,5 @@
-//! Starts and stops one replica with all its tasks. `keeper` does that for data shards as the
-//! catalogue changes, and `promotion` for shard 0 on a data node.
+//! Starts and stops one replica with all its tasks. `keeper` starts and stops replicas of data
+//! shards as the catalogue changes, and `promotion` starts one of shard 0 on a data node.
 
 mod keeper;
 mod promotion;

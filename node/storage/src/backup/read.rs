@@ -85,7 +85,7 @@ impl Reader {
     pub fn pieces(&mut self, bytes: &[u8]) -> Result<Vec<Piece>, Error> {
         self.pending.extend_from_slice(bytes);
         let mut pieces = Vec::new();
-        while let Some(whole) = self.frame()? {
+        while let Some(whole) = self.next_frame()? {
             let payload = whole.slice(HEADER_BYTES..);
             let sum = self.section.hash.finish_128().to_le_bytes();
             let piece = match (whole[0], self.section.head.clone()) {
@@ -103,7 +103,7 @@ impl Reader {
                 (frame::END, Some(_)) => {
                     return Err(Error::bad_backup("its final checksum does not match"));
                 }
-                _ => return Err(self.damaged()),
+                _ => return Err(self.corrupt_frame_error()),
             };
             self.consume(&whole);
             pieces.push(piece);
@@ -161,7 +161,7 @@ impl Reader {
     }
 
     /// The next frame, if it has arrived completely.
-    fn frame(&mut self) -> Result<Option<Bytes>, Error> {
+    fn next_frame(&mut self) -> Result<Option<Bytes>, Error> {
         if self
             .whole
             .as_ref()
@@ -178,7 +178,7 @@ impl Reader {
                 .any(|(found, wanted)| found != wanted)
             {
                 if self.offset > 0 {
-                    return Err(self.damaged());
+                    return Err(self.corrupt_frame_error());
                 }
                 let packed = COMPRESSION_MAGICS
                     .iter()
@@ -199,7 +199,7 @@ impl Reader {
         };
         let length = HEADER_BYTES + length.get_u32_le() as usize;
         if length > frame::BYTES_MAX {
-            return Err(self.damaged());
+            return Err(self.corrupt_frame_error());
         }
         Ok((self.pending.len() >= length).then(|| self.pending.split_to(length).freeze()))
     }
@@ -209,7 +209,7 @@ impl Reader {
             self.section.recount.add(key, value);
             Ok(())
         });
-        self.section.rows += u64::from(rows.map_err(|_| self.damaged())?);
+        self.section.rows += u64::from(rows.map_err(|_| self.corrupt_frame_error())?);
         Ok(())
     }
 
@@ -219,7 +219,7 @@ impl Reader {
         self.offset += bytes.len() as u64;
     }
 
-    fn damaged(&self) -> Error {
+    fn corrupt_frame_error(&self) -> Error {
         Error::bad_backup(format!("the frame at byte {} is corrupt", self.offset))
     }
 }

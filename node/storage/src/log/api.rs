@@ -177,7 +177,7 @@ impl Log {
             done,
         };
         // Sent under the lock, so that the writer and the readers see appends in the same order.
-        self.jobs.send(job).map_err(|_| self.closed())?;
+        self.jobs.send(job).map_err(|_| self.stop_reason())?;
         records.into_iter().for_each(|record| memory.push(record));
         self.core.queued.send_modify(|queued| *queued += bytes);
         Ok(())
@@ -193,7 +193,7 @@ impl Log {
         }
         let (done, wait) = oneshot::channel();
         self.send(Job::Vote { vote, done })?;
-        wait.await.unwrap_or_else(|_| Err(self.closed()))
+        wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
     /// Records the commit index. It is persisted with the next batch, so after a crash it may be
@@ -227,7 +227,7 @@ impl Log {
             self.send(Job::Truncate { last, done })?;
             memory.cut(last);
         }
-        wait.await.unwrap_or_else(|_| Err(self.closed()))
+        wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
     /// Removes every record up to `upto`. After a snapshot install, `upto` may be beyond the last
@@ -354,10 +354,10 @@ impl Log {
 
     fn send(&self, job: Job) -> Result<(), Error> {
         self.core.check()?;
-        self.jobs.send(job).map_err(|_| self.closed())
+        self.jobs.send(job).map_err(|_| self.stop_reason())
     }
 
-    fn closed(&self) -> Error {
+    fn stop_reason(&self) -> Error {
         self.core.check().err().unwrap_or(Error::Closed)
     }
 }

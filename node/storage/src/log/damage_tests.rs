@@ -55,7 +55,7 @@ impl Written {
     }
 
     /// Replaces the segment file with `bytes`, reopens the log and reads all records.
-    fn with(&self, bytes: &[u8]) -> Result<Vec<Record>, Error> {
+    fn reopen_with(&self, bytes: &[u8]) -> Result<Vec<Record>, Error> {
         fs::write(&self.file, bytes).unwrap();
         runtime().block_on(async {
             let log = Log::open(&member(self.tmp.path()), 0, options(), &runner(false))?;
@@ -64,7 +64,7 @@ impl Written {
     }
 }
 
-fn one_by_one(count: u64, bytes: usize) -> Vec<Vec<Record>> {
+fn single_record_batches(count: u64, bytes: usize) -> Vec<Vec<Record>> {
     (0..count)
         .map(|index| vec![record(1, index, bytes)])
         .collect()
@@ -76,8 +76,8 @@ fn block(number: usize) -> std::ops::Range<usize> {
 
 #[test]
 fn corruption_returns_an_error_instead_of_wrong_data() {
-    let log = Written::new(&one_by_one(20, 500), true);
-    assert_eq!(log.with(&log.bytes).unwrap().len(), 20);
+    let log = Written::new(&single_record_batches(20, 500), true);
+    assert_eq!(log.reopen_with(&log.bytes).unwrap().len(), 20);
     type Damage = fn(&mut Vec<u8>);
     let cases: [(&str, Damage); 8] = [
         ("a flipped bit of a payload", |bytes| {
@@ -100,7 +100,7 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     for (what, damage) in cases {
         let mut bytes = log.bytes.clone();
         damage(&mut bytes);
-        let found = log.with(&bytes);
+        let found = log.reopen_with(&bytes);
         assert!(
             matches!(found, Err(Error::Corrupt { .. })),
             "{what}: {found:?}"
@@ -109,13 +109,13 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     let mut nothing = log.bytes.clone();
     let end = nothing.len() - BLOCK as usize;
     nothing[..end].fill(0);
-    assert!(matches!(log.with(&nothing), Err(Error::Amnesia { .. })));
+    assert!(matches!(log.reopen_with(&nothing), Err(Error::Amnesia { .. })));
 }
 
 /// The search for later batches skips holes in the file.
 #[test]
 fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
-    let log = Written::new(&one_by_one(20, 500), true);
+    let log = Written::new(&single_record_batches(20, 500), true);
     let sparse = fs::File::create(&log.file).unwrap();
     for number in (0..10).chain([21, 64]) {
         sparse
@@ -129,7 +129,7 @@ fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
 /// Corrupts each used byte of the last three batches in turn.
 #[test]
 fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
-    let appends = one_by_one(5, 40);
+    let appends = single_record_batches(5, 40);
     let log = Written::new(&appends, false);
     let all: Vec<Record> = appends.concat();
     let used = PAYLOAD + 40;
@@ -137,7 +137,7 @@ fn single_corrupt_byte_loses_at_most_the_in_flight_write() {
         for at in (0..used).chain([used, BLOCK as usize - 1]) {
             let mut bytes = log.bytes.clone();
             bytes[block(number).start + at] ^= 0x10;
-            let found = log.with(&bytes);
+            let found = log.reopen_with(&bytes);
             match (at >= used, number) {
                 // The padding between batches is ignored.
                 (true, _) => assert_eq!(found.unwrap(), all),
@@ -191,7 +191,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
         // Simulate a second crash before the first segment's summary was written.
         let mut bytes = fs::read(&log.file).unwrap();
         bytes[block(63)].fill(0);
-        match log.with(&bytes) {
+        match log.reopen_with(&bytes) {
             Ok(found) if found == all => {}
             found => wrong.push((torn, next, found.map(|found| found.len()))),
         }
@@ -204,7 +204,7 @@ fn torn_batch_does_not_reappear_after_later_appends() {
 fn appends_after_recovery_overwrite_a_torn_write() {
     let log = Written::new(
         &[
-            one_by_one(3, 40),
+            single_record_batches(3, 40),
             vec![vec![record(1, 3, 9000), record(1, 4, 9000)]],
         ]
         .concat(),
@@ -212,7 +212,7 @@ fn appends_after_recovery_overwrite_a_torn_write() {
     );
     let mut bytes = log.bytes.clone();
     bytes[block(5)].fill(0);
-    assert_eq!(log.with(&bytes).unwrap().len(), 3);
+    assert_eq!(log.reopen_with(&bytes).unwrap().len(), 3);
     runtime().block_on(async {
         for index in 3..6 {
             let opened = Log::open(&member(log.tmp.path()), 0, options(), &runner(false)).unwrap();
@@ -264,7 +264,7 @@ proptest! {
         sizes in prop::collection::vec(0..6000usize, 1..5), kept in prop::collection::vec(any::<bool>(), 64), old: u8,
     ) {
         let last: Vec<Record> = sizes.iter().zip(2..).map(|(bytes, index)| record(1, index, *bytes)).collect();
-        let log = Written::new(&[one_by_one(2, 100), vec![last.clone()]].concat(), false);
+        let log = Written::new(&[single_record_batches(2, 100), vec![last.clone()]].concat(), false);
         let mut bytes = log.bytes.clone();
         let mut torn = false;
         for (at, kept) in (block(3).start..).step_by(512).zip(kept) {
@@ -273,8 +273,8 @@ proptest! {
                 bytes[at..at + 512].fill(old);
             }
         }
-        let found = log.with(&bytes).unwrap();
-        let all = [one_by_one(2, 100).concat(), last].concat();
+        let found = log.reopen_with(&bytes).unwrap();
+        let all = [single_record_batches(2, 100).concat(), last].concat();
         prop_assert!(found == all || torn && found == all[..2], "{} records", found.len());
     }
 }

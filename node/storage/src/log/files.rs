@@ -124,13 +124,13 @@ impl Files {
             }
         }
         while self.usable_free_segments(bytes).next().is_none() {
-            match self.create_segment(bytes.max(self.shared_len(bytes))) {
-                Err(Failure::Full | Failure::DiskFull) if self.remove_shorter(bytes)? => {}
+            match self.create_segment(bytes.max(self.multi_batch_segment_len(bytes))) {
+                Err(Failure::Full | Failure::DiskFull) if self.remove_undersized_segment(bytes)? => {}
                 made => made?,
             }
         }
         if !frees && self.usable_free_segments(0).count() == 1 {
-            self.create_segment(self.shared_len(bytes))?;
+            self.create_segment(self.multi_batch_segment_len(bytes))?;
         }
         let Some(next) = self.usable_free_segments(bytes).next() else {
             return Err(Failure::Full);
@@ -148,7 +148,7 @@ impl Files {
 
     /// Deletes a free segment that is too small for a batch, to make space for a larger one.
     /// Returns false if there is none besides the reserved spare.
-    fn remove_shorter(&mut self, bytes: u64) -> Result<bool, Failure> {
+    fn remove_undersized_segment(&mut self, bytes: u64) -> Result<bool, Failure> {
         let shorter = self
             .usable_free_segments(0)
             .find(|at| self.free[*at].len < bytes);
@@ -165,7 +165,7 @@ impl Files {
     /// number.
     fn erase_torn(&mut self) -> Result<(), Failure> {
         if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
-            segment.erase(*at).map_err(|e| failure(segment, &e))?;
+            segment.erase(*at).map_err(|e| classify_write_error(segment, &e))?;
         }
         self.torn = None;
         Ok(())
@@ -192,7 +192,7 @@ impl Files {
         // A copy-on-write file system can still run out of space here.
         if let Err(error) = last.write(at, blocks, cache) {
             self.torn = Some((Arc::clone(&last), at));
-            return Err(failure(&last, &error));
+            return Err(classify_write_error(&last, &error));
         }
         self.live.write().set_at(at + blocks.len() as u64);
         self.note();
@@ -263,7 +263,7 @@ impl Files {
     /// Creates a free segment of at least `bytes`.
     fn create_segment(&mut self, bytes: u64) -> Result<(), Failure> {
         self.lacking = self.lacking.saturating_sub(1);
-        let len = self.next_len()?.max(bytes);
+        let len = self.next_segment_len()?.max(bytes);
         self.named += 1;
         let segment =
             Segment::create(&self.dir, self.named, len, &self.open).map_err(|error| match error
@@ -285,7 +285,7 @@ impl Files {
     /// The size of a segment that holds several batches of `bytes` each; 0 unless the batches are
     /// large and disk space is ample. Sharing a segment pays off because creating a segment and
     /// writing its summary take three syncs.
-    fn shared_len(&self, bytes: u64) -> u64 {
+    fn multi_batch_segment_len(&self, bytes: u64) -> u64 {
         let taken = self.live.read().bytes() + self.free_bytes();
         let room = self
             .room
@@ -300,7 +300,7 @@ impl Files {
     }
 
     /// The size of the next segment, if the quota and the volume allow one.
-    fn next_len(&self) -> Result<u64, Failure> {
+    fn next_segment_len(&self) -> Result<u64, Failure> {
         let held = self.live.read().bytes();
         let size = self.size;
         let len = (held / SEGMENT_SIZE_DIVISOR)
@@ -331,10 +331,10 @@ fn erase_first_batch(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());
     }
-    segment.erase(0).map_err(|e| failure(segment, &e))
+    segment.erase(0).map_err(|e| classify_write_error(segment, &e))
 }
 
-fn failure(segment: &Segment, error: &std::io::Error) -> Failure {
+fn classify_write_error(segment: &Segment, error: &std::io::Error) -> Failure {
     if is_full(error) {
         return Failure::DiskFull;
     }

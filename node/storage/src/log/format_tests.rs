@@ -49,7 +49,7 @@ fn count_records(dir: &Path, shard: ShardId) -> Result<usize, Error> {
     })
 }
 
-fn segments(dir: &Path) -> Vec<u8> {
+fn segment_bytes(dir: &Path) -> Vec<u8> {
     let files = segment::list(&dir.join("log")).unwrap();
     let contents = files.iter().map(|(_, path)| fs::read(path).unwrap());
     contents.flatten().collect()
@@ -57,12 +57,12 @@ fn segments(dir: &Path) -> Vec<u8> {
 
 /// Checks that the log is refused as that of `shard` because of `other`, and is not changed.
 fn assert_refused(dir: &Path, shard: ShardId, other: ShardId) {
-    let before = segments(dir);
+    let before = segment_bytes(dir);
     let error = count_records(dir, shard).unwrap_err();
     assert!(!error.is_loss(), "{error}");
     let expected = format!("is the log of shard {other}, not of shard {shard}");
     assert!(error.to_string().contains(&expected), "{error}");
-    assert!(segments(dir) == before);
+    assert!(segment_bytes(dir) == before);
 }
 
 /// A closed log with five records in one segment, of which an interim summary covers four. Block 0
@@ -119,7 +119,7 @@ fn add_to_summary(dir: &Path, shard: ShardId, head: Head) {
     });
 }
 
-fn voted() -> Head {
+fn head_with_vote() -> Head {
     Head {
         vote: Some(VOTE),
         ..Head::default()
@@ -143,7 +143,7 @@ fn segment_bytes_do_not_change() {
         log.seal();
     })
     .unwrap();
-    let sum = XxHash3_64::oneshot(&segments(tmp.path()));
+    let sum = XxHash3_64::oneshot(&segment_bytes(tmp.path()));
     assert_eq!(sum, 5_808_070_186_865_109_519);
 }
 
@@ -163,7 +163,7 @@ fn data_shard_log_with_stray_data_of_shard_0_opens_only_as_its_own() {
         ..Head::default()
     };
     for (head, record) in [
-        (voted(), None),
+        (head_with_vote(), None),
         (purged, None),
         (Head::default(), Some(record(1, 0, 0))),
     ] {
@@ -187,7 +187,7 @@ fn blank_head_of_another_shard_is_ignored() {
 
 #[test]
 fn summary_with_a_blank_or_stray_part_is_used() {
-    for (shard, head) in [(1, Head::default()), (0, voted())] {
+    for (shard, head) in [(1, Head::default()), (0, head_with_vote())] {
         let tmp = five_records();
         add_to_summary(tmp.path(), shard, head);
         assert_eq!(count_records(tmp.path(), SHARD), Ok(5));
@@ -197,7 +197,7 @@ fn summary_with_a_blank_or_stray_part_is_used() {
 #[test]
 fn summary_with_data_of_a_second_shard_is_not_used() {
     let tmp = five_records();
-    add_to_summary(tmp.path(), 1, voted());
+    add_to_summary(tmp.path(), 1, head_with_vote());
     let found = count_records(tmp.path(), SHARD);
     assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
 }

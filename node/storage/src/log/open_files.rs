@@ -31,12 +31,12 @@ pub(crate) struct OpenFiles(Arc<Mutex<Vec<Arc<Handles>>>>);
 
 impl OpenFiles {
     pub(super) fn open(&self, path: &Path) -> io::Result<Arc<Handles>> {
-        let file = synced(path, 0)?;
+        let file = open_synchronous(path, 0)?;
         let metadata = file.metadata()?;
         let handles = Arc::new(Handles {
             id: (metadata.dev(), metadata.ino()),
             file,
-            direct: direct(path),
+            direct: open_direct(path),
         });
         let mut open = self.0.lock();
         if open.len() == OPEN_SEGMENTS_MAX {
@@ -71,7 +71,7 @@ impl OpenFiles {
     }
 }
 
-pub(super) fn synced(path: &Path, flags: i32) -> io::Result<File> {
+pub(super) fn open_synchronous(path: &Path, flags: i32) -> io::Result<File> {
     File::options()
         .read(true)
         .write(true)
@@ -80,9 +80,9 @@ pub(super) fn synced(path: &Path, flags: i32) -> io::Result<File> {
 }
 
 /// Opens the file for direct I/O; `None` if that is unsupported.
-fn direct(path: &Path) -> Option<File> {
+fn open_direct(path: &Path) -> Option<File> {
     #[cfg(target_os = "linux")]
-    return synced(path, libc::O_DIRECT).ok();
+    return open_synchronous(path, libc::O_DIRECT).ok();
     #[cfg(not(target_os = "linux"))]
     return None;
 }

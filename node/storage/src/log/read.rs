@@ -27,8 +27,8 @@ pub(crate) fn records(
     max_bytes: u64,
 ) -> Result<Vec<Record>, Error> {
     for _ in 0..ATTEMPTS {
-        let Plan { stored, recent } = plan(&core.memory.read(), core.shard, from, to, max_bytes)?;
-        if let Some(mut records) = stored_records(core, from, &stored)? {
+        let Plan { stored, recent } = plan_read(&core.memory.read(), core.shard, from, to, max_bytes)?;
+        if let Some(mut records) = read_from_disk(core, from, &stored)? {
             records.extend(recent);
             return Ok(records);
         }
@@ -67,7 +67,7 @@ pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(
     };
     let segment = core.live.read().get(first.segment).cloned();
     segment.inspect(|segment| segment.forget_cached());
-    stored_records(core, from, &places)?;
+    read_from_disk(core, from, &places)?;
     Ok((from + places.len() as u64, bytes))
 }
 
@@ -78,7 +78,7 @@ struct Plan {
     recent: Vec<Record>,
 }
 
-fn plan(
+fn plan_read(
     memory: &Memory,
     shard: ShardId,
     from: u64,
@@ -124,7 +124,7 @@ fn plan(
 }
 
 /// Reads the records from `from` on; `None` if they were purged meanwhile.
-fn stored_records(
+fn read_from_disk(
     core: &Core,
     from: u64,
     mut places: &[Place],

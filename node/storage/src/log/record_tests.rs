@@ -4,7 +4,7 @@ use super::super::head::Head;
 use super::super::{Kind, LogId, Record, Vote};
 use super::*;
 
-fn stored(shard: ShardId, record: &Record, prev: u64) -> (Vec<u8>, u64) {
+fn encode_record(shard: ShardId, record: &Record, prev: u64) -> (Vec<u8>, u64) {
     let (header, checksum) = header(shard, record, prev);
     ([&header[..], &record.payload].concat(), checksum)
 }
@@ -33,7 +33,7 @@ fn example() -> Record {
 /// A change here is a new version of the format.
 #[test]
 fn record_encoding_is_stable() {
-    let (value, _) = stored(2, &example(), 0x0102_0304_0506_0708);
+    let (value, _) = encode_record(2, &example(), 0x0102_0304_0506_0708);
     let expected = concat!(
         "51524543",
         "0100",
@@ -115,7 +115,7 @@ fn every_bit_flip_is_detected() {
             payload: Bytes::from(vec![0xa5; length]),
             ..example()
         };
-        let (value, _) = stored(2, &record, 11);
+        let (value, _) = encode_record(2, &record, 11);
         assert_eq!(read(2, 7, &value).unwrap().0, record);
         for bit in 0..value.len() * 8 {
             let mut bad = value.clone();
@@ -136,7 +136,7 @@ fn every_bit_flip_is_detected() {
 
 #[test]
 fn record_read_from_the_wrong_location_is_reported_as_corrupt() {
-    let (value, _) = stored(2, &example(), 11);
+    let (value, _) = encode_record(2, &example(), 11);
     assert!(matches!(read(3, 7, &value), Err(Error::Corrupt { .. })));
     assert!(matches!(read(2, 8, &value), Err(Error::Corrupt { .. })));
 }
@@ -144,7 +144,7 @@ fn record_read_from_the_wrong_location_is_reported_as_corrupt() {
 #[test]
 fn newer_record_format_is_not_reported_as_corruption() {
     let with = |place: usize, byte: u8| {
-        let (mut value, _) = stored(2, &example(), 0);
+        let (mut value, _) = encode_record(2, &example(), 0);
         value[place] = byte;
         let head: [u8; HEADER_BYTES] = value[..HEADER_BYTES].try_into().unwrap();
         let checksum = sum(&head, &value[HEADER_BYTES..]);
@@ -183,7 +183,7 @@ proptest! {
     ) {
         let id = LogId { term, node, index };
         let record = Record { id, kind: Kind::from_byte(kind).unwrap(), payload: payload.into() };
-        let (value, checksum) = stored(shard, &record, prev);
+        let (value, checksum) = encode_record(shard, &record, prev);
         prop_assert_eq!(value.len() as u64, encoded_bytes(&record));
         let (found, header) = read(shard, index, &value).unwrap();
         prop_assert_eq!((found, header.prev, header.checksum), (record, prev, checksum));

@@ -228,14 +228,14 @@ impl<'a> Scan<'a> {
             if header.shard == self.shard {
                 self.index.push(header.id, place);
             } else {
-                self.check_is_stray(header.shard)?;
+                self.reject_other_shard_data(header.shard)?;
             }
         }
         for (shard, head) in batch.heads {
             if shard == self.shard {
                 self.accept_head(head);
             } else if !head.is_blank() {
-                self.check_is_stray(shard)?;
+                self.reject_other_shard_data(shard)?;
             }
         }
         Ok(())
@@ -247,7 +247,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Refuses the data of another shard, which would be lost when its segment is reused.
-    fn check_is_stray(&self, found: ShardId) -> Result<(), Error> {
+    fn reject_other_shard_data(&self, found: ShardId) -> Result<(), Error> {
         if is_stray(found, self.shard) {
             return Ok(());
         }
@@ -290,7 +290,7 @@ impl<'a> Scan<'a> {
 
     /// Whether the last segment has its final summary, which is written when the log moves to
     /// another segment.
-    fn was_continued(&self) -> Result<bool, Error> {
+    fn last_segment_has_final_summary(&self) -> Result<bool, Error> {
         let Some(last) = self.segments.back() else {
             return Ok(false);
         };
@@ -309,7 +309,7 @@ impl<'a> Scan<'a> {
             .zip(self.ends.last())
             .map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
-        if self.dropped.is_none() && self.was_continued()? && !planted(Bug::ContinuationIgnored) {
+        if self.dropped.is_none() && self.last_segment_has_final_summary()? && !planted(Bug::ContinuationIgnored) {
             // If the disk lost the next segment's first writes, that segment looks like an older
             // one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));

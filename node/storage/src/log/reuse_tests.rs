@@ -175,7 +175,7 @@ fn large_batches_share_a_segment_when_disk_space_is_plentiful() {
 }
 
 /// Corrupts the only payload that is filled with the byte `of`.
-fn tear(dir: &Path, of: u8) {
+fn corrupt_payload(dir: &Path, of: u8) {
     for (path, mut bytes) in files(dir) {
         if let Some(at) = bytes.chunks(64).position(|chunk| chunk == [of; 64]) {
             bytes[at * 64] = 0;
@@ -215,7 +215,7 @@ proptest! {
             })
             .unwrap();
             if tears {
-                tear(tmp.path(), mark);
+                corrupt_payload(tmp.path(), mark);
                 kept.pop();
                 next -= 1;
             }

@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use twox_hash::XxHash3_64;
 
-use super::open_files::{FileId, Handles, OpenFiles, synced};
+use super::open_files::{FileId, Handles, OpenFiles, open_synchronous};
 use crate::error::Error;
 use crate::preallocate::reserve;
 
@@ -146,7 +146,7 @@ impl Segment {
     }
 
     fn fill(new: &Path, len: u64) -> io::Result<()> {
-        let file = synced(new, 0)?;
+        let file = open_synchronous(new, 0)?;
         reserve(&file, 0, len + BLOCK).or_else(|error| match error.kind() {
             io::ErrorKind::Unsupported => {
                 let zeros = vec![0; AHEAD_BYTES as usize];

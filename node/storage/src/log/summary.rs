@@ -84,7 +84,7 @@ impl Summary {
         for (place, word) in footer[8..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
             place.copy_from_slice(&word.to_le_bytes());
         }
-        let sum = sum(self.next.seed, &body, &footer);
+        let sum = summary_checksum(self.next.seed, &body, &footer);
         footer[CHECKSUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());
         let whole = (body.len() + FOOTER_BYTES).next_multiple_of(BLOCK as usize);
         let mut blocks = vec![0; whole - body.len() - FOOTER_BYTES];
@@ -94,7 +94,7 @@ impl Summary {
     }
 }
 
-fn sum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
+fn summary_checksum(seed: u64, body: &[u8], footer: &[u8; FOOTER_BYTES]) -> u64 {
     XxHash3_64::oneshot_with_seed(
         XxHash3_64::oneshot_with_seed(seed, body),
         &footer[..CHECKSUMMED_BYTES],
@@ -134,7 +134,7 @@ pub(crate) fn read(
         return Ok(None);
     }
     let body = segment.read(at - bytes, bytes as usize)?;
-    if sum(seed, &body, footer) != word(CHECKSUMMED_BYTES) {
+    if summary_checksum(seed, &body, footer) != word(CHECKSUMMED_BYTES) {
         return Ok(None);
     }
     let next = Chain {
@@ -142,7 +142,7 @@ pub(crate) fn read(
         prev: word(32),
         seed,
     };
-    let part = own_part(&body, shard, number, word(40));
+    let part = decode_shard_part(&body, shard, number, word(40));
     Ok(part.map(|(head, records)| Summary {
         is_final,
         end: word(16),
@@ -154,7 +154,7 @@ pub(crate) fn read(
 
 /// The head and records of `shard`. `None` if another shard has data, so that recovery reads the
 /// batches and refuses the log.
-fn own_part(
+fn decode_shard_part(
     mut body: &[u8],
     shard: ShardId,
     segment: u32,
@@ -162,16 +162,16 @@ fn own_part(
 ) -> Option<(Head, Vec<(LogId, Place)>)> {
     let mut own = None;
     for _ in 0..parts {
-        let (owner, head) = Head::read(take(&mut body)?).ok()?;
-        let first = u64::from_le_bytes(*take(&mut body)?);
-        let count = u64::from_le_bytes(*take(&mut body)?);
+        let (owner, head) = Head::read(take_array(&mut body)?).ok()?;
+        let first = u64::from_le_bytes(*take_array(&mut body)?);
+        let count = u64::from_le_bytes(*take_array(&mut body)?);
         let mut records = Vec::new();
         for index in first..first.checked_add(count)? {
-            let term = u64::from_le_bytes(*take(&mut body)?);
-            let node = u64::from_le_bytes(*take(&mut body)?);
-            let at = u32::from_le_bytes(*take(&mut body)?);
-            let bytes = u32::from_le_bytes(*take(&mut body)?);
-            let checksum = u64::from_le_bytes(*take(&mut body)?);
+            let term = u64::from_le_bytes(*take_array(&mut body)?);
+            let node = u64::from_le_bytes(*take_array(&mut body)?);
+            let at = u32::from_le_bytes(*take_array(&mut body)?);
+            let bytes = u32::from_le_bytes(*take_array(&mut body)?);
+            let checksum = u64::from_le_bytes(*take_array(&mut body)?);
             records.push((
                 LogId { term, node, index },
                 Place {
@@ -191,7 +191,7 @@ fn own_part(
     own
 }
 
-fn take<'a, const N: usize>(body: &mut &'a [u8]) -> Option<&'a [u8; N]> {
+fn take_array<'a, const N: usize>(body: &mut &'a [u8]) -> Option<&'a [u8; N]> {
     let (taken, rest) = body.split_first_chunk()?;
     *body = rest;
     Some(taken)

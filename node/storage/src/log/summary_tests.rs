@@ -67,7 +67,7 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 /// The byte range of a one-block summary.
-fn end(bytes: &[u8]) -> std::ops::Range<usize> {
+fn summary_range(bytes: &[u8]) -> std::ops::Range<usize> {
     bytes.len() - 2 * BLOCK as usize..bytes.len() - BLOCK as usize
 }
 
@@ -83,7 +83,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     bytes[5 * BLOCK as usize] ^= 1;
     fs::write(&path, &bytes).unwrap();
     assert_eq!(read(tmp.path()).unwrap(), all);
-    let at = end(&bytes).end - 9;
+    let at = summary_range(&bytes).end - 9;
     bytes[at] ^= 1;
     fs::write(&path, &bytes).unwrap();
     assert!(matches!(read(tmp.path()), Err(Error::Corrupt { .. })));
@@ -92,8 +92,8 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// The log fills three segments and part of a fourth. Only the second and the third have summaries
-/// on both sides.
+/// The log fills three segments and part of a fourth. Only the second and the third have both their
+/// own summary and one in the preceding segment.
 #[test]
 fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     let tmp = tempfile::tempdir().unwrap();
@@ -150,9 +150,9 @@ fn stale_segment_summary_is_ignored() {
         let Some(past) = past.get(&path) else {
             continue;
         };
-        older += usize::from(bytes[end(&bytes)] != past[end(past)]);
-        let at = end(&bytes);
-        bytes[at].copy_from_slice(&past[end(past)]);
+        older += usize::from(bytes[summary_range(&bytes)] != past[summary_range(past)]);
+        let at = summary_range(&bytes);
+        bytes[at].copy_from_slice(&past[summary_range(past)]);
         fs::write(path, bytes).unwrap();
     }
     assert!(older > 1, "{older} segments were used again");

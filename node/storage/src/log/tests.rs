@@ -16,7 +16,7 @@ use crate::testing::{
 
 const ALL: u64 = u64::MAX;
 
-fn ok() -> Done {
+fn expect_success() -> Done {
     Box::new(|result| result.unwrap())
 }
 
@@ -113,7 +113,7 @@ async fn run_model(threads: bool, tail_bytes: u64, ops: Vec<Op>) {
                 let records: Vec<_> = (next..next + count)
                     .map(|i| record(term, i, bytes + i as usize))
                     .collect();
-                log.append(records.clone(), ok()).unwrap();
+                log.append(records.clone(), expect_success()).unwrap();
                 model.records.extend(records);
             }
             Op::Truncate { keep } => {
@@ -216,7 +216,7 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         log.clone().close().await;
         let expected: Vec<_> = (0..60).collect();
         assert_eq!(*order.lock(), expected);
-        assert_eq!(log.append(vec![record(1, 60, 1)], ok()), Err(Error::Closed));
+        assert_eq!(log.append(vec![record(1, 60, 1)], expect_success()), Err(Error::Closed));
         assert_eq!(log.wait_durable(99).await, Err(Error::Closed));
     });
 }
@@ -226,18 +226,18 @@ fn append_with_an_index_gap_is_rejected_without_effect() {
     runtime().block_on(async {
         let tmp = tempfile::tempdir().unwrap();
         let log = open_log(&member(tmp.path()), 0, true);
-        log.append(vec![record(1, 4, 10), record(1, 5, 10)], ok())
+        log.append(vec![record(1, 4, 10), record(1, 5, 10)], expect_success())
             .unwrap();
         assert_eq!(log.first(), 4);
         let gap = vec![record(1, 6, 10), record(1, 8, 10)];
-        assert!(matches!(log.append(gap, ok()), Err(Error::Misuse { .. })));
+        assert!(matches!(log.append(gap, expect_success()), Err(Error::Misuse { .. })));
         assert!(matches!(
-            log.append(vec![record(1, 5, 10)], ok()),
+            log.append(vec![record(1, 5, 10)], expect_success()),
             Err(Error::Misuse { .. })
         ));
         assert!(matches!(log.purge(id(9, 5)), Err(Error::Misuse { .. })));
         assert_eq!(log.last(), Some(id(1, 5)));
-        log.append(vec![record(1, 6, 10)], ok()).unwrap();
+        log.append(vec![record(1, 6, 10)], expect_success()).unwrap();
         log.wait_durable(6).await.unwrap();
         log.close().await;
     });
@@ -259,7 +259,7 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
         )
         .unwrap();
         for index in 0..100 {
-            log.append(vec![record(1, index, 1000)], ok()).unwrap();
+            log.append(vec![record(1, index, 1000)], expect_success()).unwrap();
             log.wait_durable(index).await.unwrap();
         }
         while log.queued_bytes() > 0 {
@@ -279,7 +279,7 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
     });
 }
 
-fn small(max_bytes: u64, fatal: crate::OnFatal) -> LogOptions {
+fn small_log_options(max_bytes: u64, fatal: crate::OnFatal) -> LogOptions {
     let segment = SegmentSize {
         min_bytes: 64 << 10,
         max_bytes: 256 << 10,
@@ -309,10 +309,10 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         let tmp = tempfile::tempdir().unwrap();
         let dir = member(tmp.path());
         let (fatal, count) = counting_on_fatal();
-        let log = Log::open(&dir, 0, small(1 << 30, fatal), &runner(true)).unwrap();
+        let log = Log::open(&dir, 0, small_log_options(1 << 30, fatal), &runner(true)).unwrap();
         let mut most = 0;
         for index in 0..3000 {
-            log.append(vec![record(1, index, 10_000)], ok()).unwrap();
+            log.append(vec![record(1, index, 10_000)], expect_success()).unwrap();
             if index % 50 == 49 {
                 log.wait_durable(index).await.unwrap();
                 assert_eq!(log.read(index - 40, index - 38, ALL).unwrap().len(), 2);
@@ -331,7 +331,7 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         let log = Log::open(
             &dir,
             0,
-            small(1 << 30, counting_on_fatal().0),
+            small_log_options(1 << 30, counting_on_fatal().0),
             &runner(true),
         )
         .unwrap();
@@ -350,7 +350,7 @@ fn full_log_blocks_until_space_is_freed() {
         let tmp = tempfile::tempdir().unwrap();
         let (fatal, count) = counting_on_fatal();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let log = Log::open(&member(tmp.path()), 0, small(1 << 20, fatal), &runner).unwrap();
+        let log = Log::open(&member(tmp.path()), 0, small_log_options(1 << 20, fatal), &runner).unwrap();
         let done = Arc::new(AtomicUsize::new(0));
         for index in 0..300 {
             let done = Arc::clone(&done);
@@ -386,7 +386,7 @@ fn all_operations_fail_after_a_fatal_error() {
             ..LogOptions::default()
         };
         let log = Log::open(&member(tmp.path()), 0, options, &runner(true)).unwrap();
-        log.append(vec![record(1, 0, 10)], ok()).unwrap();
+        log.append(vec![record(1, 0, 10)], expect_success()).unwrap();
         log.wait_durable(0).await.unwrap();
         // Bypass the API's checks, so that the writer itself detects the index gap.
         #[expect(clippy::disallowed_methods, reason = "one call, one answer")]
@@ -412,7 +412,7 @@ fn all_operations_fail_after_a_fatal_error() {
         assert!(matches!(told.recv().unwrap(), Err(Error::Poisoned(_))));
         assert_eq!(count.load(Ordering::SeqCst), 1);
         assert!(matches!(
-            log.append(vec![record(1, 1, 1)], ok()),
+            log.append(vec![record(1, 1, 1)], expect_success()),
             Err(Error::Poisoned(_))
         ));
         assert!(matches!(log.wait_durable(5).await, Err(Error::Poisoned(_))));

@@ -108,7 +108,8 @@ impl Writer {
     pub fn begin(&mut self) -> Result<(), Error> {
         let core = Arc::clone(&self.core);
         let mut work = Work::empty(&core, self.head);
-        // The log may be older than the identity says, and this batch may start a segment.
+        // The log may already hold data although the identity says that it is new. This batch may
+        // start a segment, so it must then repeat the head.
         work.writes_head = !self.head.is_blank();
         self.write_batch(&mut work)
             .map_err(|failure| match failure {
@@ -304,7 +305,7 @@ impl Writer {
             .durable
             .send_replace(self.head.last.map(|id| id.index));
         if work.frees {
-            self.release()?;
+            self.release_purged_segments()?;
         }
         Ok(())
     }
@@ -368,7 +369,7 @@ impl Writer {
     }
 
     /// Releases the segments before the one with the first record.
-    fn release(&mut self) -> Result<(), Failure> {
+    fn release_purged_segments(&mut self) -> Result<(), Failure> {
         let last = self.core.live.read().last_number();
         let first = self.core.memory.read().index.first();
         let needed = first.map_or(last, |(_, place)| place.segment);

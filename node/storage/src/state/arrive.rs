@@ -92,7 +92,7 @@ impl Flusher {
             self.runner.pause(LATER).await;
             rows += Fresh::late(&map, self.core.shard, &last.group);
         }
-        self.switch(map, rows, last.applied);
+        self.switch_environment(map, rows, last.applied);
         self.remove_old_environment();
         self.core.flushes.send_modify(|n| *n += 1);
         Ok(())
@@ -110,7 +110,7 @@ impl Flusher {
 
     /// Switches to the new environment in memory, after current readers finish. An outgoing
     /// snapshot keeps the environment that it reads.
-    fn switch(&self, map: Map, disk_rows: u64, applied: Applied) {
+    fn switch_environment(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
         self.core.gaps.lock().forget();

@@ -44,7 +44,7 @@ impl Bodies {
     pub fn get(&self, place: Place) -> Result<Bytes, Error> {
         let payload = match self.log.recent(place.index) {
             Some(payload) => payload,
-            None => self.cached(place.index)?,
+            None => self.cached_payload(place.index)?,
         };
         place.of(&payload).ok_or_else(|| {
             let what = format!("log entry {} has no message body at {place:?}", place.index);
@@ -52,7 +52,7 @@ impl Bodies {
         })
     }
 
-    fn cached(&self, index: u64) -> Result<Bytes, Error> {
+    fn cached_payload(&self, index: u64) -> Result<Bytes, Error> {
         if let Some(payload) = self.cache.lock().get(index) {
             return Ok(payload);
         }
@@ -64,7 +64,7 @@ impl Bodies {
                 format!("it needs a message body from missing log entry {index}"),
             )
         })?;
-        self.cache.lock().keep(index, payload.clone());
+        self.cache.lock().insert_record(index, payload.clone());
         Ok(payload)
     }
 }
@@ -78,7 +78,7 @@ impl Cache {
         Some(payload)
     }
 
-    fn keep(&mut self, index: u64, payload: Bytes) {
+    fn insert_record(&mut self, index: u64, payload: Bytes) {
         self.bytes += payload.len();
         self.records.push_back((index, payload));
         while self.bytes > CACHE_BYTES

@@ -56,7 +56,7 @@ pub(crate) async fn run(
                     let _ = done.send(result); // the caller may no longer be waiting
                 }
             }
-            Job::BringIn { upto, done } => drop(done.send(flusher.bring_in(upto).await)),
+            Job::BringIn { upto, done } => drop(done.send(flusher.try_move_bodies_from_log(upto).await)),
             Job::Begin {
                 number,
                 bytes,
@@ -133,8 +133,8 @@ impl Flusher {
             needed.from = in_log::first(map, txn)?;
             Ok(())
         };
-        // Exempt from the quota: the server stopped accepting data long before, and a flush also
-        // carries the deletes that free pages.
+        // Exempt from the quota: the server stops accepting data well before the quota is reached,
+        // and a flush also carries the deletes that free pages.
         self.core.map().write(None, &mut fill, || ())?;
         let mut levels = self.core.levels.write();
         levels.frozen = None;
@@ -147,7 +147,7 @@ impl Flusher {
 
     /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up
     /// if space runs out, because waiting would block the next flush, which may free space.
-    async fn bring_in(&self, upto: u64) -> Result<bool, Error> {
+    async fn try_move_bodies_from_log(&self, upto: u64) -> Result<bool, Error> {
         match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),
             Err(Failure::Full | Failure::DiskFull) => {

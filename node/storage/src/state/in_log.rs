@@ -105,9 +105,9 @@ pub(crate) struct Needed {
 pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
     let mut needed = Needed::default();
     let mut last = None;
-    for row in map.in_log.iter(txn).map_err(|e| failed(map, &e))? {
-        let (key, value) = row.map_err(|e| failed(map, &e))?;
-        let (index, _, len) = parse(map, key, value)?;
+    for row in map.in_log.iter(txn).map_err(|e| read_error(map, &e))? {
+        let (key, value) = row.map_err(|e| read_error(map, &e))?;
+        let (index, _, len) = parse_reference(map, key, value)?;
         needed.from.get_or_insert(index);
         needed.bytes += u64::from(len);
         last = Some(index);
@@ -126,8 +126,8 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
 
 /// The first referenced index.
 pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
-    let row = map.in_log.first(txn).map_err(|e| failed(map, &e))?;
-    row.map(|(key, value)| parse(map, key, value).map(|(index, ..)| index))
+    let row = map.in_log.first(txn).map_err(|e| read_error(map, &e))?;
+    row.map(|(key, value)| parse_reference(map, key, value).map(|(index, ..)| index))
         .transpose()
 }
 
@@ -140,9 +140,9 @@ pub(crate) fn oldest(
 ) -> Result<Vec<(u64, Vec<u8>)>, Error> {
     let mut rows = Vec::new();
     let mut bytes = 0;
-    for row in map.in_log.iter(txn).map_err(|e| failed(map, &e))? {
-        let (key, value) = row.map_err(|e| failed(map, &e))?;
-        let (index, key, len) = parse(map, key, value)?;
+    for row in map.in_log.iter(txn).map_err(|e| read_error(map, &e))? {
+        let (key, value) = row.map_err(|e| read_error(map, &e))?;
+        let (index, key, len) = parse_reference(map, key, value)?;
         if index > upto || bytes >= max_bytes {
             break;
         }
@@ -188,7 +188,7 @@ fn value(key: &[u8], len: u32) -> [u8; 12] {
     value
 }
 
-fn parse<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], u32), Error> {
+fn parse_reference<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], u32), Error> {
     let parts = key.split_first_chunk().zip(stored.first_chunk());
     match parts {
         Some(((index, row), len)) if stored == value(key, u32::from_le_bytes(*len)) => {
@@ -205,6 +205,6 @@ fn parse<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], 
     }
 }
 
-fn failed(map: &Map, error: &heed::Error) -> Error {
+fn read_error(map: &Map, error: &heed::Error) -> Error {
     Error::lmdb("reading", map.path(), error)
 }

@@ -121,7 +121,7 @@ impl Installer {
         };
         let outcome = pending.await;
         self.pending = None;
-        outcome.unwrap_or_else(|_| Err(self.state.closed()))
+        outcome.unwrap_or_else(|_| Err(self.state.stop_reason()))
     }
 
     /// Finishes receiving. `rows` is the sender's row count.

@@ -47,7 +47,7 @@ impl Node {
     }
 
     /// Waits until all earlier jobs are done.
-    async fn settled(&self) {
+    async fn wait_for_jobs(&self) {
         self.state.bring_in(0).await.unwrap();
     }
 }
@@ -203,7 +203,7 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
         let from = Node::of(300);
         let to = Node::of(3);
         drop(send_all_chunks(&from.state, &to.state).await.0);
-        to.settled().await;
+        to.wait_for_jobs().await;
         assert_eq!(to.states(), ["state-0"]);
         let (first, rows, last) = send_all_chunks(&from.state, &to.state).await;
         let (second, ..) = send_all_chunks(&from.state, &to.state).await;
@@ -211,7 +211,7 @@ fn abandoned_or_superseded_incoming_snapshot_is_cleaned_up() {
             first.end(rows).await.err(),
             Some(Error::SnapshotReplaced { shard: 0 })
         );
-        to.settled().await;
+        to.wait_for_jobs().await;
         second
             .end(rows)
             .await

@@ -67,7 +67,7 @@ impl<'a> Disk<'a> {
         }
     }
 
-    fn value(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, Error> {
+    fn decode_value(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, Error> {
         let stored =
             row::read(self.core.shard, key, stored).map_err(|error| self.core.met(error))?;
         match stored {
@@ -83,7 +83,7 @@ impl<'a> Disk<'a> {
         }
     }
 
-    fn failed(&self, error: &heed::Error) -> Error {
+    fn read_error(&self, error: &heed::Error) -> Error {
         Error::lmdb("reading", self.map.path(), error)
     }
 }
@@ -103,8 +103,8 @@ pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Opti
         .map
         .rows
         .get(disk.view()?.txn(), key)
-        .map_err(|e| disk.failed(&e))?;
-    stored.map(|stored| disk.value(key, stored)).transpose()
+        .map_err(|e| disk.read_error(&e))?;
+    stored.map(|stored| disk.decode_value(key, stored)).transpose()
 }
 
 /// The first key on the disk from `key` on.
@@ -116,7 +116,7 @@ pub(crate) fn next_on_disk<'d>(disk: &'d Disk, key: &[u8]) -> Result<Option<&'d 
         .map
         .rows
         .get_greater_than_or_equal_to(disk.view()?.txn(), key);
-    Ok(next.map_err(|e| disk.failed(&e))?.map(|(key, _)| key))
+    Ok(next.map_err(|e| disk.read_error(&e))?.map(|(key, _)| key))
 }
 
 /// The first row with `from <= key < to`.
@@ -141,7 +141,7 @@ pub(crate) fn first(
         .map
         .rows
         .range(disk.view()?.txn(), &bounds)
-        .map_err(|e| disk.failed(&e))?;
+        .map_err(|e| disk.read_error(&e))?;
     merge(levels, rows, disk, |a, b| a < b)
 }
 
@@ -167,7 +167,7 @@ pub(crate) fn last(
         .map
         .rows
         .rev_range(disk.view()?.txn(), &bounds)
-        .map_err(|e| disk.failed(&e))?;
+        .map_err(|e| disk.read_error(&e))?;
     merge(levels, rows, disk, |a, b| a > b)
 }
 
@@ -190,7 +190,7 @@ where
     L: Iterator<Item = (&'a Key, &'a Option<Value>)>,
     D: Iterator<Item = Result<(&'d [u8], &'d [u8]), heed::Error>>,
 {
-    let mut stored = rows.next().transpose().map_err(|e| disk.failed(&e))?;
+    let mut stored = rows.next().transpose().map_err(|e| disk.read_error(&e))?;
     let mut dead = 0;
     loop {
         let mut best: Option<&Key> = None;
@@ -207,7 +207,7 @@ where
             (Some(key), None) => (key, false),
             (Some(key), Some((below, _))) if key[..] == *below => (key, true),
             (_, Some((key, stored))) => {
-                let value = disk.value(key, stored)?;
+                let value = disk.decode_value(key, stored)?;
                 return Ok(Search {
                     found: Some((Bytes::copy_from_slice(key), value)),
                     dead,
@@ -228,7 +228,7 @@ where
         }
         dead += 1;
         if on_disk {
-            stored = rows.next().transpose().map_err(|e| disk.failed(&e))?;
+            stored = rows.next().transpose().map_err(|e| disk.read_error(&e))?;
         }
     }
 }

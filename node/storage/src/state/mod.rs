@@ -201,7 +201,7 @@ impl State {
         while more {
             let (done, wait) = oneshot::channel();
             self.send(Job::BringIn { upto, done })?;
-            more = wait.await.unwrap_or_else(|_| Err(self.closed()))?;
+            more = wait.await.unwrap_or_else(|_| Err(self.stop_reason()))?;
         }
         Ok(())
     }
@@ -227,7 +227,7 @@ impl State {
     pub async fn flush(&self) -> Result<Option<LogId>, Error> {
         let (done, wait) = oneshot::channel();
         self.send(Job::Flush(Some(done)))?;
-        wait.await.unwrap_or_else(|_| Err(self.closed()))
+        wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
     /// Copies the rows into a new file and removes the old one, which returns its free pages to the
@@ -240,7 +240,7 @@ impl State {
         self.flush().await?;
         let (done, wait) = oneshot::channel();
         self.send(Job::Compact(done))?;
-        wait.await.unwrap_or_else(|_| Err(self.closed()))
+        wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
     /// Verifies about one more MiB of the log and the state. Corruption stops the state, as with
@@ -251,7 +251,7 @@ impl State {
     pub async fn scrub(&self, so_far: Scrub) -> Result<Scrub, Error> {
         let (done, wait) = oneshot::channel();
         self.send(Job::Scrub { so_far, done })?;
-        wait.await.unwrap_or_else(|_| Err(self.closed()))
+        wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }
 
     /// The size of the state's file up to the last page that was ever used, in bytes. Subtracting
@@ -327,10 +327,10 @@ impl State {
 
     fn send(&self, job: Job) -> Result<(), Error> {
         self.core.check()?;
-        self.jobs.send(job).map_err(|_| self.closed())
+        self.jobs.send(job).map_err(|_| self.stop_reason())
     }
 
-    fn closed(&self) -> Error {
+    fn stop_reason(&self) -> Error {
         self.core.check().err().unwrap_or(Error::Closed)
     }
 }

@@ -42,7 +42,8 @@ pub(crate) struct Core {
     /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are
     /// copied only if there is space.
     pub unflushed: AtomicU64,
-    /// Counts events that may end a wait for overlay capacity.
+    /// Incremented whenever overlay capacity may have become available, to wake those waiting for
+    /// it.
     pub flushes: watch::Sender<u64>,
     /// The number of incoming snapshots started so far.
     pub arrivals: AtomicU64,

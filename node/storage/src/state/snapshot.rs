@@ -191,7 +191,7 @@ impl Snapshot {
     }
 
     /// Verifies and decodes a row that LMDB returned.
-    fn row(
+    fn decode_row(
         &self,
         found: heed::Result<Option<(&[u8], &[u8])>>,
     ) -> Result<Option<(Bytes, Bytes)>, StoreError> {
@@ -211,7 +211,7 @@ impl Read for Snapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let found = self.view.map.rows.get(self.view.txn(), key);
         Ok(self
-            .row(found.map(|found| Some(key).zip(found)))?
+            .decode_row(found.map(|found| Some(key).zip(found)))?
             .map(|(_, value)| value))
     }
 
@@ -221,7 +221,7 @@ impl Read for Snapshot {
             .map
             .rows
             .range(self.view.txn(), &(Included(from), Excluded(to)));
-        self.row(rows.and_then(|mut rows| rows.next().transpose()))
+        self.decode_row(rows.and_then(|mut rows| rows.next().transpose()))
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
@@ -230,7 +230,7 @@ impl Read for Snapshot {
             .map
             .rows
             .rev_range(self.view.txn(), &(Included(from), Excluded(to)));
-        self.row(rows.and_then(|mut rows| rows.next().transpose()))
+        self.decode_row(rows.and_then(|mut rows| rows.next().transpose()))
     }
 }
 

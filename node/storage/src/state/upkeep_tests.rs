@@ -102,7 +102,7 @@ async fn scrub(state: &State) -> Result<u64, Error> {
 }
 
 /// Corrupts the first occurrence of `bytes` in each file of the directory.
-fn damage(dir: &Path, bytes: &[u8]) {
+fn corrupt_files(dir: &Path, bytes: &[u8]) {
     for path in std::fs::read_dir(dir)
         .unwrap()
         .map(|entry| entry.unwrap().path())
@@ -140,7 +140,7 @@ fn scrub_finds_corruption_in_unread_data() {
                 60,
                 "each value in the log and in its row"
             );
-            damage(&tmp.path().join(part), b"the last of all");
+            corrupt_files(&tmp.path().join(part), b"the last of all");
             let found = scrub(&state).await.unwrap_err();
             assert!(
                 matches!(&found, Error::Corrupt { place, .. } if place.contains(named)),
