@@ -19,11 +19,11 @@ fn or_default(name: &str) -> &str {
     if name.is_empty() { "default" } else { name }
 }
 
-pub(crate) fn on_queue<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<AuditEvent<'a>> {
+pub(crate) fn queue_event<'a>(act: Act, namespace: &'a str, queue: &str) -> Option<AuditEvent<'a>> {
     Some((act, or_default(namespace), queue.to_owned()))
 }
 
-pub(crate) fn on_sub<'a>(
+pub(crate) fn sub_event<'a>(
     act: Act,
     namespace: &'a str,
     queue: &str,
@@ -36,7 +36,7 @@ pub(crate) fn on_sub<'a>(
     ))
 }
 
-pub(crate) fn bind(op: &Bind) -> Option<AuditEvent<'_>> {
+pub(crate) fn bind_event(op: &Bind) -> Option<AuditEvent<'_>> {
     let act = if op.remove {
         Act::DeleteBinding
     } else {
@@ -49,25 +49,25 @@ pub(crate) fn bind(op: &Bind) -> Option<AuditEvent<'_>> {
     ))
 }
 
-pub(crate) fn pause(op: &Pause) -> Option<AuditEvent<'_>> {
+pub(crate) fn pause_event(op: &Pause) -> Option<AuditEvent<'_>> {
     let act = if op.paused {
         Act::PauseSubscription
     } else {
         Act::ResumeSubscription
     };
-    on_sub(act, &op.namespace, &op.queue, &op.name)
+    sub_event(act, &op.namespace, &op.queue, &op.name)
 }
 
-pub(crate) fn unpark(op: &Unpark) -> Option<AuditEvent<'_>> {
+pub(crate) fn unpark_event(op: &Unpark) -> Option<AuditEvent<'_>> {
     let act = if op.action == Action::Redrive as i32 {
         Act::RedriveMessages
     } else {
         Act::DiscardMessages
     };
-    on_sub(act, &op.namespace, &op.queue, &op.subscription)
+    sub_event(act, &op.namespace, &op.queue, &op.subscription)
 }
 
-pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
+pub(crate) fn put_user_event(op: &PutUser) -> Option<AuditEvent<'_>> {
     let acts = [Act::CreateUser, Act::UpdateUser, Act::DeleteUser];
     Some((
         select_act(op.revision == 0, op.user.is_none(), acts),
@@ -76,7 +76,7 @@ pub(crate) fn put_user(op: &PutUser) -> Option<AuditEvent<'_>> {
     ))
 }
 
-pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
+pub(crate) fn put_namespace_event(op: &PutNamespace) -> Option<AuditEvent<'_>> {
     let acts = [
         Act::CreateNamespace,
         Act::UpdateNamespace,
@@ -91,7 +91,7 @@ pub(crate) fn put_namespace(op: &PutNamespace) -> Option<AuditEvent<'_>> {
 
 /// The audit event of a transaction that changes a schedule. Such a transaction writes the
 /// schedule's key and has a precondition on that key's version.
-pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
+pub(crate) fn schedule_event(op: &Transact) -> Option<AuditEvent<'_>> {
     let put = op.put.first()?;
     let name = put.key.strip_prefix(SCHEDULE_PREFIX)?;
     let condition = op
@@ -104,18 +104,18 @@ pub(crate) fn schedule(op: &Transact) -> Option<AuditEvent<'_>> {
         Act::UpdateSchedule,
         Act::DeleteSchedule,
     ];
-    on_queue(select_act(is_new, put.delete, acts), &op.namespace, name)
+    queue_event(select_act(is_new, put.delete, acts), &op.namespace, name)
 }
 
 /// The audit event of a transaction that cancels or resumes a workflow run.
-pub(crate) fn run(op: &Transact) -> Option<AuditEvent<'_>> {
+pub(crate) fn workflow_run_event(op: &Transact) -> Option<AuditEvent<'_>> {
     let address = op.addresses.iter().find(|it| it.kind().is_audited())?;
     let workflow = &op.publish.get(address.nth as usize)?.queue;
     let act = match address.kind() {
         AddressKind::Resume => Act::ResumeRun,
         _ => Act::CancelRun,
     };
-    on_queue(act, &op.namespace, &format!("{workflow}/{}", address.run))
+    queue_event(act, &op.namespace, &format!("{workflow}/{}", address.run))
 }
 
 fn select_act(is_new: bool, is_gone: bool, [create, update, delete]: [Act; 3]) -> Act {

@@ -128,7 +128,7 @@ fn apply_entry<S: Store>(
     workflows::finish_entry(&mut tx)?;
     assign::assign_all(&mut tx)?;
     ops::end_credit_once(&mut tx)?;
-    ready_limit::mark(&mut tx)?;
+    ready_limit::mark_over_limit(&mut tx)?;
     trace::write(&mut tx)?;
     let Finished {
         rows,

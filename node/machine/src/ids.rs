@@ -113,7 +113,7 @@ fn is_in_queue<S: Store>(
         };
         let row = tx.sub(sub)?;
         let cursor = row.cursor;
-        let in_runs = row.in_runs();
+        let in_runs = row.unfinished_below_cursor();
         if position >= cursor {
             return Ok(true);
         }

@@ -161,7 +161,7 @@ impl Children {
         }
     }
 
-    fn bits(&self) -> Vec<u8> {
+    fn decode_bitmap(&self) -> Vec<u8> {
         let mut bits = STANDARD.decode(&self.done).unwrap_or_default();
         bits.resize(self.of.div_ceil(8) as usize, 0);
         bits
@@ -169,7 +169,7 @@ impl Children {
 
     /// Marks a child as done. Returns false if it was done already.
     pub(crate) fn mark(&mut self, index: u32) -> bool {
-        let mut bits = self.bits();
+        let mut bits = self.decode_bitmap();
         let is_new = !is_set(&bits, index);
         bits[index as usize / 8] |= 1 << (index % 8);
         self.remaining = self
@@ -185,7 +185,7 @@ impl Children {
 
     /// The first children that are not done.
     pub(crate) fn missing(&self) -> Vec<u32> {
-        let bits = self.bits();
+        let bits = self.decode_bitmap();
         (0..self.of)
             .filter(|index| !is_set(&bits, *index))
             .take(MISSING_MAX)
@@ -247,7 +247,7 @@ impl Record {
 
     /// Whether the record survives a transaction that deletes it and also reports a child or a
     /// signal for it. Without the record, late children would restart the fan-in.
-    pub(crate) fn is_spared(&self) -> bool {
+    pub(crate) fn survives_deletion(&self) -> bool {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
 
@@ -318,7 +318,7 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, name: KvKey<'_>) -> Result<
 }
 
 /// Whether a KV write turns an existing value into an incomplete fan-in.
-pub(crate) fn reopens(put: &Put, old: &[u8]) -> bool {
+pub(crate) fn reopens_fan_in(put: &Put, old: &[u8]) -> bool {
     let is_open =
         |value| serde_json::from_slice(value).is_ok_and(|it: Record| it.open_children().is_some());
     put.key.starts_with(FAN_IN_PREFIX) && is_open(&put.value) && !is_open(old)
@@ -353,7 +353,7 @@ pub(crate) enum Found {
 
 impl Found {
     /// Returns the record, if any. Refuses `join` if it does not match the record.
-    pub(crate) fn fitting(self, join: &Join) -> Result<Option<Record>, Refusal> {
+    pub(crate) fn into_matching_record(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
             Err(Refusal::Invalid {
                 field: STEP_FIELD,

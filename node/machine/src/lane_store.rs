@@ -43,18 +43,18 @@ impl LaneStore {
         store: &impl Read,
         id: LaneId,
     ) -> Result<Option<Bytes>, StoreError> {
-        let page = &self.page(store, id)?.stored;
-        if let Some(lane) = lane_page::around(page, id.lane)?.lane {
+        let page = &self.load_page(store, id)?.stored;
+        if let Some(lane) = lane_page::split_at_hash(page, id.lane)?.lane {
             return Ok(Some(page.slice_ref(lane)));
         }
-        if self.has_singles(store, id.sub)? {
+        if self.has_unpaged_lanes(store, id.sub)? {
             store.get(&key::lane(id.sub, id.lane))
         } else {
             Ok(None)
         }
     }
 
-    fn has_singles(&mut self, store: &impl Read, sub: SubId) -> Result<bool, StoreError> {
+    fn has_unpaged_lanes(&mut self, store: &impl Read, sub: SubId) -> Result<bool, StoreError> {
         if let Some(known) = self.has_singles.get(&sub) {
             return Ok(*known);
         }
@@ -65,12 +65,12 @@ impl LaneStore {
         Ok(found)
     }
 
-    fn page(&mut self, store: &impl Read, id: LaneId) -> Result<&mut Page, StoreError> {
+    fn load_page(&mut self, store: &impl Read, id: LaneId) -> Result<&mut Page, StoreError> {
         let (bound, stored) = match self.pages.range(id..).next() {
             Some((bound, page)) if bound.sub == id.sub && page.from <= id.lane => {
                 (bound.lane, Bytes::new())
             }
-            _ => page_from(store, id)?.unwrap_or_else(|| (u64::MAX, Bytes::new())),
+            _ => read_covering_page(store, id)?.unwrap_or_else(|| (u64::MAX, Bytes::new())),
         };
         let from =
             lane_page::take(&mut &stored[..])?.map_or(id.lane, |(first, _)| first.min(id.lane));
@@ -98,9 +98,9 @@ impl LaneStore {
         changes: impl Iterator<Item = (LaneId, Option<&'a [u8]>, Option<Vec<u8>>)>,
     ) -> Result<(), StoreError> {
         for (id, old, new) in changes {
-            let has_singles = old.is_some() && self.has_singles(rows.uncounted(), id.sub)?;
-            let page = self.page(rows.uncounted(), id)?;
-            let is_single = has_singles && lane_page::around(&page.stored, id.lane)?.lane.is_none();
+            let has_singles = old.is_some() && self.has_unpaged_lanes(rows.uncounted(), id.sub)?;
+            let page = self.load_page(rows.uncounted(), id)?;
+            let is_single = has_singles && lane_page::split_at_hash(&page.stored, id.lane)?.lane.is_none();
             if version < PAGED_LANES && (is_single || old.is_none()) {
                 rows.change(&key::lane(id.sub, id.lane), old, new)?;
                 continue;
@@ -127,7 +127,7 @@ fn write_page<S: Store>(
     bound: LaneId,
     page: &Page,
 ) -> Result<(), StoreError> {
-    let mut records = lane_page::edited(&page.stored, &page.changes)?;
+    let mut records = lane_page::apply_changes(&page.stored, &page.changes)?;
     let mut rest = &records[..];
     while let Some((last, front)) = lane_page::split_off(&mut rest)? {
         rows.insert(
@@ -140,7 +140,7 @@ fn write_page<S: Store>(
     }
     if (1..PAGE_BYTES_MIN).contains(&records.len())
         && let Some(lane) = bound.lane.checked_add(1)
-        && let Some((next_bound, next)) = page_from(rows, LaneId { lane, ..bound })?
+        && let Some((next_bound, next)) = read_covering_page(rows, LaneId { lane, ..bound })?
         && records.len() + next.len() <= lane_page::BYTES_MAX - PAGE_BYTES_MIN
     {
         let merged = [&std::mem::take(&mut records)[..], &next].concat();
@@ -159,7 +159,7 @@ fn write_page<S: Store>(
 }
 
 /// The page that covers a hash, with its bound.
-fn page_from(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, StoreError> {
+fn read_covering_page(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, StoreError> {
     let found = store.first(
         &key::lane_page(id.sub, id.lane),
         &key::of_sub(Table::Lane, id.sub).end(),
@@ -186,7 +186,7 @@ pub(crate) fn list(
     let mut lanes = Vec::new();
     let mut next = Some(0);
     while let Some(lane) = next.filter(|_| lanes.len() < limit)
-        && let Some((bound, page)) = page_from(store, LaneId { sub, lane })?
+        && let Some((bound, page)) = read_covering_page(store, LaneId { sub, lane })?
     {
         let mut rest = &page[..];
         let mut lowest = lane;

@@ -50,7 +50,7 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
             .encode_to_vec()
             .into(),
         )?;
-        change(
+        update_row(
             rows,
             &key::namespace(id.namespace),
             |row: &mut Namespace| row.subscriptions += subscriptions,
@@ -58,7 +58,7 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
     })?;
     for_each_row(&mut rows, &key::all(Table::Consumer), |rows, key, value| {
         let old: Consumer = row::decode(key, value)?;
-        change(
+        update_row(
             rows,
             &key::namespace(old.namespace),
             |row: &mut Namespace| row.consumers += 1,
@@ -80,7 +80,7 @@ pub fn upgrade<S: Store>(store: &mut S) -> Done {
         let mut fields = Fields::of(key);
         fields.u64()?;
         let bytes = chunk.bytes(chunk.first, chunk.end());
-        change(
+        update_row(
             rows,
             &key::namespace(fields.queue()?.namespace),
             |row: &mut Namespace| row.bytes += bytes,
@@ -127,7 +127,7 @@ fn upgrade_lease<S: Store>(rows: &mut Digested<'_, S>, sub: SubId, run: &Run) ->
     };
     rows.put(&key::held(sub, consumer, run.first), Bytes::new())?;
     let bytes = chunk::bytes_of(rows, sub.queue, run.first, run.end())?;
-    change(rows, &key::consumer(consumer), |row: &mut Consumer| {
+    update_row(rows, &key::consumer(consumer), |row: &mut Consumer| {
         row.outstanding_bytes += bytes;
         // The old release had no byte credit, so set it high enough not to stall this consumer.
         row.credit_bytes = row.credit_bytes.max(row.outstanding_bytes + 1);
@@ -148,7 +148,7 @@ fn for_each_row<S: Store>(
     Ok(())
 }
 
-fn change<S: Store, T: prost::Message + Default>(
+fn update_row<S: Store, T: prost::Message + Default>(
     rows: &mut Digested<'_, S>,
     key: &Key,
     change: impl FnOnce(&mut T),

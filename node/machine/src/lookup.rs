@@ -24,7 +24,7 @@ pub(crate) fn find_namespace(rows: &impl Read, name: Name<'_>) -> Result<Option<
 
 /// Looks up a queue for a request that concerns its messages or consumers.
 pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Result<QueueId, Stop> {
-    Ok(in_partition(
+    Ok(require_partition(
         whole_queue(rows, namespace_name, name)?,
         namespace_name,
         name,
@@ -33,7 +33,7 @@ pub(crate) fn queue(rows: &impl Read, namespace_name: &str, name: &str) -> Resul
 
 /// Refuses a partitioned queue unless the request names a partition, so that no request mistakes
 /// one partition for the whole queue.
-pub(crate) fn in_partition(
+pub(crate) fn require_partition(
     found: (QueueId, u32),
     namespace_name: &str,
     name: &str,
@@ -75,7 +75,7 @@ pub(crate) fn find_partitioned(
     let found = rows
         .get(&key::queue_name(namespace, name))?
         .as_deref()
-        .map(row::to_queue_name)
+        .map(row::decode_queue_name_row)
         .transpose()?;
     Ok(found.map(|(queue, partitions)| (QueueId { namespace, queue }, partitions)))
 }
@@ -109,7 +109,7 @@ pub(crate) fn subs(rows: &impl Read, queue: QueueId) -> Result<Vec<(String, SubI
 
 /// Refuses a start time in the future, allowing for clock skew. Such a start could not be honoured:
 /// messages published between now and then would be included anyway.
-pub(crate) fn has_come(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
+pub(crate) fn check_not_in_future(at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     if at_ms <= now_ms.saturating_add(START_AHEAD_MS_MAX) {
         return Ok(());
     }

@@ -147,7 +147,7 @@ pub(crate) fn remove<S: Store>(
         queue.pending_bytes = queue.pending_bytes.saturating_sub(of.bytes(count));
     }
     if count < of.count() {
-        return tx.put_message(place, &of.behind(count));
+        return tx.put_message(place, &of.skip_first(count));
     }
     tx.rows.delete(place)?;
     shared::unpin(tx, of.body())
@@ -155,7 +155,7 @@ pub(crate) fn remove<S: Store>(
 
 /// Backpressure: refuses a client's publish if the queue has too many pending copies, or if the
 /// publish would overtake earlier ones that wait for space in the queue.
-pub(crate) fn check_pressure(queue: &Queue) -> Result<(), Refusal> {
+pub(crate) fn check_backpressure(queue: &Queue) -> Result<(), Refusal> {
     if queue.inbound == 0 && !is_full(queue) {
         return Ok(());
     }

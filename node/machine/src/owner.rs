@@ -102,7 +102,7 @@ impl Owners {
         let from = Subject::Queue(&row.binding.source);
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
-        self.any(rows, row.owner.as_ref(), |may| {
+        self.any_owner_satisfies(rows, row.owner.as_ref(), |may| {
             may(Permission::Consume, from)
                 && (!checks_target || may(Permission::Manage, to) || may(Permission::Publish, to))
         })
@@ -115,7 +115,7 @@ impl Owners {
         permission: Permission,
         subject: Subject<'_>,
     ) -> Result<bool, StoreError> {
-        self.any(rows, owner, |may| may(permission, subject))
+        self.any_owner_satisfies(rows, owner, |may| may(permission, subject))
     }
 
     /// Whether one of the owners may read one queue and publish to the other.
@@ -128,13 +128,13 @@ impl Owners {
     ) -> Result<bool, StoreError> {
         let from = Subject::Queue(from);
         let to = Subject::Queue(to);
-        self.any(rows, owner, |may| {
+        self.any_owner_satisfies(rows, owner, |may| {
             may(Permission::Publish, to)
                 && (may(Permission::Consume, from) || may(Permission::Peek, from))
         })
     }
 
-    fn any(
+    fn any_owner_satisfies(
         &mut self,
         rows: &impl Read,
         owner: Option<&Owner>,

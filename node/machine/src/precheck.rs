@@ -9,7 +9,7 @@ use crate::error::Stop;
 use crate::message::IDENTIFIED;
 use crate::reply::Refusal;
 use crate::store::{Read, StoreError};
-use crate::subs::capacity::refusal_of;
+use crate::subs::capacity::capacity_refusal;
 use crate::tables::row::{self, Producer, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::{lookup, outbox, quotas, receipts};
@@ -30,7 +30,7 @@ pub fn is_limited(
         Err(Stop::Store(error)) => return Err(error),
     };
     let (row, subs) = load_queue(store, id)?;
-    let quota = quotas::holds(store, id.namespace)?.quotas().bytes;
+    let quota = quotas::read_usage(store, id.namespace)?.quotas().bytes;
     let has_limit = row.settings.max_length != 0 || row.settings.max_bytes != 0 || quota != 0;
     Ok(Some(
         has_limit || row.pending > 0 || subs.iter().any(|(_, sub)| sub.settings.max_lag != 0),
@@ -124,12 +124,12 @@ fn check_capacity(
         return Ok(());
     }
     let more = lengths.iter().copied().map(u64::from).sum();
-    quotas::check_bytes(&quotas::holds(store, id.namespace)?, more)?;
+    quotas::check_bytes(&quotas::read_usage(store, id.namespace)?, more)?;
     let (queue, subs) = load_queue(store, id)?;
     if !lengths.is_empty() {
-        outbox::check_pressure(&queue)?;
+        outbox::check_backpressure(&queue)?;
     }
-    match refusal_of(&queue, &subs, lengths, || lookup::subs(store, id))? {
+    match capacity_refusal(&queue, &subs, lengths, || lookup::subs(store, id))? {
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),
     }

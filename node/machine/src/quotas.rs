@@ -14,7 +14,7 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 
 /// A namespace's usage and quotas.
-pub(crate) fn holds(rows: &impl Read, namespace: u32) -> Result<Namespace, StoreError> {
+pub(crate) fn read_usage(rows: &impl Read, namespace: u32) -> Result<Namespace, StoreError> {
     Ok(row::get(rows, &key::namespace(namespace))?.unwrap_or_default())
 }
 

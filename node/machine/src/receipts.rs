@@ -61,7 +61,7 @@ pub(crate) fn find<S: Store>(
     producer: u64,
     seq: u64,
 ) -> Result<Option<Transacted>, StoreError> {
-    if (tx.version < BATCHED || has_singles(tx, producer)?)
+    if (tx.version < BATCHED || has_unpaged_receipts(tx, producer)?)
         && let Some(found) = row::get(&tx.rows, &key::receipt(producer, seq))?
     {
         return Ok(Some(found));
@@ -71,14 +71,14 @@ pub(crate) fn find<S: Store>(
         .as_ref()
         .is_some_and(|row| row.paged);
     if !is_paged
-        || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new)
+        || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new_receipts)
     {
         return Ok(None);
     }
-    page(tx, producer, seq)?.find(seq)
+    load_page(tx, producer, seq)?.find(seq)
 }
 
-fn has_new(session: &Session) -> bool {
+fn has_new_receipts(session: &Session) -> bool {
     session.acked.is_some()
 }
 
@@ -100,7 +100,7 @@ pub(crate) fn add_receipt<S: Store>(
         row.paged |= is_paged;
     }
     if is_paged {
-        page(tx, producer, seq)?
+        load_page(tx, producer, seq)?
             .row
             .receipts
             .push(Receipt { seq, done });
@@ -108,7 +108,7 @@ pub(crate) fn add_receipt<S: Store>(
         tx.rows.put(&key::receipt(producer, seq), done)?;
     }
     if tx.version < BATCHED {
-        return delete_singles(tx, producer, acked);
+        return delete_unpaged_receipts(tx, producer, acked);
     }
     let session = tx.receipts.0.entry(producer).or_default();
     session.acked = Some(acked);
@@ -135,34 +135,34 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             }
         }
         let needed = key::receipt_page(producer, acked.saturating_add(1) / PAGE_NUMBERS);
-        delete(tx, &key::receipt_page(producer, 0), &needed)?;
+        delete_range(tx, &key::receipt_page(producer, 0), &needed)?;
         if session.has_singles != Some(false) {
-            delete_singles(tx, producer, acked)?;
+            delete_unpaged_receipts(tx, producer, acked)?;
         }
     }
     Ok(())
 }
 
-fn delete_singles<S: Store>(
+fn delete_unpaged_receipts<S: Store>(
     tx: &mut Tx<'_, S>,
     producer: u64,
     acked: u64,
 ) -> Result<(), StoreError> {
-    delete(
+    delete_range(
         tx,
         &key::receipts(producer),
         &key::receipt(producer, acked).next(),
     )
 }
 
-fn delete<S: Store>(tx: &mut Tx<'_, S>, from: &Key, to: &Key) -> Result<(), StoreError> {
+fn delete_range<S: Store>(tx: &mut Tx<'_, S>, from: &Key, to: &Key) -> Result<(), StoreError> {
     while let Some((key, value)) = tx.rows.first(from, to)? {
         tx.rows.remove(&Key::read(&key)?, &value)?;
     }
     Ok(())
 }
 
-fn has_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64) -> Result<bool, StoreError> {
+fn has_unpaged_receipts<S: Store>(tx: &mut Tx<'_, S>, producer: u64) -> Result<bool, StoreError> {
     let known = &mut tx.receipts.0.entry(producer).or_default().has_singles;
     if known.is_none() {
         *known = Some(
@@ -174,7 +174,7 @@ fn has_singles<S: Store>(tx: &mut Tx<'_, S>, producer: u64) -> Result<bool, Stor
     Ok(*known == Some(true))
 }
 
-fn page<'t, S: Store>(
+fn load_page<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     producer: u64,
     seq: u64,

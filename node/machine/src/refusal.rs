@@ -331,7 +331,7 @@ pub enum Refusal {
         found: Found,
     },
     /// A limit of [`crate::limits`] is reached.
-    #[error("limit reached: at most {limit} {}", plain_limit(what))]
+    #[error("limit reached: at most {limit} {}", describe_limit(what))]
     LimitReached {
         /// What is limited.
         what: &'static str,
@@ -461,7 +461,7 @@ fn describe_version(version: u64) -> String {
 
 /// Rewords the name of a limit for error messages. Clients still receive `what` unchanged in the
 /// error details.
-fn plain_limit(what: &str) -> &str {
+fn describe_limit(what: &str) -> &str {
     if what.starts_with("rows that a transaction") {
         "stored records accessed by one transaction; split it into smaller transactions"
     } else if what.starts_with("rows in which a publish") {

@@ -74,10 +74,10 @@ pub(crate) fn set<S: Store>(
     if old == routes {
         return Ok(false);
     }
-    let before = by_token(&old);
-    let after = by_token(routes);
+    let before = group_by_first_token(&old);
+    let after = group_by_first_token(routes);
     for token in after.keys().filter(|token| !before.contains_key(*token)) {
-        check_bucket(tx, id.namespace, *token)?;
+        check_token_capacity(tx, id.namespace, *token)?;
     }
     remove(tx, id)?;
     for (token, patterns) in after {
@@ -101,7 +101,7 @@ pub(crate) fn set<S: Store>(
 
 /// Removes a queue's routes.
 pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
-    for token in by_token(&of(&tx.rows, id)?).keys() {
+    for token in group_by_first_token(&of(&tx.rows, id)?).keys() {
         tx.rows
             .delete(&key::route(id.namespace, *token, id.queue))?;
     }
@@ -177,7 +177,7 @@ pub(crate) fn find(
 
 /// Refuses to add a queue under a first token that already has too many queues, since routing scans
 /// them all.
-fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
+fn check_token_capacity<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<(), Stop> {
     let all = key::routes_of_token(namespace, token);
     let mut from = all.clone();
     let mut queues = 0;
@@ -197,7 +197,7 @@ fn check_bucket<S: Store>(tx: &Tx<'_, S>, namespace: u32, token: u64) -> Result<
 }
 
 /// Groups routes by the hash of their first token.
-fn by_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
+fn group_by_first_token(routes: &[String]) -> BTreeMap<u64, Vec<String>> {
     let mut found: BTreeMap<u64, Vec<String>> = BTreeMap::new();
     for route in routes {
         found

@@ -168,7 +168,7 @@ pub(crate) fn read(rows: &impl Read, namespace: u32, id: u64) -> Result<Bytes, S
 }
 
 /// Completes the body row of a chunk with the shared body that it links to, if any.
-pub(crate) fn join(
+pub(crate) fn with_shared_body(
     rows: &impl Read,
     queue: QueueId,
     first: u64,

@@ -352,7 +352,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// Invalidates the cached result of [`Tx::numbers_from`].
-    pub(crate) fn forget_numbers(&mut self) {
+    pub(crate) fn invalidate_numbers_from(&mut self) {
         self.numbers_from = None;
     }
 
@@ -409,7 +409,7 @@ impl<'a, S: Store> Tx<'a, S> {
     }
 
     /// See [`Tx::last_needed_by`].
-    pub(crate) fn needed_by(&mut self, sub: SubId) {
+    pub(crate) fn set_last_needed_by(&mut self, sub: SubId) {
         self.last_needed_by = Some(sub);
     }
 
@@ -468,7 +468,7 @@ impl<'a, S: Store> Tx<'a, S> {
         let Some(queue) = self.find_queue(seat.queue)? else {
             return Ok(None);
         };
-        Ok(queue.seated(seat.sub).map(|sub| SubId { sub, ..seat }))
+        Ok(queue.sub_by_seat(seat.sub).map(|sub| SubId { sub, ..seat }))
     }
 
     /// The current id of a consumer's subscription. `None` if the consumer does not exist or its

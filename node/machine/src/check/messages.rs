@@ -70,7 +70,7 @@ pub(super) fn check(
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // A deleted chunk's body remains while its messages are waiting to be forwarded.
-    let left = scan(store, &key::garbage_bodies(id))?.len() + super::outbox::orphans(store, id)?;
+    let left = scan(store, &key::garbage_bodies(id))?.len() + super::outbox::count_orphan_bodies(store, id)?;
     ensure(bodies == rows.len() + left, || {
         format!(
             "{id:?} has {} message blocks and {left} bodies of deleted message blocks, but {bodies} bodies",
@@ -186,6 +186,6 @@ fn is_retained(
         .get(&key::latest_in(id, chunk.first))
         .map_err(failed)?
         .is_some();
-    let in_front = !bounds.has_front() || chunk.first >= queue.kept_from;
+    let in_front = !bounds.has_age_size_or_count_limit() || chunk.first >= queue.kept_from;
     Ok(bounds.has_bounds() && in_front && (latest || !bounds.latest_per_key))
 }

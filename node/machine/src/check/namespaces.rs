@@ -11,7 +11,7 @@ use crate::tables::row::{self, Consumer, Ids, Link, Namespace, Namespaces};
 use crate::tables::{Table, key};
 
 /// Recounts each namespace's usage, except for producers and the KV. Includes empty namespaces.
-pub(super) fn count(
+pub(super) fn count_usage(
     store: &impl Read,
     view: &View,
     counts: &mut BTreeMap<u32, Namespace>,
@@ -36,7 +36,7 @@ pub(super) fn count(
         fields.u64().map_err(failed)?;
         let id = fields.queue().map_err(failed)?;
         let link: Option<Link> = row::get(store, &key::link(id, chunk.first)).map_err(failed)?;
-        let omitted = u64::from(link.map_or(0, Link::omitted));
+        let omitted = u64::from(link.map_or(0, Link::omitted_bytes));
         counts.entry(id.namespace).or_default().bytes +=
             chunk.bytes(chunk.first, chunk.end()) - omitted;
     }

@@ -72,7 +72,7 @@ pub(super) fn check_tenants(
         let number = key::last_u64(&place).map_err(failed)?;
         let tenant: Tenant = row::decode(&place, value).map_err(failed)?;
         let all = key::throttled_of(id, number);
-        let is_limited = limits::reached(store, id, sub, number)
+        let is_limited = limits::reached_limit(store, id, sub, number)
             .map_err(failed)?
             .is_some();
         let first = store
@@ -80,7 +80,7 @@ pub(super) fn check_tenants(
             .map_err(failed)?
             .filter(|_| !is_limited);
         let is_next = sub.is_rethrottling
-            || tenant.next == first.as_ref().map_or(&[][..], |(row, _)| key::turn_of(row));
+            || tenant.next == first.as_ref().map_or(&[][..], |(row, _)| key::delivery_order_suffix(row));
         ensure(
             counted.remove(&number) == Some((tenant.leased, tenant.throttled)) && is_next,
             || format!("{id:?}: {tenant:?} does not match the messages of tenant {number}"),
@@ -108,12 +108,12 @@ pub(super) fn check_deliveries(
         .header
         .is_empty();
     let is_limited = is_whole
-        && limits::reached(store, id, sub, WHOLE_SUBSCRIPTION)
+        && limits::reached_limit(store, id, sub, WHOLE_SUBSCRIPTION)
             .map_err(failed)?
             .is_some();
-    let next = throttle::next(store, id, sub, seen_end).map_err(failed)?;
+    let next = throttle::next_ready_run(store, id, sub, seen_end).map_err(failed)?;
     ensure(
-        is_limited || next.is_none_or(|run| run.goes_alone()),
+        is_limited || next.is_none_or(|run| run.is_suspect()),
         || format!("{id:?}: {next:?} is within the limits while consumers wait"),
     )
 }

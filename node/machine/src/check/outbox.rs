@@ -32,7 +32,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             let (queue, first) = of.body();
             let body = store.get(&key::body(queue, first)).map_err(failed)?;
             let body = body
-                .map(|body| shared::join(store, queue, first, body))
+                .map(|body| shared::with_shared_body(store, queue, first, body))
                 .transpose()
                 .map_err(failed)?;
             let size = body.map(|body| crate::compression::plain_bytes(&body) as u64);
@@ -78,7 +78,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             format!("{row:?} has {inbound} blocked copies of publishes")
         })?;
     }
-    super::transit::count(store, &mut pins)?;
+    super::transit::check_outboxes(store, &mut pins)?;
     count_shared(store, &mut pins)?;
     check_pins(store, pins)
 }
@@ -161,7 +161,7 @@ fn check_pins(
 
 /// Counts the bodies of a queue's deleted chunks that are still stored because pending copies need
 /// them.
-pub(super) fn orphans(store: &impl Read, id: QueueId) -> Result<usize, String> {
+pub(super) fn count_orphan_bodies(store: &impl Read, id: QueueId) -> Result<usize, String> {
     let mut count = 0;
     for (key, value) in scan(store, &key::of_queue(Table::Pin, id))? {
         count += usize::from(

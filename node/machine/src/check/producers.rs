@@ -20,7 +20,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         )
     })?;
     let mut counts: BTreeMap<u32, Namespace> = super::kv::check(store, view)?;
-    namespaces::count(store, view, &mut counts)?;
+    namespaces::count_usage(store, view, &mut counts)?;
     for (key, value) in &producers {
         let id = key::last_u64(key).map_err(failed)?;
         let row: Producer = row::decode(key, value.clone()).map_err(failed)?;

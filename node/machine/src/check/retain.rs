@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::view::{View, ensure, failed, scan};
 use crate::store::Read;
-use crate::subs::retain::{is_beyond, listed, too_old_ms};
+use crate::subs::retain::{is_outside_limits, decode_positions, age_limit_time_ms};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, Table, key};
@@ -44,7 +44,7 @@ fn check_retention_start(
     ensure(bounds.until_done || bounds.has_bounds(), || {
         format!("{id:?} has no retention policy")
     })?;
-    ensure(bounds.has_front() || queue.kept_from == 0, || {
+    ensure(bounds.has_age_size_or_count_limit() || queue.kept_from == 0, || {
         format!("{id:?} has a retention start position but no retention limit")
     })?;
     let ends = [queue.kept_from, queue.passed_to, queue.next_position];
@@ -78,20 +78,20 @@ fn check_retention_start(
         // A log queue stores only its total size, so only its oldest chunk can be checked against
         // the limits.
         let is_measured = size.is_none() || oldest == Some(chunk.first);
-        let is_outside = is_measured && is_beyond(queue, chunk, info.as_ref(), 0);
+        let is_outside = is_measured && is_outside_limits(queue, chunk, info.as_ref(), 0);
         ensure(passed || swept || !is_outside, || {
             what("is outside the retention limits")
         })?;
         // Include the current time, since a chunk before `kept_from` may have expired by age.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
-        ensure(!passed || is_beyond(queue, chunk, None, now_ms), || {
+        ensure(!passed || is_outside_limits(queue, chunk, None, now_ms), || {
             what("was expired by retention too early")
         })?;
         let recheck_ms = size.map_or(0, |_| {
             now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS)
         });
         let has_timer =
-            (1..=too_old_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
+            (1..=age_limit_time_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
         ensure(passed || bounds.for_ms == 0 || has_timer, || {
             what("has a missing or late retention timer")
         })?;
@@ -130,7 +130,7 @@ fn check_latest_index(
     // If other retention limits apply, or once did, a key's latest message may be deleted before an
     // earlier one that a subscription still needs.
     ensure(
-        bounds.has_front() || queue.passed_to != 0 || rows.len() == last.len(),
+        bounds.has_age_size_or_count_limit() || queue.passed_to != 0 || rows.len() == last.len(),
         || {
             format!(
                 "{id:?} indexes the latest message of {} keys, expected {}",
@@ -157,7 +157,7 @@ fn check_latest_index(
         *counts.entry(*first).or_default() += 1;
     }
     for (key, list) in scan(store, &key::garbage_chunks(id))? {
-        for position in listed(&list).filter(|_| key::queue_of_superseded(&key).is_some()) {
+        for position in decode_positions(&list).filter(|_| key::queue_of_superseded(&key).is_some()) {
             if let Some(chunk) = chunk::at(store, id, position).map_err(failed)? {
                 *counts.entry(chunk.first).or_default() += 1;
             }

@@ -58,7 +58,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             )
         })?;
         waiting += usize::from(waits);
-        if let Some(its) = view.seated(seat) {
+        if let Some(its) = view.sub_by_seat(seat) {
             *attached.entry(its).or_insert(0) += 1;
         }
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;

@@ -44,7 +44,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         format!("{id:?}: message counters by state are {kept:?}, but a recount gives {counted:?}")
     })?;
     let is_suspect = |run: &&Run| {
-        run.state == State::Ready && run.goes_alone() && !sub.is_total() && run.tenant == 0
+        run.state == State::Ready && run.is_suspect() && !sub.is_total() && run.tenant == 0
     };
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
@@ -53,7 +53,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
             sub.suspects
         )
     })?;
-    let seen_end = sub.seen_end(tail);
+    let seen_end = sub.scanned_end(tail);
     let bytes = backlog_bytes(store, id, &runs, sub.cursor, seen_end)?;
     let kept = view.queues[&id.queue].bytes_published - sub.bytes_done;
     ensure(bytes == kept, || {
@@ -79,7 +79,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         })?;
     }
     for run in runs {
-        let index = runs::index(id, &run, sub.is_total());
+        let index = runs::index_keys(id, &run, sub.is_total());
         view.expected
             .extend(index.into_iter().flatten().map(|key| key.to_vec()));
     }
@@ -93,7 +93,7 @@ fn check_disjoint(id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
         ensure(left.end() <= right.first, || {
             format!("{id:?}: message ranges {left:?} and {right:?} overlap")
         })?;
-        let joinable = left.end() == right.first && left.is_like(right);
+        let joinable = left.end() == right.first && left.can_merge_with(right);
         ensure(!joinable, || {
             format!("{id:?}: {left:?} and {right:?} should be one message range")
         })?;
@@ -256,7 +256,7 @@ fn check_assignment(
     };
     let holds_some = row.as_ref().is_some_and(|row| row.outstanding > 0);
     let next_is_ready = match runs.iter().find(in_order) {
-        Some(run) => run.state == State::Ready && !(run.goes_alone() && holds_some),
+        Some(run) => run.state == State::Ready && !(run.is_suspect() && holds_some),
         None => sub.cursor < seen_end,
     };
     // A consumer that has not moved to the subscription's new id yet gets no messages.

@@ -38,7 +38,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
 }
 
 /// Checks the outboxes, and adds the references of their parcels to `pins`.
-pub(super) fn count(
+pub(super) fn check_outboxes(
     store: &impl Read,
     pins: &mut BTreeMap<(QueueId, u64), u64>,
 ) -> Result<(), String> {

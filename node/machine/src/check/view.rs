@@ -21,8 +21,8 @@ pub(super) struct View {
 
 impl View {
     /// Maps a subscription's permanent id (its seat) to its current id.
-    pub(super) fn seated(&self, seat: SubId) -> Option<SubId> {
-        let sub = self.queues.get(&seat.queue)?.seated(seat.sub)?;
+    pub(super) fn sub_by_seat(&self, seat: SubId) -> Option<SubId> {
+        let sub = self.queues.get(&seat.queue)?.sub_by_seat(seat.sub)?;
         Some(SubId { sub, ..seat })
     }
 
@@ -59,7 +59,7 @@ impl View {
             "a queue and its subscriptions refer to different consumer lists".into()
         })?;
         for (key, value) in scan(store, &key::all(Table::QueueName))? {
-            let (queue, _) = row::to_queue_name(&value).map_err(failed)?;
+            let (queue, _) = row::decode_queue_name_row(&value).map_err(failed)?;
             let id = QueueId {
                 namespace: u32::from_be_bytes([key[1], key[2], key[3], key[4]]),
                 queue,

@@ -23,7 +23,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
         let workflow = queue.workflow.as_deref().cloned().unwrap_or_default();
         check_journals(store, view, *id, &workflow)?;
         *bytes.entry(id.namespace).or_default() += workflow.stored_bytes;
-        let oldest = end::oldest(store, *id).map_err(failed)?;
+        let oldest = end::oldest_finished(store, *id).map_err(failed)?;
         let due_ms = oldest.map_or(0, |(ended_ms, _)| {
             ended_ms.saturating_add(Limits::of(&queue.settings).keep_ms)
         });

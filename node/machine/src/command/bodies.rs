@@ -78,7 +78,7 @@ impl Op {
 
 /// The message batches that have an entry in `Bodies::places`. Log appends are excluded, since they
 /// never share a chunk.
-fn parts<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
+fn groupable_batches<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)
         .collect()
@@ -92,7 +92,7 @@ impl Part<'_> {
     /// Whether these messages may be moved out of their command to share a chunk. Messages that do
     /// not match their lengths stay in the command, which is then rejected. Compressed messages
     /// stay too, because they get their own chunk.
-    fn may_join(&self) -> bool {
+    fn can_share_chunk(&self) -> bool {
         (1..=JOINED_BYTES_MAX / 2).contains(&self.messages.len())
             && self.len() == self.messages.len() as u64
             && !is_compressed(self.messages)
@@ -112,13 +112,13 @@ impl GroupedBodies {
     /// Moves the messages that can share a chunk out of their commands. Offsets fit in a `u32`,
     /// since an entry is far below 4 GiB.
     pub(super) fn extract<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Self {
-        let mut parts = parts(ops);
+        let mut parts = groupable_batches(ops);
         let mut places = vec![0; parts.len()];
         let mut queues: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (part, place) in parts
             .iter_mut()
             .zip(&mut places)
-            .filter(|(part, _)| part.may_join())
+            .filter(|(part, _)| part.can_share_chunk())
         {
             queues
                 .entry(part.queue)
@@ -179,7 +179,7 @@ impl Bodies {
             return Ok(batch);
         }
         let misplaced = || Unreadable::Undecodable("its messages do not match its commands".into());
-        let parts = parts(
+        let parts = groupable_batches(
             batch
                 .commands
                 .iter_mut()

@@ -58,7 +58,7 @@ pub struct LogConfig {
 impl LogSettings {
     /// The maximum age and size of Kafka's active segment, which is not compacted. Both are read
     /// from `configs`, because topics from before version 7 store them nowhere else.
-    pub(crate) fn segment(&self) -> (u64, u64) {
+    pub(crate) fn segment_limits(&self) -> (u64, u64) {
         if self.configs.is_empty() {
             return (0, 0);
         }

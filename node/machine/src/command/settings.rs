@@ -45,7 +45,7 @@ pub struct QueueSettings {
 
 impl QueueSettings {
     /// Returns these settings, with the existing queue's values for those that they omit.
-    pub(crate) fn for_existing(self, existing: &Self) -> Self {
+    pub(crate) fn with_omitted_from(self, existing: &Self) -> Self {
         let keeps = match (self.compression(), existing.compression()) {
             (Compression::Unspecified, _) | (Compression::Lz4, Compression::Unspecified) => {
                 existing
@@ -54,10 +54,10 @@ impl QueueSettings {
         };
         Self {
             compression: keeps.compression,
-            workflow: changed_or(self.workflow, existing.workflow),
-            keep_runs_ms: changed_or(self.keep_runs_ms, existing.keep_runs_ms),
-            journal_entries: changed_or(self.journal_entries, existing.journal_entries),
-            journal_bytes: changed_or(self.journal_bytes, existing.journal_bytes),
+            workflow: given_if_changed(self.workflow, existing.workflow),
+            keep_runs_ms: given_if_changed(self.keep_runs_ms, existing.keep_runs_ms),
+            journal_entries: given_if_changed(self.journal_entries, existing.journal_entries),
+            journal_bytes: given_if_changed(self.journal_bytes, existing.journal_bytes),
             ..self
         }
     }
@@ -74,7 +74,7 @@ impl QueueSettings {
 
 /// Returns `given` if it differs from `existing`, and otherwise `existing`. Absent and zero both
 /// mean the default, so they count as equal.
-fn changed_or<T: Copy + Default + PartialEq>(given: Option<T>, existing: Option<T>) -> Option<T> {
+fn given_if_changed<T: Copy + Default + PartialEq>(given: Option<T>, existing: Option<T>) -> Option<T> {
     given
         .filter(|given| *given != existing.unwrap_or_default())
         .or(existing)
@@ -120,13 +120,13 @@ pub struct Retain {
 
 impl Retain {
     /// Whether there is a limit on age, size or count, which deletes the oldest messages first.
-    pub(crate) fn has_front(&self) -> bool {
+    pub(crate) fn has_age_size_or_count_limit(&self) -> bool {
         self.for_ms != 0 || self.bytes != 0 || self.count != 0
     }
 
     /// Whether there is any retention limit.
     pub(crate) fn has_bounds(&self) -> bool {
-        self.has_front() || self.latest_per_key
+        self.has_age_size_or_count_limit() || self.latest_per_key
     }
 }
 

@@ -37,7 +37,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::create_queue(tx, &c),
         weight: SMALL,
-        audit: acts::on_queue(Act::CreateQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::CreateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Deletes a queue and its messages.
@@ -47,7 +47,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::delete_queue(tx, &c),
         weight: WHOLE_ENTRY,
-        audit: acts::on_queue(Act::DeleteQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::DeleteQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Opens or resumes a producer session, fencing its previous holder.
@@ -145,7 +145,7 @@ operations! {
         precheck: precheck::queue(store, &c.namespace, &c.name),
         apply: ops::update_queue(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_queue(Act::UpdateQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::UpdateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Removes the messages of a queue that are not leased.
@@ -155,7 +155,7 @@ operations! {
         precheck: precheck::queue(store, &c.namespace, &c.name),
         apply: ops::purge(tx, &c),
         weight: WHOLE_ENTRY,
-        audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::PurgeQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Adds a subscription to a queue.
@@ -165,7 +165,7 @@ operations! {
         precheck: precheck::queue(store, &c.namespace, &c.queue),
         apply: ops::create_sub(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_sub(Act::CreateSubscription, &c.namespace, &c.queue, &c.name),
+        audit: acts::sub_event(Act::CreateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Changes a subscription's settings.
@@ -175,7 +175,7 @@ operations! {
         precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
         apply: ops::update_sub(tx, &c),
         weight: SMALL,
-        audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
+        audit: acts::sub_event(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Deletes a subscription and its progress.
@@ -185,7 +185,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::delete_sub(tx, &c),
         weight: WHOLE_ENTRY,
-        audit: acts::on_sub(Act::DeleteSubscription, &c.namespace, &c.queue, &c.name),
+        audit: acts::sub_event(Act::DeleteSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Pauses or resumes a subscription.
@@ -195,7 +195,7 @@ operations! {
         precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
         apply: ops::pause(tx, &c),
         weight: SMALL,
-        audit: acts::pause(c),
+        audit: acts::pause_event(c),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Moves a subscription to another position.
@@ -205,7 +205,7 @@ operations! {
         precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
         apply: ops::seek(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_sub(Act::SeekSubscription, &c.namespace, &c.queue, &c.name),
+        audit: acts::sub_event(Act::SeekSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Cancels a delayed message, or changes its delivery time.
@@ -215,7 +215,7 @@ operations! {
         precheck: precheck::queue(store, &c.namespace, &c.queue),
         apply: ops::reschedule(tx, &c),
         weight: SMALL,
-        audit: acts::on_queue(Act::RescheduleMessage, &c.namespace, &c.queue),
+        audit: acts::queue_event(Act::RescheduleMessage, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Redrives or discards parked messages.
@@ -225,7 +225,7 @@ operations! {
         precheck: precheck::sub(store, &c.namespace, &c.queue, &c.subscription),
         apply: ops::unpark(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::unpark(c),
+        audit: acts::unpark_event(c),
         access: Access::Queue(Redrive, &c.queue),
     }
     /// Settles, publishes and writes keys, all or nothing.
@@ -235,7 +235,7 @@ operations! {
         precheck: precheck::transact(store, c),
         apply: ops::transact(tx, &c),
         weight: weight::transaction(c),
-        audit: acts::schedule(c).or_else(|| acts::run(c)),
+        audit: acts::schedule_event(c).or_else(|| acts::workflow_run_event(c)),
         access: Access::Transaction(c),
     }
     /// Raises the active format version.
@@ -254,7 +254,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::put_user(tx, c),
         weight: SMALL,
-        audit: acts::put_user(c),
+        audit: acts::put_user_event(c),
         access: Access::User(&c.name),
     }
     /// Creates, changes or deletes a namespace.
@@ -264,7 +264,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::put_namespace(tx, &c),
         weight: SMALL,
-        audit: acts::put_namespace(c),
+        audit: acts::put_namespace_event(c),
         access: Access::ClusterAdmin,
     }
     /// Records an administrative action that is not an operation itself.
@@ -293,7 +293,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::declare_queue(tx, &c),
         weight: SMALL,
-        audit: acts::on_queue(Act::CreateQueue, &c.create.namespace, &c.create.name),
+        audit: acts::queue_event(Act::CreateQueue, &c.create.namespace, &c.create.name),
         access: Access::Queue(Manage, &c.create.name),
     }
     /// Keeps an unused queue from expiring.
@@ -313,7 +313,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::remove_queue(tx, &c),
         weight: WHOLE_ENTRY,
-        audit: acts::on_queue(Act::DeleteQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::DeleteQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Creates an exchange.
@@ -323,7 +323,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::declare_exchange(tx, &c),
         weight: SMALL,
-        audit: acts::on_queue(Act::CreateExchange, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::CreateExchange, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Deletes an exchange. The reply is false if bindings remain, in which case the command must
@@ -334,7 +334,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::remove_exchange(tx, &c),
         weight: 2 * WHOLE_ENTRY,
-        audit: acts::on_queue(Act::DeleteExchange, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::DeleteExchange, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Adds or removes a binding.
@@ -344,7 +344,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::bind(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::bind(c),
+        audit: acts::bind_event(c),
         access: Access::Queue(Manage, &c.binding.target),
     }
     /// Sets a subscription's limits, and how long it keeps the status of finished messages.
@@ -354,7 +354,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::set_sub_options(tx, c),
         weight: SMALL,
-        audit: acts::on_sub(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
+        audit: acts::sub_event(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Replaces the catalogue's list of nodes and shards.
@@ -401,7 +401,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::partition_queue(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_queue(
+        audit: acts::queue_event(
             if c.raises { Act::UpdateQueue } else { Act::CreateQueue },
             &c.create.namespace,
             &c.create.name,
@@ -433,7 +433,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::create_log(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_queue(Act::CreateQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::CreateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Changes a log queue's settings.
@@ -443,7 +443,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::update_log(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_queue(Act::UpdateQueue, &c.namespace, &c.name),
+        audit: acts::queue_event(Act::UpdateQueue, &c.namespace, &c.name),
         access: Access::Queue(Manage, &c.name),
     }
     /// Appends a batch to one partition.
@@ -473,7 +473,7 @@ operations! {
         precheck: Ok(()),
         apply: ops::trim_log(tx, &c),
         weight: INCREMENTAL,
-        audit: acts::on_queue(Act::PurgeQueue, &c.namespace, &c.queue),
+        audit: acts::queue_event(Act::PurgeQueue, &c.namespace, &c.queue),
         access: Access::Queue(Manage, &c.queue),
     }
     /// Sets the partitions that are skipped when a message has no key.

@@ -75,12 +75,12 @@ impl<'a> Block<'a> {
         };
         match written == Some(self.plain_bytes) && XxHash3_64::oneshot(plain) == self.checksum {
             true => Ok(()),
-            false => Err(damaged()),
+            false => Err(damaged_block_error()),
         }
     }
 }
 
-pub(super) fn damaged() -> StoreError {
+pub(super) fn damaged_block_error() -> StoreError {
     StoreError("a compressed message block is damaged".into())
 }
 

@@ -17,7 +17,7 @@ use bytes::Bytes;
 use crate::command::Compression;
 use crate::limits::CHUNK_MESSAGES_WITH_ROWS_MAX;
 use crate::store::StoreError;
-use block::{Block, Writer, damaged};
+use block::{Block, Writer, damaged_block_error};
 
 pub(crate) use block::Head;
 pub(crate) use body::Body;
@@ -174,7 +174,7 @@ pub(crate) fn heads(stored: &Bytes) -> impl Iterator<Item = Head> {
 pub fn decompress(stored: &Bytes) -> Result<Bytes, StoreError> {
     let all = 0..plain_bytes(stored);
     if all.is_empty() && !stored.is_empty() {
-        Err(damaged())
+        Err(damaged_block_error())
     } else {
         Body::new(stored.clone()).plain(all)
     }

@@ -19,7 +19,7 @@ use crate::tables::row::{Class, Unsent};
 use crate::tx::Tx;
 
 /// Computes a message's class for each prefix of the header list `names`, coarsest first.
-fn classes(message: &Message, names: &[String]) -> Vec<Class> {
+fn classes_of(message: &Message, names: &[String]) -> Vec<Class> {
     let keys = message.routing_keys();
     let mut hash = 0;
     for key in &keys {
@@ -47,22 +47,22 @@ fn classes(message: &Message, names: &[String]) -> Vec<Class> {
 }
 
 /// The class of a message by its routing keys alone.
-pub(crate) fn by_keys(message: &Message) -> Class {
-    classes(message, &[]).swap_remove(0)
+pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
+    classes_of(message, &[]).swap_remove(0)
 }
 
 /// Finds a class of this message that is finer than `of.class` and already has dead letters waiting
 /// in it.
-pub(crate) fn waiting<S: Store>(
+pub(crate) fn find_waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
     message: &Message,
 ) -> Result<Option<Class>, StoreError> {
     let mut all = match tx.find_queue(of.source())? {
         Some(queue) if queue.outboxes > 0 && of.staged == 0 => {
-            classes(message, &queue.class_headers)
+            classes_of(message, &queue.class_headers)
         }
-        Some(queue) if queue.outboxes > 0 => vec![by_keys(message)],
+        Some(queue) if queue.outboxes > 0 => vec![class_by_routing_keys(message)],
         _ => return Ok(None),
     };
     let finer = all
@@ -83,7 +83,7 @@ pub(crate) fn waiting<S: Store>(
 
 /// The class for a dead letter that has to wait. `named` lists the headers that are matched by the
 /// bindings on the dead letter's path.
-pub(crate) fn finest<S: Store>(
+pub(crate) fn finest_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
     message: &Message,
@@ -97,5 +97,5 @@ pub(crate) fn finest<S: Store>(
             queue.class_headers.push(name);
         }
     }
-    Ok(classes(message, &queue.class_headers).pop())
+    Ok(classes_of(message, &queue.class_headers).pop())
 }

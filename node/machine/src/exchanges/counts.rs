@@ -14,32 +14,32 @@ const COUNTED_FROM: u64 = 32;
 
 /// Reads the counter without charging the work budget, because entries of earlier versions did not
 /// read it and must use the same budget when replayed.
-fn counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
+fn read_counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
     row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
 }
 
 pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {
-    counter(tx, prefix)?.map_or_else(
+    read_counter(tx, prefix)?.map_or_else(
         || Ok(rows_under(&tx.rows, prefix, BINDINGS_MAX)?.len() as u64),
         Ok,
     )
 }
 
 /// Updates the counter after a row was added. `before` is the previous number of rows.
-pub(crate) fn added<S: Store>(
+pub(crate) fn increment<S: Store>(
     tx: &mut Tx<'_, S>,
     prefix: &Key,
     before: u64,
 ) -> Result<(), StoreError> {
-    if tx.version >= OUTBOXES && before + 1 >= COUNTED_FROM || counter(tx, prefix)?.is_some() {
+    if tx.version >= OUTBOXES && before + 1 >= COUNTED_FROM || read_counter(tx, prefix)?.is_some() {
         tx.rows
             .put(&key::binding_count(prefix), row::of_u64(before + 1))?;
     }
     Ok(())
 }
 
-pub(crate) fn removed<S: Store>(tx: &mut Tx<'_, S>, prefix: &Key) -> Result<(), StoreError> {
-    let Some(before) = counter(tx, prefix)? else {
+pub(crate) fn decrement<S: Store>(tx: &mut Tx<'_, S>, prefix: &Key) -> Result<(), StoreError> {
+    let Some(before) = read_counter(tx, prefix)? else {
         return Ok(());
     };
     let after = (before > 1).then(|| row::of_u64(before - 1).to_vec());

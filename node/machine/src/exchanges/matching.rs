@@ -17,26 +17,26 @@ pub(crate) fn lookup_key(kind: ExchangeKind, key: &str) -> &str {
         ExchangeKind::Direct => key,
         ExchangeKind::Fanout | ExchangeKind::Headers => "",
         ExchangeKind::Topic => match key.split('.').position(|word| word == "*" || word == "#") {
-            Some(words) => prefix(key, words.min(PREFIX_WORDS)),
+            Some(words) => leading_words(key, words.min(PREFIX_WORDS)),
             None => key,
         },
     }
 }
 
 /// The lookup keys of all bindings that a routing key may match.
-pub(super) fn candidates(kind: ExchangeKind, key: &str) -> Vec<&str> {
+pub(super) fn candidate_lookup_keys(kind: ExchangeKind, key: &str) -> Vec<&str> {
     if kind != ExchangeKind::Topic {
         return vec![lookup_key(kind, key)];
     }
     let mut all: Vec<&str> = (0..=PREFIX_WORDS)
-        .map(|words| prefix(key, words))
+        .map(|words| leading_words(key, words))
         .chain([key])
         .collect();
     all.dedup();
     all
 }
 
-fn prefix(key: &str, words: usize) -> &str {
+fn leading_words(key: &str, words: usize) -> &str {
     let Some(last) = words.checked_sub(1) else {
         return "";
     };

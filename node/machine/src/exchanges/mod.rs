@@ -56,7 +56,7 @@ pub(crate) fn get(rows: &impl Read, namespace: u32, name: &str) -> Result<OwnedE
 
 /// The limit on bindings for an entry of this version: `limit` since version 6, and `BINDINGS_MAX`
 /// before.
-pub(crate) fn limit_in(version: u32, limit: u64) -> u64 {
+pub(crate) fn binding_limit(version: u32, limit: u64) -> u64 {
     if version >= OUTBOXES {
         limit
     } else {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{counts, find, limit_in, rows_under};
+use super::{counts, find, binding_limit, rows_under};
 use crate::limits::{BINDINGS_MAX, TARGET_BINDINGS_MAX};
 use crate::names::Name;
 use crate::store::{Read, Store, StoreError};
@@ -20,7 +20,7 @@ pub(crate) fn bindings_to<S: Store>(
     let all = rows_under(
         &tx.rows,
         &key::bindings_to(namespace, to_exchange, name),
-        limit_in(tx.version, TARGET_BINDINGS_MAX),
+        binding_limit(tx.version, TARGET_BINDINGS_MAX),
     )?;
     bindings(tx, namespace, all.into_iter().map(|(_, row)| row).collect())
 }
@@ -71,11 +71,11 @@ pub(crate) fn binding<S: Store>(
     };
     tx.rows.delete(row)?;
     tx.rows.remove(&key::bound(namespace, &binding), row)?;
-    counts::removed(
+    counts::decrement(
         tx,
         &key::bindings_to(namespace, binding.to_exchange, &binding.target),
     )?;
-    counts::removed(tx, &key::prefix_of_binding(row)?)?;
+    counts::decrement(tx, &key::prefix_of_binding(row)?)?;
     let counts = tx.namespace(namespace)?;
     counts.cascading = counts.cascading.saturating_sub(cascades.into());
     counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);

@@ -8,7 +8,7 @@ use std::rc::Rc;
 use quorate_terms::routing::DELAY_HEADER;
 
 use super::matching::{self, Headers};
-use super::{limit_in, rows_under};
+use super::{binding_limit, rows_under};
 use crate::command::ExchangeKind;
 use crate::error::Stop;
 use crate::limits::{
@@ -202,7 +202,7 @@ impl<'m> Walk<'m> {
                 });
             }
             for key in keys {
-                for lookup in matching::candidates(kind, key) {
+                for lookup in matching::candidate_lookup_keys(kind, key) {
                     let found = self.permitted_bindings(tx, &name, lookup)?;
                     tx.rows.work(matching_cost(tx.version, found, key));
                     self.check_work_limit(tx)?;
@@ -258,7 +258,7 @@ impl<'m> Walk<'m> {
             Entry::Vacant(vacant) => vacant,
         };
         let mut found = Vec::new();
-        for (key, value) in rows_under(&tx.rows, &prefix, limit_in(tx.version, FAN_OUT_MAX))? {
+        for (key, value) in rows_under(&tx.rows, &prefix, binding_limit(tx.version, FAN_OUT_MAX))? {
             let row: OwnedBinding = row::decode(&key, value)?;
             if row.binding.source != source {
                 continue;

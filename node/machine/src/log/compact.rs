@@ -44,7 +44,7 @@ enum Progress {
 }
 
 /// Schedules compaction to run no later than `at_ms`.
-pub(crate) fn wake<S: Store>(
+pub(crate) fn schedule<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     at_ms: u64,
@@ -78,18 +78,18 @@ pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), Stor
     let Some(settings) = log.compaction else {
         return Ok(());
     };
-    for step in [rewrite, purge, index] {
+    for step in [rewrite_sparse_chunk, purge_next_tombstones, index_next_messages] {
         match step(tx, id, settings)? {
             // The same tick continues after other due work, if its budget allows.
-            Progress::Made => return wake(tx, id, tx.now_ms),
-            Progress::WaitsUntil(at_ms) => wake(tx, id, at_ms)?,
+            Progress::Made => return schedule(tx, id, tx.now_ms),
+            Progress::WaitsUntil(at_ms) => schedule(tx, id, at_ms)?,
             Progress::Idle => {}
         }
     }
     Ok(())
 }
 
-fn index<S: Store>(
+fn index_next_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     settings: Compaction,
@@ -138,7 +138,7 @@ fn index<S: Store>(
         to = chunk.end();
         replaced.extend(from..to);
     } else {
-        for (position, hash, is_tombstone) in keys(&tx.rows, id, &chunk, from..to)? {
+        for (position, hash, is_tombstone) in key_hashes(&tx.rows, id, &chunk, from..to)? {
             let place = key::log_latest(id, hash);
             replaced.extend(row::get_u64(&tx.rows, &place)?);
             tx.rows.put(&place, row::of_u64(position))?;
@@ -150,7 +150,7 @@ fn index<S: Store>(
     size::subtract(tx.queue(id)?, &chunk, &info);
     state(tx, id)?.indexed_to = to;
     size::add(tx.queue(id)?, &chunk, &info);
-    remove(tx, id, &replaced)?;
+    mark_removed(tx, id, &replaced)?;
     if is_expired && to == chunk.end() {
         chunks::collect(tx, id, &chunk)?;
     } else if log.size.is_some() && to == chunk.end() {
@@ -208,7 +208,7 @@ pub(crate) fn resume<S: Store>(
     if has_work && !chunks::is_needed(tx, id, chunk)? {
         tx.rows
             .put(&key::log_row(id, LogRow::Sparse, chunk.first), Bytes::new())?;
-        wake(tx, id, tx.now_ms)?;
+        schedule(tx, id, tx.now_ms)?;
     }
     Ok(())
 }
@@ -266,7 +266,7 @@ fn grace_period_ms<S: Store>(
     chunk: &Chunk,
     info: &LogChunk,
 ) -> Result<u64, StoreError> {
-    let age_ms = size::spared_for_ms(tx.queue(id)?, chunk, info);
+    let age_ms = size::min_compaction_age_ms(tx.queue(id)?, chunk, info);
     if age_ms <= SPARED_NEAR_QUOTA_MS {
         return Ok(age_ms);
     }
@@ -285,7 +285,7 @@ fn is_last<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, chunk: &Chunk) -> Result<b
     Ok(tx.version >= JOINS && chunk.end() == tx.queue(id)?.next_position)
 }
 
-fn purge<S: Store>(
+fn purge_next_tombstones<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     settings: Compaction,
@@ -323,7 +323,7 @@ fn remove_tombstones<S: Store>(
     chunk: &Chunk,
     info: LogChunk,
 ) -> Result<(), StoreError> {
-    let mut tombstones = keys(&tx.rows, id, chunk, chunk.first..chunk.end())?;
+    let mut tombstones = key_hashes(&tx.rows, id, chunk, chunk.first..chunk.end())?;
     tombstones.retain(|(position, _, is_one)| *is_one && !info.is_removed(position - chunk.first));
     for (_, hash, _) in &tombstones {
         tx.rows.delete(&key::log_latest(id, *hash))?;
@@ -335,11 +335,11 @@ fn remove_tombstones<S: Store>(
         };
         tx.put_message(&key::log_row(id, LogRow::Chunk, chunk.first), &info)?;
     }
-    remove(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))
+    mark_removed(tx, id, &Vec::from_iter(tombstones.iter().map(|it| it.0)))
 }
 
 /// Returns the position, key hash and tombstone flag of each message that has a key.
-pub(crate) fn keys(
+pub(crate) fn key_hashes(
     rows: &impl Read,
     id: QueueId,
     chunk: &Chunk,
@@ -359,7 +359,7 @@ pub(crate) fn keys(
 }
 
 /// Marks messages as removed.
-fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Result<(), StoreError> {
+fn mark_removed<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Result<(), StoreError> {
     let mut by_chunk = BTreeMap::<u64, (Chunk, Vec<u64>)>::new();
     for position in positions.iter().copied() {
         let known = by_chunk
@@ -406,7 +406,7 @@ pub(super) fn unindex<S: Store>(
         return Ok(());
     }
     let end = state(tx, id)?.indexed_to.min(chunk.end());
-    for (position, hash, _) in keys(&tx.rows, id, chunk, chunk.first..end)? {
+    for (position, hash, _) in key_hashes(&tx.rows, id, chunk, chunk.first..end)? {
         if !info.is_removed(position - chunk.first) {
             tx.rows.delete(&key::log_latest(id, hash))?;
         }
@@ -414,7 +414,7 @@ pub(super) fn unindex<S: Store>(
     Ok(())
 }
 
-fn rewrite<S: Store>(
+fn rewrite_sparse_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     _: Compaction,
@@ -450,7 +450,7 @@ fn rewrite<S: Store>(
     {
         remove_tombstones(tx, id, &chunk, info)?;
         resume(tx, id, &chunk)?;
-    } else if split::is_possible(tx, id, &chunk)? {
+    } else if split::can_split(tx, id, &chunk)? {
         split::split(tx, id, &chunk, &info)?;
         sweep::after_split(tx, id, &chunk)?;
     }

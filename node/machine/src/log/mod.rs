@@ -130,7 +130,7 @@ pub(crate) fn record_chunk<S: Store>(
         )?;
     }
     compaction.map_or(Ok(()), |it| {
-        compact::wake(tx, id, now_ms.saturating_add(it.lag_ms))
+        compact::schedule(tx, id, now_ms.saturating_add(it.lag_ms))
     })
 }
 

@@ -38,7 +38,7 @@ pub(crate) fn configure<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(),
         uncounted_to,
         ..LogSize::default()
     });
-    (size.segment_ms, size.segment_bytes) = settings.segment();
+    (size.segment_ms, size.segment_bytes) = settings.segment_limits();
     Ok(())
 }
 
@@ -111,15 +111,15 @@ pub(super) fn removed_bytes(chunk: &Chunk, info: &LogChunk) -> u64 {
 
 /// Adds a new or changed chunk to the log's size counters.
 pub(crate) fn add(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
-    update(queue, chunk, info, u64::saturating_add);
+    update_counters(queue, chunk, info, u64::saturating_add);
 }
 
 /// Subtracts a chunk from the log's size counters. Call before changing its [`weights`].
 pub(crate) fn subtract(queue: &mut Queue, chunk: &Chunk, info: &LogChunk) {
-    update(queue, chunk, info, u64::saturating_sub);
+    update_counters(queue, chunk, info, u64::saturating_sub);
 }
 
-fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) -> u64) {
+fn update_counters(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) -> u64) {
     let [kept, dirty, replaced] = weights(queue, chunk, info);
     if let Some(size) = queue.log.as_mut().and_then(|log| log.size.as_mut()) {
         size.kept = by(size.kept, kept);
@@ -129,7 +129,7 @@ fn update(queue: &mut Queue, chunk: &Chunk, info: &LogChunk, by: fn(u64, u64) ->
 }
 
 /// Reads a chunk's log metadata, if its queue is a log whose size is measured.
-pub(crate) fn record_if_measured<S: Store>(
+pub(crate) fn chunk_info_if_measured<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,
@@ -159,7 +159,7 @@ pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> 
 
 /// The age that the first unindexed chunk must reach before it is compacted. 0 if a full segment of
 /// unindexed data follows it.
-pub(crate) fn spared_for_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
+pub(crate) fn min_compaction_age_ms(queue: &Queue, chunk: &Chunk, info: &LogChunk) -> u64 {
     let size = queue.log.and_then(|log| log.size).unwrap_or_default();
     let [_, own, _] = weights(queue, chunk, info);
     if size.dirty.saturating_sub(own) / BYTE >= size.segment_bytes {

@@ -17,7 +17,7 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 
 /// Whether the chunk can be split. If not, it stays until all its messages are removed.
-pub(super) fn is_possible<S: Store>(
+pub(super) fn can_split<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     chunk: &Chunk,
@@ -54,7 +54,7 @@ pub(super) fn split<S: Store>(
         let end = first + stretch.len() as u64;
         let bytes = Bytes::copy_from_slice(&chunk.stretch(&body, first, end)?);
         let lengths = Vec::from_iter(stretch.iter().map(|at| chunk.bytes(*at, at + 1) as u32));
-        let columns = columns(chunk, first..end);
+        let columns = columns_for_range(chunk, first..end);
         let row = Chunk::encode(
             chunk.published_at_ms(),
             chunk.bytes_up_to(first),
@@ -83,7 +83,7 @@ pub(super) fn split<S: Store>(
     Ok(())
 }
 
-fn columns(chunk: &Chunk, positions: Range<u64>) -> Columns {
+fn columns_for_range(chunk: &Chunk, positions: Range<u64>) -> Columns {
     let with = |attribute| positions.clone().filter(move |_| chunk.has(attribute));
     let id_at = |position| {
         chunk

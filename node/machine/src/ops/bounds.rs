@@ -59,7 +59,7 @@ impl Bounds {
             && self.reached + tx.queue(queue)?.subs.len() as u64 <= TRANSACTION_REACH_MAX)
     }
 
-    pub(super) fn reach<S: Store>(
+    pub(super) fn count_target_queue<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         queue: QueueId,

@@ -62,7 +62,7 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         }
         match process_deadline(tx, &row, &value, due)? {
             Some(part) if part.first < part.end => {
-                tx.steps.extend(due.map(|due| part.step(time_ms, due)))
+                tx.steps.extend(due.map(|due| part.into_step(time_ms, due)))
             }
             Some(_) => {}
             // The deadline is obsolete, for example because its queue was deleted. Removing it here
@@ -125,7 +125,7 @@ impl Part {
         }
     }
 
-    fn step(self, time_ms: u64, due: Due) -> Step {
+    fn into_step(self, time_ms: u64, due: Due) -> Step {
         let Self {
             queue,
             sub,
@@ -208,14 +208,15 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
 }
 
 /// The position up to which the work budget allows processing a run message by message.
-fn end_of_part<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
+fn affordable_end<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
     Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }
 
-/// Like [`end_of_part`], for expiring leases, each of which may revoke the other leases of its key.
-fn end_of_leases<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
+/// Like [`affordable_end`], for expiring leases, each of which may revoke the other leases of its
+/// key.
+fn affordable_lease_end<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
     let of_key = u64::from(tx.sub(sub)?.settings.per_key_inflight.max(1));
-    let to = end_of_part(tx, sub, run)?;
+    let to = affordable_end(tx, sub, run)?;
     Ok(run.first + (to - run.first).div_ceil(of_key))
 }
 
@@ -236,7 +237,7 @@ fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part
     let to = if tx.sub(sub)?.is_total() {
         run.end()
     } else {
-        end_of_leases(tx, sub, &run)?
+        affordable_lease_end(tx, sub, &run)?
     };
     requeue::expire(tx, sub, &run, to)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
@@ -249,7 +250,7 @@ fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>,
     };
     let keyed = tx.sub(sub)?.is_keyed();
     let to = if keyed {
-        end_of_part(tx, sub, &run)?
+        affordable_end(tx, sub, &run)?
     } else {
         run.end()
     };
@@ -289,7 +290,7 @@ fn end_delay<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
     };
     let keyed = tx.sub(sub)?.is_keyed();
     let to = if keyed {
-        end_of_part(tx, sub, &run)?
+        affordable_end(tx, sub, &run)?
     } else {
         run.end()
     };

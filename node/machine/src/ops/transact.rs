@@ -83,7 +83,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             let (run, journaled) = workflows::record::record(tx, &command.namespace, record)?;
             caller = Some(run);
             done.journaled = Some(journaled);
-            tx.quota_allowance = workflows::send::allowance(tx, namespace)?;
+            tx.quota_allowance = workflows::send::step_quota_allowance(tx, namespace)?;
         }
         publish_all(
             tx,
@@ -154,7 +154,7 @@ fn publish_all<S: Store>(
         } else if queue == EXCHANGES {
             super::routing::routed::publish(tx, namespace, command, nth, bounds, done)?;
         } else if queue.is_empty() {
-            route(tx, command, nth, messages, bounds, &mut done.published)?;
+            publish_by_subject(tx, command, nth, messages, bounds, &mut done.published)?;
         } else {
             let (id, _) = lookup::whole_queue(&tx.rows, &command.namespace, queue)?;
             let positions = append(tx, id, queue, messages, bounds)?;
@@ -221,7 +221,7 @@ fn settle_all<S: Store>(
                 require::holder(tx, *sub, range.first)?.ok_or_else(|| unmet(range.first))?;
             let report = command.reports.iter().find(|report| report.nth == nth);
             let tracked = match report {
-                Some(_) => status::tracked(tx, *sub, range.first, range.end)?.pop(),
+                Some(_) => status::tracked_messages(tx, *sub, range.first, range.end)?.pop(),
                 None => None,
             };
             let is_failure = command.failures.contains(&nth);
@@ -319,7 +319,7 @@ fn append<S: Store>(
     messages: Messages<'_>,
     bounds: &mut Bounds,
 ) -> Result<Vec<PositionRun>, Stop> {
-    bounds.reach(tx, id)?;
+    bounds.count_target_queue(tx, id)?;
     let positions = match messages.address {
         Some(address) => workflows::send::publish(tx, id, name, messages, address)?,
         None => {
@@ -333,7 +333,7 @@ fn append<S: Store>(
 
 /// Publishes each message to every queue with a route for its subject. Refuses a message that
 /// matches none.
-fn route<S: Store>(
+fn publish_by_subject<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
     nth: u32,

@@ -52,7 +52,7 @@ pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
         let Some(sub) = rows::current_sub(store, &row)? else {
             continue;
         };
-        found.push(info(key::last_u64(&key)?, sub, row));
+        found.push(to_consumer_info(key::last_u64(&key)?, sub, row));
     }
     Ok(found)
 }
@@ -62,7 +62,7 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     let Some(row) = row::get::<Consumer>(store, &key::consumer(consumer))? else {
         return Ok(None);
     };
-    Ok(rows::current_sub(store, &row)?.map(|sub| info(consumer, sub, row)))
+    Ok(rows::current_sub(store, &row)?.map(|sub| to_consumer_info(consumer, sub, row)))
 }
 
 /// The consumers of a subscription, sorted by when they first attached. With order `total`, the
@@ -90,12 +90,12 @@ pub fn consumers_of(
         let row = row.ok_or_else(|| {
             StoreError(format!("missing record for attached consumer {consumer}"))
         })?;
-        found.push(info(consumer, id, row));
+        found.push(to_consumer_info(consumer, id, row));
     }
     Ok(found)
 }
 
-fn info(consumer: u64, sub: SubId, row: Consumer) -> ConsumerInfo {
+fn to_consumer_info(consumer: u64, sub: SubId, row: Consumer) -> ConsumerInfo {
     // Leases from before a seek of the subscription no longer count.
     let holds = |held: u64| if sub == row.sub_id() { held } else { 0 };
     ConsumerInfo {

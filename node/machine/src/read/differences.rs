@@ -38,7 +38,7 @@ pub fn differences(
     ));
     all.push(("forward", forward::of(store, id)? != *rules));
     if let Some(own) = own.map(settings::resolve_queue).transpose()? {
-        let own = own.for_existing(&queue.settings);
+        let own = own.with_omitted_from(&queue.settings);
         all.extend(differing!(queue.settings, own;
             // generated: wire-names queue ..on_full
             ttl_ms,

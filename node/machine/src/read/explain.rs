@@ -353,7 +353,7 @@ fn total_order_obstacle(
             key,
             behind: stat.ready + sub.retrying,
         }),
-        State::Ready if run.goes_alone() && sub.leased > 0 => Some(Obstacle::Alone {
+        State::Ready if run.is_suspect() && sub.leased > 0 => Some(Obstacle::Alone {
             position,
             messages: 1,
         }),

@@ -82,11 +82,11 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let found = joins::read(store, id, KvKey::of(&join.key)?)?;
     let is_new_key = matches!(found, Found::Nothing);
     let record = match found {
-        Found::Record(record) if join.removes && !(join.keeps_open && record.is_spared()) => None,
-        found => found.fitting(join)?,
+        Found::Record(record) if join.removes && !(join.keeps_open && record.survives_deletion()) => None,
+        found => found.into_matching_record(join)?,
     };
     if is_new_key {
-        let holds = quotas::holds(store, id)?;
+        let holds = quotas::read_usage(store, id)?;
         let limit = holds.quotas().keys_max();
         if holds.kv_keys >= limit {
             return Err(Refusal::QuotaReached {
@@ -101,7 +101,7 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         // acknowledgement, and their source partitions already limit them.
         let holds = Namespace {
             pinned_bytes: 0,
-            ..quotas::holds(store, id)?
+            ..quotas::read_usage(store, id)?
         };
         quotas::check_bytes(&holds, join.key.len() as u64)?;
     }
@@ -200,7 +200,7 @@ pub fn joins_ahead<'a>(
 
 /// Whether other partitions of the namespace could be relaying steps.
 pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
-    Ok(quotas::holds(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
+    Ok(quotas::read_usage(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
 /// Which kinds of earlier relayed steps for the same join a request must wait for.
@@ -282,7 +282,7 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
 /// Whether the namespace had partitioned queues before version 7, and so may have join records in
 /// any partition.
 pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
-    let row = quotas::holds(store, lookup::namespace(store, namespace)?)?;
+    let row = quotas::read_usage(store, lookup::namespace(store, namespace)?)?;
     Ok(row.partitioned_queues > 0 && !row.is_partitioned_since_joins)
 }
 

@@ -35,7 +35,7 @@ pub fn kv(store: &impl Read, namespace: &str, keys: &[String]) -> Result<Vec<KvE
     let mut found = Vec::new();
     for name in keys {
         let value: Option<Value> = row::get(store, &key::kv(namespace, KvKey::of(name)?))?;
-        found.extend(value.map(|value| entry(name.clone(), value)));
+        found.extend(value.map(|value| to_kv_entry(name.clone(), value)));
     }
     Ok(found)
 }
@@ -88,7 +88,7 @@ pub fn kv_keys(
         let name = row.get(keys.len()..).ok_or_else(unreadable)?;
         let name = String::from_utf8(name.to_vec()).map_err(|_| unreadable())?;
         bytes += name.len() + value.len();
-        found.push(entry(name, row::decode(&row, value)?));
+        found.push(to_kv_entry(name, row::decode(&row, value)?));
         from = Key::read(&row)?.next();
     }
     Ok((found, false))
@@ -124,7 +124,7 @@ pub(crate) fn disposable_keys(
     Ok(found)
 }
 
-fn entry(key: String, value: Value) -> KvEntry {
+fn to_kv_entry(key: String, value: Value) -> KvEntry {
     let Value {
         version,
         value,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::explain::Obstacle;
 use crate::store::{Read, StoreError};
-use crate::subs::limits::{Reached, reached};
+use crate::subs::limits::{Reached, reached_limit};
 use crate::subs::throttle::Tenants;
 use crate::tables::row::{self, Sub, Tenant};
 use crate::tables::{SubId, Table, key};
@@ -28,7 +28,7 @@ pub(super) fn obstacles(
     let mut add = |number, tenant, messages| {
         let header = header.clone();
         found.extend(
-            reached(store, id, sub, number)?.map(|reached| match reached {
+            reached_limit(store, id, sub, number)?.map(|reached| match reached {
                 Reached::Rate { until_ms } => Obstacle::RateLimit {
                     header,
                     tenant,
@@ -54,7 +54,7 @@ pub(super) fn obstacles(
         let Some((first, _)) = store.first(&from, &all.end())? else {
             break;
         };
-        let number = key::last_u64(&first[..first.len() - key::turn_of(&first).len()])?;
+        let number = key::last_u64(&first[..first.len() - key::delivery_order_suffix(&first).len()])?;
         let Tenant { throttled, .. } =
             row::get(store, &key::tenant(id, number))?.unwrap_or_default();
         add(

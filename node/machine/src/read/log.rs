@@ -109,7 +109,7 @@ pub struct AppenderInfo {
 
 /// Describes a queue, in the partition that `namespace` names.
 pub fn log(store: &impl Read, namespace: &str, queue: &str) -> Result<LogInfo, ReadError> {
-    Ok(info(
+    Ok(read_log_info(
         store,
         lookup::whole_queue(store, namespace, queue)?.0,
         queue,
@@ -123,11 +123,11 @@ pub fn logs(
     after: &str,
 ) -> Result<(Vec<LogInfo>, bool), ReadError> {
     super::queues::page(store, namespace, after, PAGE_MAX, |id, name| {
-        info(store, id, name)
+        read_log_info(store, id, name)
     })
 }
 
-fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
+fn read_log_info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreError> {
     let row = queue_row(store, id)?;
     let offset = |position: u64| position.saturating_sub(row.base());
     Ok(LogInfo {
@@ -140,7 +140,7 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
             None
         },
         revision: row.revision,
-        bounds: bounds(store, id, &row)?,
+        bounds: read_bounds(store, id, &row)?,
         queue: id.queue,
         latest_ms: row.log.map_or(0, |log| log.latest_ms),
         skipped: row
@@ -152,7 +152,7 @@ fn info(store: &impl Read, id: QueueId, name: &str) -> Result<LogInfo, StoreErro
     })
 }
 
-fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
+fn read_bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, StoreError> {
     let mut first = match row.log {
         Some(_) => 0,
         None => chunk::from(store, id, 0)?.map_or(row.next_position, |chunk| chunk.first),
@@ -174,7 +174,7 @@ fn bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds, Stor
 
 /// The size of a log queue, counted from its first readable offset. Compacted and aborted messages
 /// still count.
-pub(super) fn size(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
+pub(super) fn log_stat(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
     let LogBounds { base, start, .. } = row.log_bounds(0);
     let last_position = row.next_position - 1;
     let published = row.published_from(1);
@@ -235,7 +235,7 @@ pub fn records(
         start,
         stable,
         end,
-    } = bounds(store, id, &row)?;
+    } = read_bounds(store, id, &row)?;
     let offset = wanted.offset;
     let mut at = base.saturating_add(wanted.offset);
     if offset < start || offset > end && at > numbers_from(store)?.max(row.next_position) {
@@ -354,7 +354,7 @@ pub fn offset_at(
     let row = queue_row(store, id)?;
     let LogBounds {
         base, start, end, ..
-    } = bounds(store, id, &row)?;
+    } = read_bounds(store, id, &row)?;
     let mut low = base + start;
     let mut high = base + end;
     if row.log.is_none() {

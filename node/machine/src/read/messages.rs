@@ -77,7 +77,7 @@ pub fn messages(
         Ok(StartKind::Latest) => stable,
         Ok(StartKind::Position) => start.at.max(1),
         Ok(StartKind::Time) => {
-            lookup::has_come(start.at, now_ms(store)?)?;
+            lookup::check_not_in_future(start.at, now_ms(store)?)?;
             chunk::at_time(store, id, start.at, first, end)?
         }
         Err(_) => {
@@ -210,7 +210,7 @@ impl PageBuilder {
                 return Ok(false);
             }
             self.bytes += bytes;
-            let message = chunk.kept_message(body, position)?;
+            let message = chunk.detached_message(body, position)?;
             let published_at_ms = chunk.published_at_ms();
             self.page.messages.push(Stored {
                 position,

@@ -6,7 +6,7 @@ use crate::command::Quotas;
 use crate::limits::{NAME_BYTES_MAX, PAGE_MAX};
 use crate::lookup;
 use crate::names::Name;
-use crate::quotas::holds;
+use crate::quotas::read_usage;
 use crate::store::{Read, StoreError};
 use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::Namespace;
@@ -43,9 +43,9 @@ pub struct NamespaceInfo {
 /// A namespace by its name, `default` if that is empty. Refused if there is none.
 pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadError> {
     let name = Name::namespace("namespace", name)?;
-    Ok(info(
+    Ok(to_namespace_info(
         name.as_str(),
-        holds(store, lookup::namespace(store, name.as_str())?)?,
+        read_usage(store, lookup::namespace(store, name.as_str())?)?,
     ))
 }
 
@@ -92,7 +92,7 @@ pub fn namespaces(
         if found.len() == limit {
             return Ok((found, true));
         }
-        found.push(info(name, holds(store, id)?));
+        found.push(to_namespace_info(name, read_usage(store, id)?));
         match &row {
             Some((key, _)) if !is_default => from = Key::read(key)?.next(),
             _ => default_is_ahead = false,
@@ -100,7 +100,7 @@ pub fn namespaces(
     }
 }
 
-fn info(name: &str, row: Namespace) -> NamespaceInfo {
+fn to_namespace_info(name: &str, row: Namespace) -> NamespaceInfo {
     NamespaceInfo {
         name: name.into(),
         revision: row.revision.max(1),

@@ -95,7 +95,7 @@ pub fn peek_where(
     is_wanted: impl Fn(State) -> bool,
 ) -> Result<(Vec<Peeked>, u64), ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
-    let scanned = from..sub.seen_end(queue.next_position);
+    let scanned = from..sub.scanned_end(queue.next_position);
     Ok(peek_range(store, id, &sub, scanned, count, is_wanted)?)
 }
 
@@ -140,7 +140,7 @@ pub(super) fn peek_range(
 }
 
 /// Describes one message, without its bytes. Returns `None` if the subscription is done with it.
-pub(super) fn unfinished(
+pub(super) fn peek_unfinished(
     store: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -250,7 +250,7 @@ impl Page {
                 return Ok(Some(at));
             }
             self.bytes += bytes;
-            let message = chunk.kept_message(body, at)?;
+            let message = chunk.detached_message(body, at)?;
             let published_at_ms = chunk.published_at_ms();
             self.found.push(to_peeked(
                 store,

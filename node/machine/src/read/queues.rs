@@ -70,7 +70,7 @@ pub fn queues(
     limit: u32,
 ) -> Result<(Vec<QueueInfo>, bool), ReadError> {
     page(store, namespace, after, limit, |id, name| {
-        info(store, namespace, id, name)
+        read_queue_info(store, namespace, id, name)
     })
 }
 
@@ -98,7 +98,7 @@ pub(super) fn page<T>(
         }
         let unreadable = || StoreError("cannot decode a queue name".into());
         let name = std::str::from_utf8(key.get(all.len()..).ok_or_else(unreadable)?);
-        let (queue, _) = row::to_queue_name(&value)?;
+        let (queue, _) = row::decode_queue_name_row(&value)?;
         found.push(read(
             QueueId { namespace, queue },
             name.map_err(|_| unreadable())?,
@@ -128,7 +128,7 @@ pub fn queue_names(
         Ok::<_, StoreError>(None)
     };
     let name = find(key::queue_names(namespace), &|value| {
-        row::to_queue_name(value).is_ok_and(|it| it.0 == queue)
+        row::decode_queue_name_row(value).is_ok_and(|it| it.0 == queue)
     })?;
     let space = find(key::all(Table::NamespaceName), &|value| {
         value == namespace.to_be_bytes()
@@ -139,10 +139,10 @@ pub fn queue_names(
 /// One queue. Refused if it does not exist.
 pub fn queue(store: &impl Read, namespace: &str, name: &str) -> Result<QueueInfo, ReadError> {
     let (id, _) = lookup::whole_queue(store, namespace, name)?;
-    Ok(info(store, namespace, id, name)?)
+    Ok(read_queue_info(store, namespace, id, name)?)
 }
 
-fn info(
+fn read_queue_info(
     store: &impl Read,
     namespace: &str,
     id: QueueId,
@@ -155,20 +155,20 @@ fn info(
             let filter = row::get(store, &key::filter(default))?;
             (
                 Some((sub.settings, filter, forward::of(store, default)?)),
-                Some(stat::count(store, default, &row, &sub)?),
+                Some(stat::compute_stat(store, default, &row, &sub)?),
             )
         }
         Err(Stop::Refused(_)) => (
             None,
             row.log
-                .map(|_| super::log::size(store, id, &row))
+                .map(|_| super::log::log_stat(store, id, &row))
                 .transpose()?,
         ),
         Err(Stop::Store(error)) => return Err(error),
     };
     let partitions = row.partitions();
     let is_log = row.log.is_some();
-    let stat = stat.filter(|_| lookup::in_partition((id, partitions), namespace, name).is_ok());
+    let stat = stat.filter(|_| lookup::require_partition((id, partitions), namespace, name).is_ok());
     let Queue {
         created_at_ms,
         settings: queue,
@@ -197,7 +197,7 @@ pub fn subs(store: &impl Read, namespace: &str, queue: &str) -> Result<Vec<SubIn
     let queue = queue_row(store, id)?;
     for (name, sub) in lookup::subs(store, id)? {
         let row = sub_row(store, sub)?;
-        let stat = stat::count(store, sub, &queue, &row)?;
+        let stat = stat::compute_stat(store, sub, &queue, &row)?;
         let Sub {
             settings,
             revision,

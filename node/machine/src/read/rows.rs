@@ -43,7 +43,7 @@ pub(super) fn current_sub(
     }
     let queue: Option<Queue> = row::get(store, &key::queue(sub.queue))?;
     Ok(queue
-        .and_then(|queue| queue.seated(seat.sub))
+        .and_then(|queue| queue.sub_by_seat(seat.sub))
         .map(|sub| SubId { sub, ..seat }))
 }
 

@@ -6,7 +6,7 @@ use quorate_terms::workflows::{Cursor, Page, RunState};
 
 use super::error::ReadError;
 use super::peek::{State, peek_range};
-use super::runs::{Found, RunInfo, describe, find_workflow};
+use super::runs::{Found, RunInfo, to_run_info, find_workflow};
 use crate::message::Message;
 use crate::store::{Read, StoreError};
 use crate::tables::key::Fields;
@@ -85,7 +85,7 @@ pub fn runs(
         if !is_wanted || list.page.next.is_some() || after.is_some_and(|it| it.section > section) {
             continue;
         }
-        let start = list.start(after.filter(|after| after.section == section));
+        let start = list.start_after(after.filter(|after| after.section == section));
         match section {
             0 => list.add_unfinished(store, &found, state, start)?,
             _ => list.add_finished(store, &found, section, start)?,
@@ -111,7 +111,7 @@ struct List {
 }
 
 impl List {
-    fn start(&self, after: Option<Cursor>) -> Start {
+    fn start_after(&self, after: Option<Cursor>) -> Start {
         let Some(Cursor {
             order,
             partition,
@@ -173,9 +173,9 @@ impl List {
             let started_ms = peeked.published_at_ms;
             let header = journal::header(store, RunId { queue, position })?.unwrap_or_else(|| {
                 let message = Message::decode(peeked.message.clone()).unwrap_or_default();
-                journal::describe(&found.workflow, position, started_ms, message).0
+                journal::journal_from_message(&found.workflow, position, started_ms, message).0
             });
-            let run = describe(&header, position, Some(&peeked));
+            let run = to_run_info(&header, position, Some(&peeked));
             if state.is_none_or(|state| state == run.state) {
                 self.page
                     .runs
@@ -211,7 +211,7 @@ impl List {
             let header = journal::header(store, RunId { queue, position })?.unwrap_or_default();
             self.page
                 .runs
-                .push((cursor, describe(&header, position, None)));
+                .push((cursor, to_run_info(&header, position, None)));
             from = Key::read(&place)?.next();
         }
         Ok(())

@@ -130,7 +130,7 @@ pub fn run(
         workflow: workflow.into(),
         id: id.into(),
     })?;
-    details(store, &found, run, from, count)
+    read_details(store, &found, run, from, count)
 }
 
 /// Like [`run`], for the run whose message has this position.
@@ -154,10 +154,10 @@ pub fn run_at(
         let id = format!("at position {position}");
         return Err(Refusal::UnknownRun { workflow, id }.into());
     }
-    details(store, &found, run, from, count)
+    read_details(store, &found, run, from, count)
 }
 
-fn details(
+fn read_details(
     store: &impl Read,
     found: &Found,
     run: RunId,
@@ -166,11 +166,11 @@ fn details(
 ) -> Result<RunDetails, ReadError> {
     let (header, entries, next) = match journal::header(store, run)? {
         Some(header) => {
-            let (entries, next) = entries(store, run, &header, from, count)?;
+            let (entries, next) = read_entries(store, run, &header, from, count)?;
             (header, entries, next)
         }
         None => {
-            let (header, started) = journal::unopened(store, run, &found.workflow)?;
+            let (header, started) = journal::initial_journal(store, run, &found.workflow)?;
             let entries = Vec::from_iter((from == 0 && count > 0).then_some((0, started)));
             let next = from.max(entries.len() as u64);
             (Journal { next: 1, ..header }, entries, next)
@@ -178,7 +178,7 @@ fn details(
     };
     let (message, last) = match header.finished() {
         None => (
-            peek::unfinished(store, found.id, &found.sub, run.position)?,
+            peek::peek_unfinished(store, found.id, &found.sub, run.position)?,
             None,
         ),
         Some(_) => (
@@ -192,7 +192,7 @@ fn details(
         None => quorate_terms::failure::split(&last.error).1,
     };
     let now_ms = time::now_ms(store)?;
-    let info = describe(&header, run.position, message.as_ref());
+    let info = to_run_info(&header, run.position, message.as_ref());
     Ok(RunDetails {
         stack: stack.into(),
         result: last.value,
@@ -212,7 +212,7 @@ fn details(
     })
 }
 
-fn entries(
+fn read_entries(
     store: &impl Read,
     run: RunId,
     header: &Journal,
@@ -253,7 +253,7 @@ fn current_failure(message: &Peeked) -> Option<&Failure> {
 
 /// Builds a run's summary from its journal header. `message` is the run's queue message, if the run
 /// is unfinished.
-pub(super) fn describe(header: &Journal, position: u64, message: Option<&Peeked>) -> RunInfo {
+pub(super) fn to_run_info(header: &Journal, position: u64, message: Option<&Peeked>) -> RunInfo {
     let mut info = RunInfo {
         id: header.id.clone(),
         key: header.key.clone(),
@@ -299,17 +299,17 @@ fn holder_of_key(store: &impl Read, found: &Found, position: u64) -> Result<Stri
         lane: lanes::lane_at(store, queue, position)?,
     };
     let first = match lanes::is_parked(store, lane)? {
-        true => parked_in(store, lane)?,
+        true => first_parked_in_lane(store, lane)?,
         false => lanes::first_position(store, lane)?,
     };
     let Some(position) = first.filter(|first| *first != position) else {
         return Ok(String::new());
     };
-    let (header, _) = journal::unopened(store, RunId { queue, position }, &found.workflow)?;
+    let (header, _) = journal::initial_journal(store, RunId { queue, position }, &found.workflow)?;
     Ok(header.id)
 }
 
-fn parked_in(store: &impl Read, lane: LaneId) -> Result<Option<u64>, StoreError> {
+fn first_parked_in_lane(store: &impl Read, lane: LaneId) -> Result<Option<u64>, StoreError> {
     let end = key::of_sub(Table::ParkedRun, lane.sub).end();
     let mut from = 0;
     let mut searched = 0;

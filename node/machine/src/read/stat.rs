@@ -67,7 +67,7 @@ impl Stat {
 /// exist.
 pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<Stat, ReadError> {
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
-    Ok(count(store, id, &queue, &sub)?)
+    Ok(compute_stat(store, id, &queue, &sub)?)
 }
 
 /// The state that decides whether a receive request can get a message.
@@ -92,18 +92,18 @@ pub fn readiness(
     Ok(Readiness {
         queue: id.queue.queue,
         is_paused: sub.paused,
-        stat: count(store, id, &queue, &sub)?,
+        stat: compute_stat(store, id, &queue, &sub)?,
     })
 }
 
 /// Computes a subscription's statistics from rows that were already read.
-pub(super) fn count(
+pub(super) fn compute_stat(
     store: &impl Read,
     id: SubId,
     queue: &Queue,
     sub: &Sub,
 ) -> Result<Stat, StoreError> {
-    let seen_end = sub.seen_end(queue.next_position);
+    let seen_end = sub.scanned_end(queue.next_position);
     let in_tail = seen_end - sub.cursor;
     let first_position = match runs::from(store, id, 0)? {
         Some(run) => run.first,

@@ -56,7 +56,7 @@ pub fn status(
     let (at, _, sub) = find(store, namespace, queue, sub)?;
     let latest = row::get_u64(store, &key::message_id(at.queue, id_of(id)))?;
     if let Some(position) = latest
-        && let Some(message) = peek::unfinished(store, at, &sub, position)?
+        && let Some(message) = peek::peek_unfinished(store, at, &sub, position)?
     {
         let reported: Failures = row::get(store, &key::failures(at, position))?.unwrap_or_default();
         return Ok(Some(Status {
@@ -76,10 +76,10 @@ pub fn status(
         ),
     )?;
     let now_ms = time::now_ms(store)?;
-    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(of_row))
+    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(status_from_row))
 }
 
-fn of_row(kept: row::Status) -> Status {
+fn status_from_row(kept: row::Status) -> Status {
     let outcome = kept.outcome();
     let row::Status {
         position,
@@ -136,10 +136,10 @@ pub fn current_status(
             ..row::Status::default()
         };
         let Some(finished_at_ms) = then.cancelled_ms else {
-            return Ok(Some(as_delayed(of_row(row), then.due_ms)));
+            return Ok(Some(as_delayed(status_from_row(row), then.due_ms)));
         };
         if now_ms < finished_at_ms.saturating_add(sub.keep_status_ms) {
-            return Ok(Some(of_row(row::Status {
+            return Ok(Some(status_from_row(row::Status {
                 outcome: EventKind::Cancelled.into(),
                 finished_at_ms,
                 ..row

@@ -46,7 +46,7 @@ pub fn summaries(
         let queue = queue_row(store, id)?;
         let subs = lookup::subs(store, id)?.into_iter().map(|(name, sub)| {
             let row = sub_row(store, sub)?;
-            let stat = stat::count(store, sub, &queue, &row)?;
+            let stat = stat::compute_stat(store, sub, &queue, &row)?;
             Ok(SubSummary {
                 name,
                 order: row.settings.order(),

@@ -88,7 +88,7 @@ pub fn bindings(
     which: Bindings<'_>,
     cursor: &[u8],
 ) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
-    page(store, namespace, which, cursor, |_| Ok(true))
+    list_bindings(store, namespace, which, cursor, |_| Ok(true))
 }
 
 /// Like [`bindings`], but lists only the bindings that are stopped because none of their owners has
@@ -100,7 +100,7 @@ pub fn stopped_bindings(
     cursor: &[u8],
 ) -> Result<(Vec<Binding>, Vec<u8>), ReadError> {
     let mut owners = Owners::of_topology(versions::active(store)?);
-    page(store, namespace, which, cursor, |row| {
+    list_bindings(store, namespace, which, cursor, |row| {
         Ok(!owners.may_bind(store, row)?)
     })
 }
@@ -113,7 +113,7 @@ pub fn is_fanning_out(store: &impl Read, namespace: &str, fan_out: u64) -> Resul
     Ok(backlog.is_some_and(|(_, oldest)| oldest <= fan_out))
 }
 
-fn page(
+fn list_bindings(
     store: &impl Read,
     namespace: &str,
     which: Bindings<'_>,

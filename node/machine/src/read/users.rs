@@ -25,12 +25,12 @@ pub struct UserInfo {
 /// The user with that name, if any. Refused if the name is invalid.
 pub fn user(store: &impl Read, name: &str) -> Result<Option<UserInfo>, ReadError> {
     let found: Option<row::User> = row::get(store, &key::user(UserName::of(name)?))?;
-    Ok(found.map(|row| info(name.to_owned(), row)))
+    Ok(found.map(|row| to_user_info(name.to_owned(), row)))
 }
 
 /// The user with this id, unless it was deleted.
 pub fn user_by_id(store: &impl Read, id: u64) -> Result<Option<UserInfo>, StoreError> {
-    Ok(crate::owner::user(store, id)?.map(|(name, row)| info(name, row)))
+    Ok(crate::owner::user(store, id)?.map(|(name, row)| to_user_info(name, row)))
 }
 
 /// Lists the users whose names sort after `after`, and says whether there are more. Returns at most
@@ -56,7 +56,7 @@ pub fn users(
         let unreadable = || StoreError("cannot decode a user name".into());
         let name = row.get(all.len()..).ok_or_else(unreadable)?;
         let name = String::from_utf8(name.to_vec()).map_err(|_| unreadable())?;
-        found.push(info(name, row::decode(&row, value)?));
+        found.push(to_user_info(name, row::decode(&row, value)?));
         from = Key::read(&row)?.next();
     }
     Ok((found, false))
@@ -68,7 +68,7 @@ pub fn revision_of(store: &impl Read, user: u64) -> Result<u64, StoreError> {
     Ok(row::get(store, &key::caller(user))?.map_or(0, |row: row::Caller| row.revision))
 }
 
-fn info(name: String, row: row::User) -> UserInfo {
+fn to_user_info(name: String, row: row::User) -> UserInfo {
     let row::User { id, revision, user } = row;
     UserInfo {
         id,

@@ -54,7 +54,7 @@ pub fn warnings(
     for rule in read_rules(store, &key::of_queue(Table::Forward, id), &mut left)? {
         for to in rule.rules.queues().collect::<BTreeSet<_>>() {
             let names = (rule.subscription.clone(), to.to_owned());
-            if find(store, id.namespace, to)?.is_none() {
+            if find_queue(store, id.namespace, to)?.is_none() {
                 // Only partition 0 warns about a missing target, because the other partitions relay
                 // such copies to it.
                 if matches!(
@@ -65,7 +65,7 @@ pub fn warnings(
                 }
             } else if !owners.may_forward(store, rule.owner.as_ref(), queue, to)? {
                 found.insert(Warning::RuleStopped(names.0, names.1));
-            } else if leads_to(store, id.namespace, to, queue, &mut left)? {
+            } else if has_forward_path(store, id.namespace, to, queue, &mut left)? {
                 found.insert(Warning::Cycle(names.0, names.1));
             }
         }
@@ -151,7 +151,7 @@ pub fn forwarded_from(
     for rule in read_rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
         // The rules of a deleted queue stay until they are swept.
         if rule.rules.queues().any(|to| to == queue)
-            && find(store, namespace, &rule.queue)?.is_some()
+            && find_queue(store, namespace, &rule.queue)?.is_some()
         {
             found.insert(rule.queue);
         }
@@ -159,7 +159,7 @@ pub fn forwarded_from(
     Ok(found.into_iter().collect())
 }
 
-fn leads_to(
+fn has_forward_path(
     store: &impl Read,
     namespace: u32,
     from: &str,
@@ -169,7 +169,7 @@ fn leads_to(
     let mut seen = BTreeSet::new();
     let mut next = vec![from.to_owned()];
     while let Some(queue) = next.pop().filter(|_| *left > 0) {
-        let Some(id) = find(store, namespace, &queue)? else {
+        let Some(id) = find_queue(store, namespace, &queue)? else {
             continue;
         };
         for rule in read_rules(store, &key::of_queue(Table::Forward, id), left)? {
@@ -187,7 +187,7 @@ fn leads_to(
     Ok(false)
 }
 
-fn find(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+fn find_queue(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
     lookup::find_queue(store, namespace, Name::stored(name)?)
 }
 

@@ -43,7 +43,7 @@ const ROWS_PER_LEASE: u64 = 8;
 /// unfinished. A minimum budget is guaranteed. A subscription that is not reached gets its turn
 /// before any other gets a second one.
 pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    limits::refresh(tx)?;
+    limits::unthrottle_tenants(tx)?;
     let all = key::all_unassigned();
     let mut budget = Allowance {
         until: tx.until_at_least(ASSIGN_ROWS_MIN),
@@ -112,12 +112,12 @@ fn assign<S: Store>(
     let Some(sub) = *tx.find_sub(id)? else {
         return Ok(());
     };
-    let tail = sub.seen_end(tx.queue(id.queue)?.next_position);
+    let tail = sub.scanned_end(tx.queue(id.queue)?.next_position);
     let reached = budget.has_remaining(tx);
     let is_over = sub.waiting == 0 || sub.paused;
     let stopped = !is_over
         && match reached {
-            true if sub.is_rethrottling && throttle::reset(tx, id, budget)? => true,
+            true if sub.is_rethrottling && throttle::unthrottle_all(tx, id, budget)? => true,
             true if sub.limits.is_some() => throttle::assign_within_limits(tx, id, tail, budget)?,
             true if sub.is_total() => assign_in_total_order(tx, id, tail, budget)?,
             true => assign_round_robin(tx, id, tail, budget)?,
@@ -155,11 +155,11 @@ fn assign_round_robin<S: Store>(
     }
     let set_aside = reserved_for_suspects(tx, id)?;
     loop {
-        if continue_keys(tx, id, set_aside, budget)? {
+        if assign_to_key_holders(tx, id, set_aside, budget)? {
             return Ok(true);
         }
         let sub = *tx.sub(id)?;
-        let mut left = sub.in_company() + tail.saturating_sub(sub.cursor);
+        let mut left = sub.non_suspect_ready() + tail.saturating_sub(sub.cursor);
         let waiting = sub.waiting.saturating_sub(set_aside.is_some().into());
         if left == 0 || waiting == 0 {
             return Ok(false);
@@ -168,7 +168,7 @@ fn assign_round_robin<S: Store>(
             return Ok(true);
         }
         let preferred = if sub.ranked {
-            Some(of_highest_priority(tx, id, sub.last_served, set_aside)?)
+            Some(highest_priority_waiting(tx, id, sub.last_served, set_aside)?)
         } else {
             None
         };
@@ -205,7 +205,7 @@ fn assign_round_robin<S: Store>(
 
 /// The waiting consumers that have the highest priority among them, in the order of
 /// [`next_waiting`].
-pub(super) fn of_highest_priority<S: Store>(
+pub(super) fn highest_priority_waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     last: u64,
@@ -292,7 +292,7 @@ fn reserved_for_suspects<S: Store>(
 
 /// Gives each consumer in turn more messages of the keys that it already holds leases for, lowest
 /// position first. Returns whether the budget ran out.
-fn continue_keys<S: Store>(
+fn assign_to_key_holders<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     set_aside: Option<u64>,
@@ -325,8 +325,8 @@ fn continue_keys<S: Store>(
                 .map_err(|_| StoreError("a key hash is not 8 bytes".into()))?,
         );
         let run = runs::at(&tx.rows, id, position)?
-            .ok_or_else(|| lanes::missing_run(LaneId { sub: id, lane }, position))?;
-        if run.goes_alone() {
+            .ok_or_else(|| lanes::missing_run_error(LaneId { sub: id, lane }, position))?;
+        if run.is_suspect() {
             from = Key::read(&row)?.next(); // a suspect waits until its key has no holder
             continue;
         }
@@ -379,7 +379,7 @@ fn lease_available<S: Store>(
     let wanted = take;
     while take > 0 && budget.has_remaining(tx) && tx.consumer(consumer)?.free() > 0 {
         let sub = *tx.sub(id)?;
-        let run = match sub.in_company() {
+        let run = match sub.non_suspect_ready() {
             0 => None,
             _ => runs::first_ready(&tx.rows, id, 0)?,
         };
@@ -441,7 +441,7 @@ fn assign_in_total_order<S: Store>(
             _ => runs::first_ready(&tx.rows, id, next)?,
         };
         let leased = match run {
-            Some(run) if run.state == State::Ready && run.goes_alone() => {
+            Some(run) if run.state == State::Ready && run.is_suspect() => {
                 if tx.consumer(active)?.outstanding > 0 {
                     break;
                 }
@@ -471,7 +471,7 @@ fn assign_in_total_order<S: Store>(
 
 /// How many of the `count` messages from `first` on fit in a consumer's byte credit. The last one
 /// may exceed it.
-fn within_bytes<S: Store>(
+fn count_within_byte_credit<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     consumer: u64,
@@ -495,7 +495,7 @@ fn lease_ready<S: Store>(
     limit: u64,
     budget: &mut Allowance,
 ) -> Result<Run, StoreError> {
-    let end = run.first + within_bytes(tx, id, consumer, run.first, run.count.min(limit))?;
+    let end = run.first + count_within_byte_credit(tx, id, consumer, run.first, run.count.min(limit))?;
     let part = runs::take(tx, id, run, run.first, end)?;
     lease(tx, id, consumer, part, budget)
 }
@@ -514,7 +514,7 @@ fn lease_new<S: Store>(
         )));
     }
     let first = tx.sub(id)?.cursor;
-    let count = within_bytes(tx, id, consumer, first, count)?;
+    let count = count_within_byte_credit(tx, id, consumer, first, count)?;
     tx.sub(id)?.cursor += count;
     // No lane to update: a message in the tail has no key, or the order ignores keys.
     budget.none_yet = false;

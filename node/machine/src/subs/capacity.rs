@@ -3,7 +3,7 @@
 
 use super::complete::drop_part;
 use super::runs;
-use super::scan::end_tail;
+use super::scan::move_tail_to_run;
 use crate::command::{OnFull, QueueSettings};
 use crate::error::Stop;
 use crate::joins::Joining;
@@ -36,7 +36,7 @@ pub(crate) fn check_capacity<S: Store>(
     // Backpressure does not apply to copies: two queues could otherwise block each other's copies
     // forever.
     if !is_copy && !lengths.is_empty() {
-        outbox::check_pressure(tx.queue(queue)?)?;
+        outbox::check_backpressure(tx.queue(queue)?)?;
     }
     let is_exempt =
         tx.joining >= Joining::Exempt && !(is_copy && exceeds_joins_reserve(tx, queue)?);
@@ -49,7 +49,7 @@ pub(crate) fn check_capacity<S: Store>(
     if lengths.is_empty() || !is_limited(tx, queue)? || admits_oversized(tx, queue, lengths)? {
         return Ok(());
     }
-    let mut sizes = sizes(tx, queue)?;
+    let mut sizes = backlog_sizes(tx, queue)?;
     if tx.joining == Joining::Replacing {
         sizes.iter_mut().for_each(|size| size.messages = 0);
     }
@@ -72,7 +72,7 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
     }
     let row = tx.queue(queue)?;
     if !row.settings.retain.has_bounds() && row.log.is_none() && !row.subs.is_empty() {
-        return Ok(sizes(tx, queue)?.iter().any(|size| size.bytes > bytes_max));
+        return Ok(backlog_sizes(tx, queue)?.iter().any(|size| size.bytes > bytes_max));
     }
     let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else {
         return Ok(false);
@@ -104,12 +104,12 @@ pub(crate) fn admits_oversized<S: Store>(
 ) -> Result<bool, StoreError> {
     Ok(is_oversized(tx, queue, lengths)
         && (tx.queue(queue)?.settings.on_full() == OnFull::DropOldest
-            || sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
+            || backlog_sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
 }
 
 /// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the
 /// first subscription in `names` that lags too far.
-pub(crate) fn refusal_of(
+pub(crate) fn capacity_refusal(
     queue: &Queue,
     subs: &[(SubId, Sub)],
     lengths: &[u32],
@@ -207,7 +207,7 @@ pub(crate) fn drop_excess<S: Store>(
             holds.saturating_sub(limit)
         }
     };
-    for size in sizes(tx, queue)? {
+    for size in backlog_sizes(tx, queue)? {
         let lag = if size.drops {
             over(size.messages, size.max_lag)
         } else {
@@ -262,7 +262,7 @@ impl Size {
     }
 }
 
-fn sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Size>, StoreError> {
+fn backlog_sizes<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<Size>, StoreError> {
     let row = tx.queue(queue)?.clone();
     let ids = row.subs.iter().map(|sub| SubId { queue, sub: *sub });
     ids.map(|id| Ok(Size::of(id, tx.sub(id)?, &row))).collect()
@@ -298,11 +298,11 @@ fn drop_oldest<S: Store>(
                 let tail = tx.queue(id.queue)?.next_position;
                 let sub = tx.sub(id)?;
                 let first = sub.cursor;
-                let end = sub.seen_end(tail).min(first + most);
+                let end = sub.scanned_end(tail).min(first + most);
                 if first >= end {
                     return Ok(()); // the rest is not scanned yet
                 }
-                end_tail(tx, id, end)?;
+                move_tail_to_run(tx, id, end)?;
                 continue;
             }
         };

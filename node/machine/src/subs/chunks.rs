@@ -67,7 +67,7 @@ pub(crate) fn expire<S: Store>(
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     if compact::must_index(tx, queue, chunk)? {
-        return compact::wake(tx, queue, tx.now_ms);
+        return compact::schedule(tx, queue, tx.now_ms);
     }
     delete(tx, queue, chunk)
 }
@@ -90,7 +90,7 @@ pub(crate) fn is_needed<S: Store>(
     // Usually one subscription lags behind the others, so try the one that needed the previous
     // chunk first.
     if let Some(last) = tx.last_needed_by(queue)
-        && needs(tx, last, chunk)?
+        && is_needed_by(tx, last, chunk)?
     {
         return Ok(true);
     }
@@ -99,8 +99,8 @@ pub(crate) fn is_needed<S: Store>(
             queue,
             sub: tx.queue(queue)?.subs[at],
         };
-        if needs(tx, sub, chunk)? {
-            tx.needed_by(sub);
+        if is_needed_by(tx, sub, chunk)? {
+            tx.set_last_needed_by(sub);
             return Ok(true);
         }
     }
@@ -108,7 +108,7 @@ pub(crate) fn is_needed<S: Store>(
 }
 
 /// Whether the subscription has unfinished messages in the chunk. False if it was deleted.
-fn needs<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool, StoreError> {
+fn is_needed_by<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool, StoreError> {
     let Some(row) = *tx.find_sub(sub)? else {
         return Ok(false);
     };
@@ -157,7 +157,7 @@ pub(crate) fn remove_timers_and_counts<S: Store>(
         tx.rows
             .delete(&key::deadline_expiry(time_ms, queue, first))?;
     }
-    let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted().into());
+    let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted_bytes().into());
     let counts = tx.namespace(queue.namespace)?;
     counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
     ready_limit::remove_sizes(tx, queue, chunk.first)

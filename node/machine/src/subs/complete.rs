@@ -78,7 +78,7 @@ pub(crate) fn remove_part<S: Store>(
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
         // Removing an earlier message may have changed this one's run.
         let run = runs::at(&tx.rows, sub, position)?
-            .ok_or_else(|| lanes::missing_run(LaneId { sub, lane }, position))?;
+            .ok_or_else(|| lanes::missing_run_error(LaneId { sub, lane }, position))?;
         runs::take(tx, sub, &run, position, position + 1)?;
         if lane != 0 {
             let id = LaneId { sub, lane };

@@ -3,7 +3,7 @@
 use super::complete::{Why, record_completion, remove_part};
 use super::lanes;
 use super::runs::{self, Run, State};
-use super::scan::end_tail;
+use super::scan::move_tail_to_run;
 use crate::store::{Store, StoreError};
 use crate::tables::{LaneId, SubId};
 use crate::tx::Tx;
@@ -18,7 +18,7 @@ pub(crate) fn expire<S: Store>(
 ) -> Result<(), StoreError> {
     let tail = tx.queue(sub.queue)?.next_position;
     // Unscanned messages expire when the subscription scans them.
-    let to = to.min(tx.sub(sub)?.seen_end(tail));
+    let to = to.min(tx.sub(sub)?.scanned_end(tail));
     let cursor = tx.sub(sub)?.cursor;
     let mut at = from;
     while at < to.min(cursor) {
@@ -32,7 +32,7 @@ pub(crate) fn expire<S: Store>(
     }
     let at = from.max(cursor);
     if at < to {
-        end_tail(tx, sub, at)?;
+        move_tail_to_run(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
         record_completion(
             tx,
@@ -107,7 +107,7 @@ fn expire_stretch<S: Store>(
     }
     // Removing earlier messages may have split the run.
     let run = runs::at(&tx.rows, sub, from)?
-        .ok_or_else(|| lanes::missing_run(LaneId { sub, lane: 0 }, from))?;
+        .ok_or_else(|| lanes::missing_run_error(LaneId { sub, lane: 0 }, from))?;
     let part = runs::take(tx, sub, &run, from, to)?;
     runs::place(tx, sub, Run { kept: true, ..part })
 }

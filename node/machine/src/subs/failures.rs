@@ -56,7 +56,7 @@ pub(crate) fn record<S: Store>(
             .filter(|_| !stack.is_empty())
             .for_each(|earlier| earlier.stack.clear());
         row.failures.push(failure.clone());
-        if recount(tx, sub, &mut row)? {
+        if try_charge_quota(tx, sub, &mut row)? {
             tx.rows
                 .replace(&key, old.as_deref(), row.encode_to_vec().into())?;
         }
@@ -66,7 +66,7 @@ pub(crate) fn record<S: Store>(
 
 /// Counts a changed row against the byte quota. Returns false if it does not fit, instead of a
 /// refusal, because settling must work even at the quota.
-pub(crate) fn recount<S: Store>(
+pub(crate) fn try_charge_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     row: &mut Failures,
@@ -87,7 +87,7 @@ pub(crate) fn recount<S: Store>(
 }
 
 /// Adds a stored failure row to its namespace's byte count, or subtracts it.
-pub(crate) fn count<S: Store>(
+pub(crate) fn update_byte_count<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &[u8],
     value: &Bytes,
@@ -110,7 +110,7 @@ pub(crate) fn remove<S: Store>(
 ) -> Result<(), StoreError> {
     let end = key::failures(sub, to);
     while let Some((row, value)) = tx.rows.first(&key::failures(sub, from), &end)? {
-        count(tx, &row, &value, u64::saturating_sub)?;
+        update_byte_count(tx, &row, &value, u64::saturating_sub)?;
         tx.rows.remove(&Key::read(&row)?, &value)?;
     }
     Ok(())
@@ -126,7 +126,7 @@ pub(crate) fn migrate<S: Store>(
 ) -> Result<(), StoreError> {
     for position in from..to {
         if let Some(row) = tx.rows.get(&key::failures(old, position))? {
-            count(tx, &key::failures(new, position), &row, u64::saturating_add)?;
+            update_byte_count(tx, &key::failures(new, position), &row, u64::saturating_add)?;
             tx.rows.insert(&key::failures(new, position), row)?;
         }
     }

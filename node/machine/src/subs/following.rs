@@ -123,7 +123,7 @@ fn migrate_consumers<S: Store>(
             }
             tx.set_consumer(consumer, |row| {
                 if let Some(row) = row {
-                    row.begin_in(sub.sub);
+                    row.move_to_sub(sub.sub);
                 }
             })?;
         }

@@ -31,7 +31,7 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 
 /// Refuses rules that name a missing queue, which is usually a mistake. The queue may still be
 /// deleted later. Only partition 0 has all queues, so the others skip the check.
-pub(crate) fn find<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
+pub(crate) fn check_targets_exist<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
     for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
         if tx
             .rows
@@ -81,7 +81,7 @@ pub(crate) fn schedule_copies<S: Store>(
     run: &Run,
     on: ForwardOn,
 ) -> Result<(), StoreError> {
-    let Some(rule) = rule(tx, sub, on)? else {
+    let Some(rule) = find_target(tx, sub, on)? else {
         return Ok(());
     };
     let mut at = run.first;
@@ -143,7 +143,7 @@ pub(crate) fn removes_parked<S: Store>(
 
 /// Where copies go on the event `on`: to the forward rule's queue, or else to the dead-letter
 /// exchange.
-fn rule<S: Store>(
+fn find_target<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     on: ForwardOn,

@@ -91,7 +91,7 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
 /// Queues a message: waiting, retrying or blocked.
 pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     tx.rows.insert(&id.queued(run.first), bytes::Bytes::new())?;
-    count(tx, id, run.state, 1)?;
+    update_queued_counts(tx, id, run.state, 1)?;
     runs::place(tx, id.sub, run)
 }
 
@@ -103,10 +103,10 @@ fn unqueue<S: Store>(
     state: State,
 ) -> Result<(), StoreError> {
     tx.rows.remove(&id.queued(position), &[])?;
-    count(tx, id, state, -1)
+    update_queued_counts(tx, id, state, -1)
 }
 
-fn count<S: Store>(
+fn update_queued_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     state: State,
@@ -175,7 +175,7 @@ pub(crate) fn record_lease<S: Store>(
         unqueue(tx, id, position, State::Waiting)?;
     }
     add_lease(tx, id, position, consumer)?;
-    set_next(tx, id)
+    update_next_index(tx, id)
 }
 
 /// Removes a message from the lane's leases. The caller must handle the message and advance the
@@ -222,7 +222,7 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
         {
             waiting_from(&tx.rows, id, 0)?
         }
-        _ => lowest(&tx.rows, id)?,
+        _ => first_queued(&tx.rows, id)?,
     };
     if offered != 0 && (closed || low.is_some_and(|low| low < offered)) {
         withdraw_offer(tx, id, offered)?;
@@ -232,7 +232,7 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
         && lane.offered == 0
         && lane.leased.is_empty()
         && let Some(low) = low
-        && let Some(run) = waiting(&tx.rows, id.sub, low)?
+        && let Some(run) = waiting_run(&tx.rows, id.sub, low)?
     {
         let part = runs::take(tx, id.sub, &run, low, low + 1)?;
         unqueue(tx, id, low, State::Waiting)?;
@@ -246,7 +246,7 @@ pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), St
             },
         )?;
     }
-    set_next(tx, id)
+    update_next_index(tx, id)
 }
 
 fn withdraw_offer<S: Store>(
@@ -254,8 +254,8 @@ fn withdraw_offer<S: Store>(
     id: LaneId,
     offered: u64,
 ) -> Result<(), StoreError> {
-    let run = runs::at(&tx.rows, id.sub, offered)?.ok_or_else(|| missing_run(id, offered))?;
-    if list_lease(tx.lane(id)?, run.state) {
+    let run = runs::at(&tx.rows, id.sub, offered)?.ok_or_else(|| missing_run_error(id, offered))?;
+    if move_offer_to_leases(tx.lane(id)?, run.state) {
         return Ok(());
     }
     let part = runs::take(tx, id.sub, &run, offered, offered + 1)?;
@@ -272,7 +272,7 @@ fn withdraw_offer<S: Store>(
 
 /// If the offered message's `state` is leased, moves it to the lane's leases. Returns whether it
 /// did.
-pub(crate) fn list_lease(lane: &mut row::Lane, state: State) -> bool {
+pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;
     };
@@ -291,7 +291,7 @@ pub(crate) fn list(
     let decode = |(hash, value)| {
         let mut lane: row::Lane = row::decode(&key::lane(sub, hash), value)?;
         if let Some(run) = runs::at(rows, sub, lane.offered)? {
-            list_lease(&mut lane, run.state);
+            move_offer_to_leases(&mut lane, run.state);
         }
         Ok((hash, lane))
     };
@@ -313,7 +313,7 @@ pub(crate) fn first_position(rows: &impl Read, id: LaneId) -> Result<Option<u64>
         .leased
         .into_iter()
         .chain(offered)
-        .chain(lowest(rows, id)?)
+        .chain(first_queued(rows, id)?)
         .min())
 }
 
@@ -322,7 +322,7 @@ pub(crate) fn is_parked(rows: &impl Read, id: LaneId) -> Result<bool, StoreError
     Ok(rows.get(&key::parked_lane(id.sub, id.lane))?.is_some())
 }
 
-fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
+fn first_queued(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
     let queued = key::queued_in(id.sub, id.lane);
     rows.first(&queued, &queued.end())?
         .map(|(key, _)| key::last_u64(&key))
@@ -330,19 +330,19 @@ fn lowest(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
 }
 
 /// The run of a queued message, if its state is `Waiting`.
-fn waiting(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
+fn waiting_run(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }
 
 /// Updates the index row of the message that the key's holder may get next.
-fn set_next<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
+fn update_next_index<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let limit = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;
     let holder = lane.holder;
     let old = lane.next;
     let open = lane.queued > 0 && !lane.parked && (1..limit).contains(&lane.leased.len());
-    let next = match if open { lowest(&tx.rows, id)? } else { None } {
-        Some(low) if waiting(&tx.rows, id.sub, low)?.is_some() => low,
+    let next = match if open { first_queued(&tx.rows, id)? } else { None } {
+        Some(low) if waiting_run(&tx.rows, id.sub, low)?.is_some() => low,
         _ => 0,
     };
     if next == old {
@@ -398,7 +398,7 @@ pub(crate) fn waiting_from(
     let mut at = from;
     while let Some((key, _)) = rows.first(&id.queued(at), &end)? {
         let position = key::last_u64(&key)?;
-        if waiting(rows, id.sub, position)?.is_some() {
+        if waiting_run(rows, id.sub, position)?.is_some() {
             return Ok(Some(position));
         }
         at = position + 1;
@@ -406,7 +406,7 @@ pub(crate) fn waiting_from(
     Ok(None)
 }
 
-pub(crate) fn missing_run(id: LaneId, position: u64) -> StoreError {
+pub(crate) fn missing_run_error(id: LaneId, position: u64) -> StoreError {
     StoreError(format!(
         "ordering group {id:?} lists message {position}, which has no delivery state"
     ))

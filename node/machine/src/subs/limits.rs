@@ -25,7 +25,7 @@ pub(crate) enum Reached {
 }
 
 /// The limit that keeps a tenant from getting a message now, if any.
-pub(crate) fn reached(
+pub(crate) fn reached_limit(
     rows: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -62,7 +62,7 @@ pub(crate) fn reached(
 }
 
 /// Takes one delivery from a tenant's bucket.
-pub(super) fn spend<S: Store>(
+pub(super) fn take_token<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     tenant: u64,
@@ -153,7 +153,7 @@ pub(crate) fn refill<S: Store>(
 }
 
 /// Adds a run to its tenant's counters, or subtracts it.
-pub(super) fn count<S: Store>(
+pub(super) fn update_tenant_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     run: &Run,
@@ -183,7 +183,7 @@ fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(
 
 /// For each tenant whose counters changed: if the tenant is within its limits again, makes its
 /// first throttled run available for delivery.
-pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+pub(super) fn unthrottle_tenants<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     while let Some((id, number)) = tx.tenants.pop_first() {
         let place = key::tenant(id, number);
         let (Some(sub), Some(tenant)) = (*tx.find_sub(id)?, row::get::<Tenant>(&tx.rows, &place)?)
@@ -193,10 +193,10 @@ pub(super) fn refresh<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let all = key::throttled_of(id, number);
         let mut next = Bytes::new();
         if tenant.throttled > 0
-            && reached(&tx.rows, id, &sub, number)?.is_none()
+            && reached_limit(&tx.rows, id, &sub, number)?.is_none()
             && let Some((first, _)) = tx.rows.first(&all, &all.end())?
         {
-            next = Bytes::copy_from_slice(key::turn_of(&first));
+            next = Bytes::copy_from_slice(key::delivery_order_suffix(&first));
         }
         if next == tenant.next {
             continue;

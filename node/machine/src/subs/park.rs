@@ -21,12 +21,12 @@ pub(crate) struct Behind {
 }
 
 impl Behind {
-    pub(crate) fn note(&mut self, lane: u64, position: u64) {
+    pub(crate) fn record_requeued(&mut self, lane: u64, position: u64) {
         let lowest = self.lowest.entry(lane).or_insert(position);
         *lowest = position.min(*lowest);
     }
 
-    pub(super) fn left(&mut self, part: &Run, how: LeftHow) {
+    pub(super) fn record_not_requeued(&mut self, part: &Run, how: LeftHow) {
         // A lease is never longer than a consumer's credit.
         let count = part.count as u32;
         match self.left.last_mut() {
@@ -74,7 +74,7 @@ pub(crate) fn park<S: Store>(
         let id = LaneId { sub, lane };
         lanes::remove_lease(tx, id, position)?;
         if whole_key {
-            behind.note(lane, position);
+            behind.record_requeued(lane, position);
             lanes::park(tx, id)?;
         } else {
             lanes::advance(tx, id)?;
@@ -191,7 +191,7 @@ pub(crate) fn discard_key<S: Store>(
             break;
         };
         let run = runs::at(&tx.rows, id.sub, position)?
-            .ok_or_else(|| lanes::missing_run(id, position))?;
+            .ok_or_else(|| lanes::missing_run_error(id, position))?;
         let part = runs::take(tx, id.sub, &run, position, position + 1)?;
         lanes::remove(tx, id, position, State::Waiting)?;
         complete(tx, id.sub, &part, Why::Discarded)?;

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use super::complete::drop_part;
 use super::runs::{self, Run, State};
-use super::scan::end_tail;
+use super::scan::move_tail_to_run;
 use crate::command::OnFull;
 use crate::error::Stop;
 use crate::limits::FORWARD_ROWS_MIN;
@@ -27,7 +27,7 @@ const RUNS_SEARCHED: usize = 1024;
 
 /// A queue's limits on ready messages and their bytes, if it has any and its overflow policy is
 /// `on_full`.
-fn limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
+fn ready_limits(queue: &Queue, on_full: OnFull) -> Option<(u64, u64)> {
     let ready = queue
         .ready_limit
         .filter(|_| queue.settings.on_full() == on_full)?;
@@ -102,9 +102,9 @@ fn may_have_sizes<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> bool {
 }
 
 /// The number of a subscription's ready messages, and the size of their bodies.
-fn ready<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreError> {
+fn ready_totals<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, u64), StoreError> {
     let sub = *tx.sub(id)?;
-    let end = sub.seen_end(tx.queue(id.queue)?.next_position);
+    let end = sub.scanned_end(tx.queue(id.queue)?.next_position);
     let bytes = sub.ready_body_bytes + body_bytes(tx, id.queue, sub.cursor, end)?;
     Ok((
         sub.returned + sub.queued + end.saturating_sub(sub.cursor),
@@ -139,7 +139,7 @@ pub(crate) fn check_capacity<S: Store>(
     queue: QueueId,
     sizes: impl FnOnce() -> Vec<u32>,
 ) -> Result<(), Stop> {
-    let Some((max_length, max_bytes)) = limits(tx.queue(queue)?, OnFull::Reject) else {
+    let Some((max_length, max_bytes)) = ready_limits(tx.queue(queue)?, OnFull::Reject) else {
         return Ok(());
     };
     let sizes = sizes();
@@ -151,7 +151,7 @@ pub(crate) fn check_capacity<S: Store>(
     let mut is_big = false;
     for sub in tx.queue(queue)?.subs.clone() {
         let id = SubId { queue, sub };
-        let (length, bytes) = ready(tx, id)?;
+        let (length, bytes) = ready_totals(tx, id)?;
         let free = free_credit(tx, id)?;
         longest = longest.max(length);
         biggest = biggest.max(bytes);
@@ -189,7 +189,7 @@ pub(crate) fn trim_after_publish<S: Store>(
     queue: QueueId,
     published: u64,
 ) -> Result<(), StoreError> {
-    if limits(tx.queue(queue)?, OnFull::DropOldest).is_none() {
+    if ready_limits(tx.queue(queue)?, OnFull::DropOldest).is_none() {
         return Ok(());
     }
     for sub in tx.queue(queue)?.subs.clone() {
@@ -207,9 +207,9 @@ pub(crate) fn trim_after_publish<S: Store>(
 }
 
 /// At the end of an entry: marks the subscriptions that are over their limit.
-pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+pub(crate) fn mark_over_limit<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     for id in tx.ready_limited_subs() {
-        if surplus(tx, id)?.is_some() && !is_handing_over(tx, id)? {
+        if find_excess(tx, id)?.is_some() && !is_handing_over(tx, id)? {
             tx.rows.put(&key::over_limit(id), Bytes::new())?;
         }
     }
@@ -269,12 +269,12 @@ fn trim<S: Store>(
     until: u64,
 ) -> Result<(u64, bool), StoreError> {
     let mut dropped = 0;
-    while let Some((head, count)) = surplus(tx, id)? {
+    while let Some((head, count)) = find_excess(tx, id)? {
         if dropped >= at_least && tx.rows.touched() >= until {
             return Ok((dropped, false));
         }
         let end = head.first + count.min(head.count).min(tx.message_budget(id)?);
-        end_tail(tx, id, end)?;
+        move_tail_to_run(tx, id, end)?;
         let run = runs::at(&tx.rows, id, head.first)?.ok_or_else(|| {
             StoreError(format!(
                 "{id:?} has no delivery state for message {}",
@@ -289,23 +289,23 @@ fn trim<S: Store>(
 
 /// If the subscription is over its limit, returns the run to drop from first and the minimum number
 /// of messages to drop.
-fn surplus<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
-    let Some((max_length, max_bytes)) = limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
+fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
+    let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
         return Ok(None);
     };
-    let (length, bytes) = ready(tx, id)?;
+    let (length, bytes) = ready_totals(tx, id)?;
     let count = length
         .saturating_sub(max_length)
         .max((bytes > max_bytes).into());
     Ok(if count == 0 {
         None
     } else {
-        head(tx, id)?.map(|head| (head, count))
+        next_ready_run(tx, id)?.map(|head| (head, count))
     })
 }
 
 /// The ready messages that are next in line. They may be in the tail, which has no row.
-fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
+fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
     let sub = *tx.sub(id)?;
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);
     if sub.returned + sub.queued > 0 {
@@ -327,6 +327,6 @@ fn head<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreErr
             return Ok(Some(run));
         }
     }
-    let end = sub.seen_end(tx.queue(id.queue)?.next_position);
+    let end = sub.scanned_end(tx.queue(id.queue)?.next_position);
     Ok((sub.cursor < end).then(|| Run::fresh(sub.cursor, end - sub.cursor, State::Ready)))
 }

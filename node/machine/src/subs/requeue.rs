@@ -84,7 +84,7 @@ pub(crate) fn handle_death<S: Store>(
     mut part: Run,
     behind: &mut Behind,
 ) -> Result<(), StoreError> {
-    if part.goes_alone() {
+    if part.is_suspect() {
         failures::record(tx, sub, &mut part, "its consumer died")?;
     }
     part.deaths = part.deaths.saturating_add(1);
@@ -105,12 +105,12 @@ fn exhaust<S: Store>(
         OnExhausted::Block => requeue_or_expire(tx, sub, part, State::Blocked, behind),
         OnExhausted::Discard => {
             forward::schedule_copies(tx, sub, &part, ForwardOn::Exhausted)?;
-            behind.left(&part, LeftHow::Discarded);
+            behind.record_not_requeued(&part, LeftHow::Discarded);
             complete_leased(tx, sub, &part, Why::Discarded)
         }
         OnExhausted::ParkKey | OnExhausted::Park | OnExhausted::Unspecified => {
             forward::schedule_copies(tx, sub, &part, ForwardOn::Exhausted)?;
-            behind.left(&part, LeftHow::Parked);
+            behind.record_not_requeued(&part, LeftHow::Parked);
             trace::record(tx, sub, &part, EventKind::Parked, "")?;
             park::park(tx, sub, part, on_exhausted == OnExhausted::ParkKey, behind)
         }
@@ -142,12 +142,12 @@ pub(crate) fn requeue_or_expire<S: Store>(
                 .unwrap_or(stop);
             let piece = part.part(at, to);
             if over {
-                behind.left(&piece, LeftHow::Expired);
-                unlease(tx, sub, &piece)?;
+                behind.record_not_requeued(&piece, LeftHow::Expired);
+                remove_from_lanes(tx, sub, &piece)?;
                 gone.push((piece, Why::Expired));
             } else {
                 if state == State::Blocked {
-                    behind.left(&piece, LeftHow::Blocked);
+                    behind.record_not_requeued(&piece, LeftHow::Blocked);
                     forward::schedule_copies(tx, sub, &piece, ForwardOn::Exhausted)?;
                     trace::record(tx, sub, &piece, EventKind::Parked, "")?;
                     status::notify_watchers(tx, sub, &piece)?;
@@ -172,7 +172,7 @@ fn requeue_part<S: Store>(
     let row = tx.sub(sub)?;
     if !row.is_keyed() {
         if row.is_total() {
-            behind.note(0, piece.first);
+            behind.record_requeued(0, piece.first);
         }
         return runs::place(tx, sub, Run { state, ..piece });
     }
@@ -188,7 +188,7 @@ fn requeue_part<S: Store>(
             continue;
         }
         let id = LaneId { sub, lane };
-        behind.note(lane, position);
+        behind.record_requeued(lane, position);
         lanes::remove_lease(tx, id, position)?;
         let state = if state == State::Ready {
             State::Waiting
@@ -208,12 +208,12 @@ pub(crate) fn complete_leased<S: Store>(
     part: &Run,
     why: Why,
 ) -> Result<(), StoreError> {
-    unlease(tx, sub, part)?;
+    remove_from_lanes(tx, sub, part)?;
     complete(tx, sub, part, why)
 }
 
 /// Removes leased messages that are about to complete from their lanes, and advances those lanes.
-fn unlease<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), StoreError> {
+fn remove_from_lanes<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), StoreError> {
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }
@@ -263,7 +263,7 @@ fn leases_after<S: Store>(
     let mut found = Vec::new();
     for position in leased.into_iter().filter(|position| *position > lowest) {
         let run = runs::at(&tx.rows, id.sub, position)?
-            .ok_or_else(|| lanes::missing_run(id, position))?;
+            .ok_or_else(|| lanes::missing_run_error(id, position))?;
         found.push(run.part(position, position + 1));
     }
     Ok(found)

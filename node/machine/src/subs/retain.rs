@@ -31,16 +31,16 @@ pub(crate) fn keeps<S: Store>(
 ) -> Result<bool, StoreError> {
     let row = tx.queue(queue)?;
     let retain = row.settings.retain;
-    if !retain.has_bounds() || retain.has_front() && chunk.first < row.kept_from {
+    if !retain.has_bounds() || retain.has_age_size_or_count_limit() && chunk.first < row.kept_from {
         return Ok(false);
     }
     Ok(!retain.latest_per_key || tx.rows.get(&key::latest_in(queue, chunk.first))?.is_some())
 }
 
 /// Whether a chunk is outside the size or count limit, or outside the age limit at `time_ms`. If
-/// its [log metadata](size::record_if_measured) is given, the chunk must be the oldest retained
+/// its [log metadata](size::chunk_info_if_measured) is given, the chunk must be the oldest retained
 /// one.
-pub(crate) fn is_beyond(
+pub(crate) fn is_outside_limits(
     queue: &Queue,
     chunk: &Chunk,
     info: Option<&LogChunk>,
@@ -58,12 +58,12 @@ pub(crate) fn is_beyond(
     queue.log.is_some_and(|log| chunk.end() <= log.start)
         || retain.count != 0 && messages_after >= retain.count
         || retain.bytes != 0 && bytes_after >= retain.bytes
-        || retain.for_ms != 0 && too_old_ms(queue, chunk, info) <= time_ms
+        || retain.for_ms != 0 && age_limit_time_ms(queue, chunk, info) <= time_ms
 }
 
 /// The time at which a chunk exceeds the age limit. As in Kafka, its age counts from its event time
 /// if that is later than its publish time.
-pub(crate) fn too_old_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
+pub(crate) fn age_limit_time_ms(queue: &Queue, chunk: &Chunk, info: Option<&LogChunk>) -> u64 {
     chunk
         .published_at_ms()
         .max(info.map_or(0, |info| info.time_ms))
@@ -127,7 +127,7 @@ pub(crate) fn index_latest<S: Store>(
 }
 
 /// The positions in the value of a [`key::garbage_superseded`].
-pub(crate) fn listed(list: &[u8]) -> impl Iterator<Item = u64> {
+pub(crate) fn decode_positions(list: &[u8]) -> impl Iterator<Item = u64> {
     list.as_chunks().0.iter().copied().map(u64::from_be_bytes)
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn uncount_superseded<S: Store>(
     list: &[u8],
 ) -> Result<Vec<u64>, StoreError> {
     let mut stored = Vec::new();
-    let mut positions = listed(list).peekable();
+    let mut positions = decode_positions(list).peekable();
     while let Some(position) = positions.next() {
         let Some(chunk) = chunk::at(&tx.rows, queue, position)? else {
             continue;

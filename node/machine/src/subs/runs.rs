@@ -86,13 +86,13 @@ impl Run {
 
     /// Whether these messages are suspected of killing consumers. Each then goes to a consumer that
     /// holds nothing else, so that a further death is blamed on the right message.
-    pub(crate) fn goes_alone(&self) -> bool {
+    pub(crate) fn is_suspect(&self) -> bool {
         self.deaths >= DEATHS_IN_COMPANY
     }
 
     /// Whether the runs differ only in their positions, and so can be merged. Leased runs are never
     /// merged, because their tokens would have to be consecutive.
-    pub(crate) fn is_like(&self, other: &Run) -> bool {
+    pub(crate) fn can_merge_with(&self, other: &Run) -> bool {
         !matches!(self.state, State::Leased { .. })
             && Run {
                 first: 0,
@@ -312,7 +312,7 @@ pub(crate) fn first_ready(
     from: u64,
 ) -> Result<Option<Run>, StoreError> {
     let start = if from == 0 {
-        key::ready_in_company(sub)
+        key::non_suspect_runs_start(sub)
     } else {
         key::ready_run(sub, 0, from)
     };
@@ -325,7 +325,7 @@ pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>,
         rows,
         sub,
         &key::of_sub(Table::ReadyRun, sub),
-        &key::ready_in_company(sub),
+        &key::non_suspect_runs_start(sub),
     )
 }
 
@@ -390,7 +390,7 @@ pub(crate) fn held(
 /// Writes a run's row and index rows.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.insert(&key::run(sub, run.first), run.encode())?;
-    for index in index(sub, run, tx.sub(sub)?.is_total())
+    for index in index_keys(sub, run, tx.sub(sub)?.is_total())
         .into_iter()
         .flatten()
     {
@@ -402,7 +402,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
 /// Removes a run's row and index rows.
 pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
-    for index in index(sub, run, tx.sub(sub)?.is_total())
+    for index in index_keys(sub, run, tx.sub(sub)?.is_total())
         .into_iter()
         .flatten()
     {
@@ -419,14 +419,14 @@ pub(crate) fn erase_abandoned<S: Store>(
     run: &Run,
 ) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
-    for index in index(sub, run, false).into_iter().flatten() {
+    for index in index_keys(sub, run, false).into_iter().flatten() {
         tx.rows.delete(&index)?;
     }
     Ok(())
 }
 
 /// The index rows of a run. `total` is whether the subscription has order `total`.
-pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
+pub(crate) fn index_keys(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
     let first = run.first;
     let ready = key::ready_run(sub, run.priority, first);
     // A run that blocks later ones is also indexed as ready, so that assignment finds it in
@@ -442,7 +442,7 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
             Some(key::deadline_run(deadline_ms, Due::Lease, sub, first)),
         ],
         State::Ready => {
-            let is_suspect = run.goes_alone() && !total;
+            let is_suspect = run.is_suspect() && !total;
             let ready = if is_suspect {
                 key::suspect_run(sub, run.priority, first)
             } else {
@@ -452,7 +452,7 @@ pub(crate) fn index(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
                 Some(if run.tenant == 0 {
                     ready
                 } else {
-                    key::throttled(sub, run.tenant, key::turn_of(&ready))
+                    key::throttled(sub, run.tenant, key::delivery_order_suffix(&ready))
                 }),
                 None,
             ]
@@ -495,11 +495,11 @@ fn update_counters<S: Store>(
         _ => 0,
     };
     if run.tenant != 0 {
-        super::limits::count(tx, sub, run, by)?;
+        super::limits::update_tenant_counts(tx, sub, run, by)?;
     }
     let row = tx.sub(sub)?;
     row.ready_body_bytes = by(row.ready_body_bytes, body_bytes);
-    if run.state == State::Ready && run.goes_alone() && !row.is_total() && run.tenant == 0 {
+    if run.state == State::Ready && run.is_suspect() && !row.is_total() && run.tenant == 0 {
         row.suspects = by(row.suspects, run.count);
     }
     let counter = match run.state {
@@ -517,7 +517,7 @@ fn update_counters<S: Store>(
             if let Some(row) = row {
                 row.outstanding = by(row.outstanding, run.count);
                 row.outstanding_bytes = by(row.outstanding_bytes, bytes);
-                row.alone = row.outstanding > 0 && (row.alone || run.goes_alone());
+                row.alone = row.outstanding > 0 && (row.alone || run.is_suspect());
             }
         })?;
     }
@@ -533,13 +533,13 @@ pub(crate) fn take<S: Store>(
     from: u64,
     to: u64,
 ) -> Result<Run, StoreError> {
-    let part = carve(tx, sub, run, from, to)?;
+    let part = remove_range(tx, sub, run, from, to)?;
     uncount(tx, sub, &part)?;
     Ok(Run { tenant: 0, ..part })
 }
 
 /// Like [`take`], but leaves the counters unchanged.
-pub(crate) fn carve<S: Store>(
+pub(crate) fn remove_range<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
@@ -568,7 +568,7 @@ pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Resul
     let mut joined = run;
     if let Some(left) = before(&tx.rows, sub, run.first)?
         && left.end() == run.first
-        && run.is_like(&left)
+        && run.can_merge_with(&left)
     {
         erase(tx, sub, &left)?;
         joined = Run {
@@ -578,7 +578,7 @@ pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Resul
         };
     }
     if let Some(right) = get(&tx.rows, sub, run.end())?
-        && run.is_like(&right)
+        && run.can_merge_with(&right)
     {
         erase(tx, sub, &right)?;
         joined.count += right.count;

@@ -113,7 +113,7 @@ fn scan_range<S: Store>(
     to: u64,
     superseded: &[u64],
 ) -> Result<(), StoreError> {
-    end_tail(tx, id, from)?;
+    move_tail_to_run(tx, id, from)?;
     let sub = tx.sub(id)?;
     sub.cursor = to;
     let filter: Option<Filter> = if sub.filtered {
@@ -177,7 +177,7 @@ fn scan_range<S: Store>(
             }
         };
         match &mut next {
-            Some(last) if last.is_like(&run) && last.end() == position => last.count += 1,
+            Some(last) if last.can_merge_with(&run) && last.end() == position => last.count += 1,
             _ => place_scanned(tx, id, next.replace(run))?,
         }
     }
@@ -202,7 +202,7 @@ fn place_scanned<S: Store>(
 }
 
 /// Moves the part of the tail below `to` into a ready run, so that the tail starts at `to`.
-pub(crate) fn end_tail<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Result<(), StoreError> {
+pub(crate) fn move_tail_to_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
     let first = sub.cursor;
     if first >= to {
@@ -357,7 +357,7 @@ fn scan_old_chunk<S: Store>(
 /// Advances the cursor over `from..to`, where no messages are stored.
 fn skip<S: Store>(tx: &mut Tx<'_, S>, id: SubId, from: u64, to: u64) -> Result<(), StoreError> {
     if from < to {
-        end_tail(tx, id, from)?;
+        move_tail_to_run(tx, id, from)?;
         tx.sub(id)?.cursor = to;
     }
     Ok(())

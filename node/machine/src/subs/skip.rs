@@ -1,6 +1,6 @@
 //! Advances a queue past the positions that may have been issued before a data loss.
 
-use super::scan::end_tail;
+use super::scan::move_tail_to_run;
 use crate::store::{Store, StoreError};
 use crate::tables::row::Skipped;
 use crate::tables::{QueueId, SubId};
@@ -20,7 +20,7 @@ pub(crate) fn skip_lost<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
             sub: tx.queue(queue)?.subs[at],
         };
         if tx.sub(id)?.unseen_from == 0 {
-            end_tail(tx, id, from)?;
+            move_tail_to_run(tx, id, from)?;
             tx.sub(id)?.cursor = to;
         }
     }

@@ -68,7 +68,7 @@ pub(crate) fn supersede<S: Store>(
 }
 
 /// Position, id and time of publication of the messages in `from..to` whose status is kept.
-pub(crate) fn tracked<S: Store>(
+pub(crate) fn tracked_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     mut from: u64,
@@ -94,7 +94,7 @@ pub(super) fn finish<S: Store>(
     run: &Run,
     outcome: EventKind,
 ) -> Result<(), StoreError> {
-    for (position, id, published_at_ms) in tracked(tx, sub, run.first, run.end())? {
+    for (position, id, published_at_ms) in tracked_messages(tx, sub, run.first, run.end())? {
         let recorded = if run.noted {
             row::get(&tx.rows, &key::failures(sub, position))?
         } else {
@@ -133,7 +133,7 @@ pub(super) fn notify_watchers<S: Store>(
     sub: SubId,
     run: &Run,
 ) -> Result<(), StoreError> {
-    let ids = tracked(tx, sub, run.first, run.end())?;
+    let ids = tracked_messages(tx, sub, run.first, run.end())?;
     tx.effects.extend(
         ids.into_iter()
             .map(|(_, id, _)| Effect::StatusChanged { id: id as u64 }),
@@ -195,7 +195,7 @@ pub(crate) fn set_progress<S: Store>(
             "{sub:?} has no delivery state for message {position}"
         ))
     })?;
-    let part = runs::carve(tx, sub, &run, position, position + 1)?;
+    let part = runs::remove_range(tx, sub, &run, position, position + 1)?;
     runs::write(
         tx,
         sub,
@@ -209,7 +209,7 @@ pub(crate) fn set_progress<S: Store>(
         progress: progress.clone(),
         ..recorded
     };
-    if super::failures::recount(tx, sub, &mut row)? {
+    if super::failures::try_charge_quota(tx, sub, &mut row)? {
         tx.put_message(&key::failures(sub, position), &row)?;
     }
     notify_watchers(tx, sub, &part)
@@ -228,7 +228,7 @@ fn status_key<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, id: u128) -> Result<Key,
 fn put<S: Store>(tx: &mut Tx<'_, S>, place: &Key, status: &Status) -> Result<(), StoreError> {
     remove(tx, place)?;
     let value: Bytes = status.encode_to_vec().into();
-    count(tx, place, &value, u64::saturating_add)?;
+    update_byte_counts(tx, place, &value, u64::saturating_add)?;
     tx.rows.insert(
         &key::deadline_of_row(status.expires_ms, Due::Status, place),
         Bytes::new(),
@@ -242,7 +242,7 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
         return Ok(());
     };
     let Status { expires_ms, .. } = row::decode(place, value.clone())?;
-    count(tx, place, &value, u64::saturating_sub)?;
+    update_byte_counts(tx, place, &value, u64::saturating_sub)?;
     tx.rows
         .remove(&key::deadline_of_row(expires_ms, Due::Status, place), &[])?;
     tx.rows.remove(place, &value)
@@ -250,7 +250,7 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, place: &Key) -> Result<(), St
 
 /// Adds a status to the byte counts, or subtracts it. The statuses of a deleted queue are no longer
 /// counted.
-fn count<S: Store>(
+fn update_byte_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     place: &Key,
     value: &[u8],

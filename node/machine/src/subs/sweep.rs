@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use super::complete::{self, Why};
 use super::runs::{self, Run, State};
-use super::scan::end_tail;
+use super::scan::move_tail_to_run;
 use super::{chunks, retain};
 use crate::limits::{RETAIN_RECHECK_MS, RETAIN_ROWS_MIN};
 use crate::log::size;
@@ -35,7 +35,7 @@ pub(crate) fn after_publish<S: Store>(
     if let Some(left) = evict_superseded(tx, queue, superseded)? {
         schedule_sweep(tx, queue, left)?;
     }
-    if (retain.count != 0 || retain.bytes != 0) && !advance(tx, queue, 0)? {
+    if (retain.count != 0 || retain.bytes != 0) && !evict_oldest(tx, queue, 0)? {
         let from = tx.queue(queue)?.kept_from;
         schedule_sweep(tx, queue, from)?;
     }
@@ -136,14 +136,14 @@ pub(crate) fn handle_age_timer<S: Store>(
     found.retain_due_ms = 0;
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
-        Some(chunk) if is_beyond(tx, queue, &chunk, time_ms)? => evict_part(tx, queue, &chunk)?,
+        Some(chunk) if is_chunk_outside_limits(tx, queue, &chunk, time_ms)? => evict_part(tx, queue, &chunk)?,
         _ => from,
     };
     set_age_timer(tx, queue)?;
     Ok((from, to))
 }
 
-fn is_beyond<S: Store>(
+fn is_chunk_outside_limits<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     oldest: &Chunk,
@@ -151,11 +151,11 @@ fn is_beyond<S: Store>(
 ) -> Result<bool, StoreError> {
     let has_limit = tx.queue(queue)?.settings.retain.bytes != 0 || time_ms != 0;
     let info = if has_limit {
-        size::record_if_measured(tx, queue, oldest)?
+        size::chunk_info_if_measured(tx, queue, oldest)?
     } else {
         None
     };
-    Ok(retain::is_beyond(
+    Ok(retain::is_outside_limits(
         tx.queue(queue)?,
         oldest,
         info.as_ref(),
@@ -181,10 +181,10 @@ fn evict_part<S: Store>(
             return Ok(to);
         }
     }
-    if let Some(info) = size::record_if_measured(tx, queue, chunk)? {
+    if let Some(info) = size::chunk_info_if_measured(tx, queue, chunk)? {
         size::subtract(tx.queue(queue)?, chunk, &info);
     }
-    tx.queue(queue)?.pass(chunk.end());
+    tx.queue(queue)?.advance_retention_start(chunk.end());
     evict(tx, queue, chunk)?;
     Ok(chunk.end())
 }
@@ -206,7 +206,7 @@ fn first_unfinished<S: Store>(
         let tail = tx.queue(queue)?.next_position;
         let row = tx.sub(sub)?;
         // Unscanned messages simply disappear with the chunk.
-        let in_tail = if row.cursor < row.seen_end(tail) {
+        let in_tail = if row.cursor < row.scanned_end(tail) {
             row.cursor.max(chunk.first)
         } else {
             chunk.end()
@@ -229,7 +229,7 @@ pub(crate) fn after_split<S: Store>(
     if whole.end() <= tx.queue(queue)?.kept_from {
         return chunks::release(tx, queue, whole.first, whole.end());
     }
-    if !advance(tx, queue, 0)? {
+    if !evict_oldest(tx, queue, 0)? {
         let from = tx.queue(queue)?.kept_from;
         schedule_sweep(tx, queue, from)?;
     }
@@ -274,7 +274,7 @@ pub(crate) fn sweep<S: Store>(
         *at = Some(key::chunk(queue, from.max(chunk.first)));
         let next = key::chunk(queue, chunk.end());
         let retain = tx.queue(queue)?.settings.retain;
-        if retain.has_front() && is_beyond(tx, queue, &chunk, now_ms)? {
+        if retain.has_age_size_or_count_limit() && is_chunk_outside_limits(tx, queue, &chunk, now_ms)? {
             if !evict_whole(tx, queue, &chunk, until)? {
                 return Ok(false);
             }
@@ -305,14 +305,14 @@ pub(crate) fn sweep<S: Store>(
 
 /// Evicts the oldest chunks that are outside the limits at `time_ms`. Returns false if more may
 /// remain.
-fn advance<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result<bool, StoreError> {
+fn evict_oldest<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result<bool, StoreError> {
     let until = tx.until(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;
         let Some(chunk) = chunk::from(&tx.rows, queue, from)? else {
             return Ok(true);
         };
-        if !is_beyond(tx, queue, &chunk, time_ms)? {
+        if !is_chunk_outside_limits(tx, queue, &chunk, time_ms)? {
             return Ok(true);
         }
         if !evict_whole(tx, queue, &chunk, until)? {
@@ -350,7 +350,7 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
     };
     let info = oldest
         .as_ref()
-        .map(|chunk| size::record_if_measured(tx, queue, chunk))
+        .map(|chunk| size::chunk_info_if_measured(tx, queue, chunk))
         .transpose()?
         .flatten();
     // Recheck periodically if the chunk's event time is far in the future. The chunk may be deleted
@@ -358,9 +358,9 @@ fn set_age_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Sto
     let recheck_ms = tx.now_ms.saturating_add(RETAIN_RECHECK_MS);
     let row = tx.queue(queue)?;
     let new = oldest.map_or(0, |chunk| {
-        retain::too_old_ms(row, &chunk, info.as_ref())
+        retain::age_limit_time_ms(row, &chunk, info.as_ref())
             .min(recheck_ms)
-            .max(retain::too_old_ms(row, &chunk, None))
+            .max(retain::age_limit_time_ms(row, &chunk, None))
     });
     row.retain_due_ms = new;
     if old != new {
@@ -441,7 +441,7 @@ fn drop_stretch<S: Store>(
     let tail = tx.queue(sub.queue)?.next_position;
     let row = tx.sub(sub)?;
     let cursor = row.cursor;
-    let to = to.min(row.seen_end(tail));
+    let to = to.min(row.scanned_end(tail));
     let mut at = from;
     while at < to.min(cursor) {
         let run = runs::at_or_after(&tx.rows, sub, at)?;
@@ -454,7 +454,7 @@ fn drop_stretch<S: Store>(
     }
     let at = from.max(cursor);
     if at < to {
-        end_tail(tx, sub, at)?;
+        move_tail_to_run(tx, sub, at)?;
         tx.sub(sub)?.cursor = to;
         complete::complete(
             tx,

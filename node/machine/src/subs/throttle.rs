@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::assign::{Allowance, IDLE_SEARCH_MAX, lease, next_waiting, of_highest_priority};
+use super::assign::{Allowance, IDLE_SEARCH_MAX, lease, next_waiting, highest_priority_waiting};
 use super::limits;
 use super::runs::{self, Run, State};
 use crate::command::SubOptions;
@@ -34,11 +34,11 @@ pub(super) fn assign_within_limits<S: Store>(
         let sub = *tx.sub(id)?;
         let is_whole = tenants.header.is_empty();
         if sub.waiting == 0
-            || is_whole && limits::reached(&tx.rows, id, &sub, WHOLE_SUBSCRIPTION)?.is_some()
+            || is_whole && limits::reached_limit(&tx.rows, id, &sub, WHOLE_SUBSCRIPTION)?.is_some()
         {
             return Ok(false);
         }
-        let Some(run) = next(&tx.rows, id, &sub, tail)? else {
+        let Some(run) = next_ready_run(&tx.rows, id, &sub, tail)? else {
             return Ok(false);
         };
         if !budget.has_remaining(tx) {
@@ -49,7 +49,7 @@ pub(super) fn assign_within_limits<S: Store>(
         } else {
             run.tenant
         };
-        if !is_whole && limits::reached(&tx.rows, id, &sub, tenant)?.is_some() {
+        if !is_whole && limits::reached_limit(&tx.rows, id, &sub, tenant)?.is_some() {
             let mut end = run.first + 1;
             let limit = run.end().min(run.first + budget.count(tx, 1));
             while end < limit && budget.has_remaining(tx) && tenants.at(&tx.rows, end)? == tenant {
@@ -64,7 +64,7 @@ pub(super) fn assign_within_limits<S: Store>(
                 return Ok(false);
             };
             let part = take(tx, id, &run, run.first + 1)?;
-            limits::spend(tx, id, tenant)?;
+            limits::take_token(tx, id, tenant)?;
             lease(
                 tx,
                 id,
@@ -77,13 +77,13 @@ pub(super) fn assign_within_limits<S: Store>(
             )?;
             tx.sub(id)?.last_served = consumer;
         }
-        limits::refresh(tx)?;
+        limits::unthrottle_tenants(tx)?;
     }
 }
 
 /// After the limits have changed, moves the throttled runs back to the ready index. Returns true if
 /// some are left.
-pub(super) fn reset<S: Store>(
+pub(super) fn unthrottle_all<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     budget: &mut Allowance,
@@ -97,14 +97,14 @@ pub(super) fn reset<S: Store>(
         let run = load_run(&tx.rows, id, first)?;
         let part = runs::take(tx, id, &run, run.first, run.end())?;
         runs::place(tx, id, part)?;
-        limits::refresh(tx)?;
+        limits::unthrottle_tenants(tx)?;
         budget.none_yet = false;
     }
     Ok(tx.sub(id)?.is_rethrottling)
 }
 
 /// The first ready run that is not known to be over a limit. It may be the tail, which has no row.
-pub(crate) fn next(
+pub(crate) fn next_ready_run(
     rows: &impl Read,
     id: SubId,
     sub: &Sub,
@@ -120,7 +120,7 @@ pub(crate) fn next(
         None
     };
     let both = first_in(Table::ReadyRun)?.into_iter().chain(unthrottled);
-    match both.min_by(|one, other| key::turn_of(one).cmp(key::turn_of(other))) {
+    match both.min_by(|one, other| key::delivery_order_suffix(one).cmp(key::delivery_order_suffix(other))) {
         // In order `total`, the ready index also lists retrying and blocked runs.
         Some(row) => {
             Ok(Some(load_run(rows, id, key::last_u64(&row)?)?)
@@ -137,7 +137,7 @@ fn load_run(rows: &impl Read, id: SubId, first: u64) -> Result<Run, StoreError> 
         .ok_or_else(|| StoreError(format!("missing record for the ready messages at {first}")))
 }
 
-/// Removes and returns the messages below `end` from a run that [`next`] returned.
+/// Removes and returns the messages below `end` from a run that [`next_ready_run`] returned.
 fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<Run, StoreError> {
     if run.first < tx.sub(id)?.cursor {
         return runs::take(tx, id, run, run.first, end);
@@ -167,20 +167,20 @@ fn next_consumer<S: Store>(
                 .map(|(row, _)| key::last_u64(&row))
                 .transpose()?,
         )
-    } else if sub.ranked && !run.goes_alone() {
-        of_highest_priority(tx, id, sub.last_served, None)?
+    } else if sub.ranked && !run.is_suspect() {
+        highest_priority_waiting(tx, id, sub.last_served, None)?
     } else {
         next_waiting(
             &tx.rows,
             id,
             sub.last_served,
             None,
-            if run.goes_alone() { IDLE_SEARCH_MAX } else { 1 },
+            if run.is_suspect() { IDLE_SEARCH_MAX } else { 1 },
         )?
     };
     for consumer in candidates {
         let row = tx.consumer(consumer)?;
-        if row.sub_id() == id && row.free() > 0 && (!run.goes_alone() || row.outstanding == 0) {
+        if row.sub_id() == id && row.free() > 0 && (!run.is_suspect() || row.outstanding == 0) {
             return Ok(Some(consumer));
         }
     }

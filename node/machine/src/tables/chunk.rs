@@ -395,7 +395,7 @@ impl Chunk {
         match body.is_compressed() {
             true => body
                 .head(position.wrapping_sub(self.first) as usize)
-                .ok_or_else(|| self.too_short()),
+                .ok_or_else(|| self.too_short_error()),
             false => self.stretch(body, position, position.saturating_add(1)),
         }
     }
@@ -407,15 +407,15 @@ impl Chunk {
 
     /// Returns a message that does not pin much other memory, so that the caller can keep it, for
     /// example in a client's send queue.
-    pub(crate) fn kept_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
+    pub(crate) fn detached_message(&self, body: &Body, position: u64) -> Result<Bytes, StoreError> {
         Ok(copy_if_short(
             body,
             self.stretch(body, position, position.saturating_add(1))?,
         ))
     }
 
-    /// Like [`Self::kept_message`], for the messages `from..to`, which are copied in one piece.
-    pub(crate) fn kept_messages(
+    /// Like [`Self::detached_message`], for the messages `from..to`, which are copied in one piece.
+    pub(crate) fn detached_messages(
         &self,
         store: &impl Read,
         body: &Body,
@@ -430,11 +430,11 @@ impl Chunk {
             piece.get(from..to).map(|message| piece.slice_ref(message))
         };
         (from..to)
-            .map(|position| message(position).ok_or_else(|| self.too_short()))
+            .map(|position| message(position).ok_or_else(|| self.too_short_error()))
             .collect()
     }
 
-    fn too_short(&self) -> StoreError {
+    fn too_short_error(&self) -> StoreError {
         StoreError(format!(
             "the body of the message block at {} is too short",
             self.first
@@ -592,7 +592,7 @@ pub(crate) fn body(rows: &impl Read, id: QueueId, chunk: &Chunk) -> Result<Body,
         )));
     }
     Ok(Body::new(if chunk.is_linked(&row) {
-        crate::shared::join(rows, id, chunk.first, row)?
+        crate::shared::with_shared_body(rows, id, chunk.first, row)?
     } else {
         row
     }))
@@ -621,9 +621,9 @@ mod tests {
         let store = crate::MemoryStore::new();
         let body = Body::new(body);
         let is_part = |position| {
-            let kept = chunk.kept_message(&body, position).expect("a message");
+            let kept = chunk.detached_message(&body, position).expect("a message");
             assert_eq!(kept, chunk.head(&body, position).expect("a message"));
-            let together = chunk.kept_messages(&store, &body, position, position + 1);
+            let together = chunk.detached_messages(&store, &body, position, position + 1);
             assert_eq!(together.expect("a message"), std::slice::from_ref(&kept));
             body.stored().as_ptr_range().contains(&kept.as_ptr())
         };

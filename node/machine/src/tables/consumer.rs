@@ -94,7 +94,7 @@ impl Consumer {
     }
 
     /// Moves the consumer to another subscription id, under which it holds nothing yet.
-    pub(crate) fn begin_in(&mut self, sub: u32) {
+    pub(crate) fn move_to_sub(&mut self, sub: u32) {
         self.sub = sub;
         self.outstanding = 0;
         self.outstanding_bytes = 0;

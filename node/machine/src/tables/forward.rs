@@ -174,7 +174,7 @@ impl Unsent {
     }
 
     /// The copies that remain after the first `sent`.
-    pub(crate) fn behind(mut self, sent: usize) -> Self {
+    pub(crate) fn skip_first(mut self, sent: usize) -> Self {
         self.targets.drain(..sent.min(self.targets.len()));
         let rest = self.lengths.split_off(sent.min(self.lengths.len()));
         self.first_position += self.lengths.len() as u64;
@@ -187,7 +187,7 @@ impl Unsent {
 
     /// Returns a row with only the copy at index `number`, assigned to `class`.
     pub(crate) fn set_aside(&self, number: usize, class: Class) -> Self {
-        let mut one = self.clone().behind(number);
+        let mut one = self.clone().skip_first(number);
         one.lengths.truncate(1);
         one.targets.truncate(1);
         Self {

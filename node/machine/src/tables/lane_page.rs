@@ -37,7 +37,7 @@ pub(crate) struct Around<'a> {
     pub(crate) after: &'a [u8],
 }
 
-pub(crate) fn around(page: &[u8], hash: u64) -> Result<Around<'_>, StoreError> {
+pub(crate) fn split_at_hash(page: &[u8], hash: u64) -> Result<Around<'_>, StoreError> {
     let mut rest = page;
     loop {
         let (before, after) = page.split_at(page.len() - rest.len());
@@ -62,7 +62,7 @@ pub(crate) fn around(page: &[u8], hash: u64) -> Result<Around<'_>, StoreError> {
 }
 
 /// Applies changes that are in ascending order. `None` removes a lane.
-pub(crate) fn edited(
+pub(crate) fn apply_changes(
     mut page: &[u8],
     changes: &[(u64, Option<Vec<u8>>)],
 ) -> Result<Vec<u8>, StoreError> {
@@ -73,7 +73,7 @@ pub(crate) fn edited(
         .sum();
     let mut edited = Vec::with_capacity(page.len() + added);
     for (hash, lane) in changes {
-        let Around { before, after, .. } = around(page, *hash)?;
+        let Around { before, after, .. } = split_at_hash(page, *hash)?;
         edited.put_slice(before);
         if let Some(lane) = lane {
             let too_long = |_| StoreError("an ordering group is too large for its page".into());

@@ -60,7 +60,7 @@ pub(crate) struct Link {
 
 impl Link {
     /// How much shorter the encoded message is without its body.
-    pub(crate) fn omitted(self) -> u32 {
+    pub(crate) fn omitted_bytes(self) -> u32 {
         1 + prost::length_delimiter_len(self.bytes as usize) as u32 + self.bytes
     }
 }

@@ -29,89 +29,89 @@ pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner,
     use Table as T;
     let table = Table::try_from(i32::from(u8::from_be_bytes(field(key, 0)?)));
     let of_value = |namespace| Ok(RowOwner::Namespace(namespace));
-    match table.map_err(|_| unknown(key))? {
+    match table.map_err(|_| unknown_owner_error(key))? {
         T::Meta | T::NamespaceTombstone | T::Act => Ok(RowOwner::Shard),
         T::User | T::Caller | T::Heir | T::Placement => Ok(RowOwner::Shard),
-        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => at(key, 1),
-        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => at(key, 1),
-        T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => at(key, 1),
-        T::MessageId | T::Latest | T::LatestIn | T::Trace => at(key, 1),
-        T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => at(key, 1),
-        T::SubConsumer | T::Waiting | T::Held | T::Failures | T::Status => at(key, 1),
-        T::Run | T::ReadyRun | T::ParkedRun => at(key, 1),
-        T::Lane | T::Queued | T::Next | T::ParkedLane => at(key, 1),
-        T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => at(key, 1),
-        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => at(key, 1),
-        T::Transit | T::TransitOrder | T::Tagged | T::Onward => at(key, 1),
-        T::Relayed | T::Passed | T::Avoided => at(key, 1),
-        T::Journal | T::JournalEntry | T::ReturnAddress => at(key, 1),
-        T::FinishedId | T::FinishedRun => at(key, 1),
-        T::BindingCount => at(key, 2),
-        T::NamespaceName => at(&value, 0),
-        T::Parcel => at(&row::decode::<StoredParcel>(key, value)?.outbox, 1),
+        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => namespace_at(key, 1),
+        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => namespace_at(key, 1),
+        T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => namespace_at(key, 1),
+        T::MessageId | T::Latest | T::LatestIn | T::Trace => namespace_at(key, 1),
+        T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => namespace_at(key, 1),
+        T::SubConsumer | T::Waiting | T::Held | T::Failures | T::Status => namespace_at(key, 1),
+        T::Run | T::ReadyRun | T::ParkedRun => namespace_at(key, 1),
+        T::Lane | T::Queued | T::Next | T::ParkedLane => namespace_at(key, 1),
+        T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => namespace_at(key, 1),
+        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => namespace_at(key, 1),
+        T::Transit | T::TransitOrder | T::Tagged | T::Onward => namespace_at(key, 1),
+        T::Relayed | T::Passed | T::Avoided => namespace_at(key, 1),
+        T::Journal | T::JournalEntry | T::ReturnAddress => namespace_at(key, 1),
+        T::FinishedId | T::FinishedRun => namespace_at(key, 1),
+        T::BindingCount => namespace_at(key, 2),
+        T::NamespaceName => namespace_at(&value, 0),
+        T::Parcel => namespace_at(&row::decode::<StoredParcel>(key, value)?.outbox, 1),
         T::Consumer => of_value(row::decode::<Consumer>(key, value)?.namespace),
         T::Producer => of_value(row::decode::<Producer>(key, value)?.namespace),
         T::Job => of_value(row::decode::<Job>(key, value)?.namespace),
         T::Pending => of_value(row::decode::<Unsent>(key, value)?.namespace),
-        T::ProducerRun | T::Receipt => of_producer(store, key, 1),
-        T::Deadline => of_timer(store, key),
-        T::Garbage => of_garbage(key, value),
+        T::ProducerRun | T::Receipt => producer_owner(store, key, 1),
+        T::Deadline => timer_owner(store, key),
+        T::Garbage => garbage_owner(key, value),
     }
 }
 
-fn of_timer(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
+fn timer_owner(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
     /// Where the fields after the time and the kind begin.
     const FIELDS: usize = 10;
-    match key::deadline(key)?.1.ok_or_else(|| unknown(key))? {
-        Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => at(key, FIELDS),
-        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => at(key, FIELDS),
-        Due::Status | Due::Refill => at(key, FIELDS + 1),
-        Due::Outbox => at(&key::of_deadline_outbox(key)?.1, 1),
-        Due::IdleProducer => of_producer(store, key, FIELDS),
+    match key::deadline(key)?.1.ok_or_else(|| unknown_owner_error(key))? {
+        Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => namespace_at(key, FIELDS),
+        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => namespace_at(key, FIELDS),
+        Due::Status | Due::Refill => namespace_at(key, FIELDS + 1),
+        Due::Outbox => namespace_at(&key::of_deadline_outbox(key)?.1, 1),
+        Due::IdleProducer => producer_owner(store, key, FIELDS),
         Due::Job => {
             let job = key::job(u64::from_be_bytes(field(key, FIELDS)?));
-            of_row(store, &job)
+            row_owner(store, &job)
         }
     }
 }
 
 /// The owner of a row in [`Table::Garbage`], whose documentation lists the kinds of row.
-fn of_garbage(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
+fn garbage_owner(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
     match key.get(1) {
         _ if *key == *key::unmeasured_logs() => Ok(RowOwner::Any),
         Some(2) => Ok(RowOwner::Any),
-        Some(0 | 1 | 3..=7 | 9..=13 | 15 | 16 | 18) => at(key, 2),
-        Some(8) => at(key, 3),
+        Some(0 | 1 | 3..=7 | 9..=13 | 15 | 16 | 18) => namespace_at(key, 2),
+        Some(8) => namespace_at(key, 3),
         Some(14) => row::decode(key, value).map(|it: Unsent| RowOwner::Namespace(it.namespace)),
         Some(17) => {
             row::decode(key, value).map(|it: StepOutcome| RowOwner::Namespace(it.namespace))
         }
-        _ => Err(unknown(key)),
+        _ => Err(unknown_owner_error(key)),
     }
 }
 
 /// The owner of the producer whose id is at `offset`.
-fn of_producer(store: &impl Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
+fn producer_owner(store: &impl Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
     let producer = u64::from_be_bytes(field(key, offset)?);
-    of_row(store, &key::producer(producer))
+    row_owner(store, &key::producer(producer))
 }
 
 /// The owner of another row, which may have been deleted.
-fn of_row(store: &impl Read, key: &Key) -> Result<RowOwner, StoreError> {
+fn row_owner(store: &impl Read, key: &Key) -> Result<RowOwner, StoreError> {
     let found = store.get(key)?;
     found.map_or(Ok(RowOwner::Any), |value| owner_of(store, key, value))
 }
 
 /// The namespace whose id is at `offset`.
-fn at(bytes: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
+fn namespace_at(bytes: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
     field(bytes, offset).map(|id| RowOwner::Namespace(u32::from_be_bytes(id)))
 }
 
 fn field<const N: usize>(bytes: &[u8], offset: usize) -> Result<[u8; N], StoreError> {
     let found = bytes.get(offset..).and_then(<[u8]>::first_chunk);
-    found.copied().ok_or_else(|| unknown(bytes))
+    found.copied().ok_or_else(|| unknown_owner_error(bytes))
 }
 
-fn unknown(key: &[u8]) -> StoreError {
+fn unknown_owner_error(key: &[u8]) -> StoreError {
     StoreError(format!("cannot find the owner of the row {key:02x?}"))
 }

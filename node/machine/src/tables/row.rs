@@ -239,7 +239,7 @@ impl Queue {
 
     /// Maps a subscription's permanent id (its seat) to its current id, which changes with each
     /// seek or purge.
-    pub(crate) fn seated(&self, seat: u32) -> Option<u32> {
+    pub(crate) fn sub_by_seat(&self, seat: u32) -> Option<u32> {
         let at = self.seats.iter().position(|one| *one == seat)?;
         self.subs.get(at).copied()
     }
@@ -253,7 +253,7 @@ impl Queue {
     }
 
     /// Records that everything below `end` is outside the retention limits on age, size and count.
-    pub(crate) fn pass(&mut self, end: u64) {
+    pub(crate) fn advance_retention_start(&mut self, end: u64) {
         self.kept_from = self.kept_from.max(end);
         self.passed_to = self.passed_to.max(end);
     }
@@ -461,15 +461,15 @@ pub(crate) fn to_u64(value: &[u8]) -> Result<u64, StoreError> {
 }
 
 /// Decodes the queue id and partition count from a row of [`super::Table::QueueName`].
-pub(crate) fn to_queue_name(value: &[u8]) -> Result<(u64, u32), StoreError> {
+pub(crate) fn decode_queue_name_row(value: &[u8]) -> Result<(u64, u32), StoreError> {
     match value.split_last_chunk().filter(|_| value.len() == 12) {
         Some((queue, partitions)) => Ok((to_u64(queue)?, u32::from_be_bytes(*partitions))),
         None => Ok((to_u64(value)?, 0)),
     }
 }
 
-/// The reverse of [`to_queue_name`] for a partitioned queue.
-pub(crate) fn of_queue_name(queue: u64, partitions: u32) -> Bytes {
+/// The reverse of [`decode_queue_name_row`] for a partitioned queue.
+pub(crate) fn encode_queue_name_row(queue: u64, partitions: u32) -> Bytes {
     [&queue.to_be_bytes()[..], &partitions.to_be_bytes()]
         .concat()
         .into()

@@ -184,22 +184,22 @@ impl Sub {
     }
 
     /// Messages in ready runs, excluding suspected poison messages.
-    pub(crate) fn in_company(&self) -> u64 {
+    pub(crate) fn non_suspect_ready(&self) -> u64 {
         self.returned.saturating_sub(self.suspects)
     }
 
     /// Messages that are not done, including those not scanned yet.
     pub(crate) fn length(&self, queue: &Queue) -> u64 {
-        self.in_runs() + queue.published_from(self.cursor)
+        self.unfinished_below_cursor() + queue.published_from(self.cursor)
     }
 
     /// The unfinished messages below the cursor.
-    pub(crate) fn in_runs(&self) -> u64 {
+    pub(crate) fn unfinished_below_cursor(&self) -> u64 {
         self.leased + self.returned + self.retrying + self.delayed + self.parked + self.queued
     }
 
     /// The position after the last scanned message. `tail` is the queue's next position.
-    pub(crate) fn seen_end(&self, tail: u64) -> u64 {
+    pub(crate) fn scanned_end(&self, tail: u64) -> u64 {
         if self.unseen_from == 0 {
             tail
         } else {

@@ -22,12 +22,12 @@ pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {
 }
 
 pub(crate) fn place_namespace(command: &PlaceNamespace) -> Result<(), Refusal> {
-    name(&command.name)
+    check_name(&command.name)
 }
 
 pub(crate) fn close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
-    name(&command.name)?;
-    floor(command.ended_at.unwrap_or_default())
+    check_name(&command.name)?;
+    check_floor(command.ended_at.unwrap_or_default())
 }
 
 pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
@@ -37,12 +37,12 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
         SYNC_RECORDS_MAX as u64,
         "records",
     )?;
-    number("revision", command.revision)?;
+    check_number("revision", command.revision)?;
     at_most("numbers_from", command.numbers_from, NUMBER_MAX, "")?;
     for copy in &command.users {
         super::user::user(&copy.name, copy.user.as_ref())?;
-        number("id", copy.id)?;
-        number("revision", copy.revision)?;
+        check_number("id", copy.id)?;
+        check_number("revision", copy.revision)?;
     }
     for heir in &command.heirs {
         at_most(
@@ -53,9 +53,9 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
         )?;
     }
     for placement in &command.placements {
-        name(&placement.name)?;
-        number("revision", placement.revision)?;
-        floor(placement.floor)?;
+        check_name(&placement.name)?;
+        check_number("revision", placement.revision)?;
+        check_floor(placement.floor)?;
         if placement.shards.len() > 1 || placement.shards.contains(&0) {
             return invalid("shards", "must be one data shard");
         }
@@ -63,14 +63,14 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
     command.layout.as_ref().map_or(Ok(()), layout)
 }
 
-fn name(name: &str) -> Result<(), Refusal> {
+fn check_name(name: &str) -> Result<(), Refusal> {
     if Name::stored_namespace("name", name)? == Name::DEFAULT {
         return invalid("name", "the default namespace is always in shard 0");
     }
     Ok(())
 }
 
-fn number(field: &'static str, number: u64) -> Result<(), Refusal> {
+fn check_number(field: &'static str, number: u64) -> Result<(), Refusal> {
     if (1..=NUMBER_MAX).contains(&number) {
         Ok(())
     } else {
@@ -78,7 +78,7 @@ fn number(field: &'static str, number: u64) -> Result<(), Refusal> {
     }
 }
 
-fn floor(
+fn check_floor(
     Floor {
         position,
         token,

@@ -21,15 +21,15 @@ pub(crate) fn create_log(command: &CreateLog) -> Result<(), Refusal> {
         );
     }
     queue(&command.namespace, "name", &command.name)?;
-    settings(&command.settings)
+    check_settings(&command.settings)
 }
 
 pub(crate) fn update_log(command: &UpdateLog) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
-    settings(&command.settings)
+    check_settings(&command.settings)
 }
 
-fn settings(given: &LogSettings) -> Result<(), Refusal> {
+fn check_settings(given: &LogSettings) -> Result<(), Refusal> {
     at_most(
         "settings",
         given.encoded_len() as u64,

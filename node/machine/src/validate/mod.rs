@@ -79,7 +79,7 @@ pub(crate) fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
     settings::resolve(&command.settings)?;
     filter::check(command.filter.as_ref())?;
     forward::check(&command.forward, &command.queue)?;
-    start(&command.start)
+    check_start(&command.start)
 }
 
 pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
@@ -89,7 +89,7 @@ pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
     forward::check(&command.forward, &command.queue)
 }
 
-fn start(start: &Start) -> Result<(), Refusal> {
+fn check_start(start: &Start) -> Result<(), Refusal> {
     match StartKind::try_from(start.kind) {
         Ok(_) => Ok(()),
         Err(_) => invalid("start", format!("unknown value {}", start.kind)),
@@ -182,7 +182,7 @@ pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
 
 pub(crate) fn seek(command: &Seek) -> Result<(), Refusal> {
     sub(&command.namespace, &command.queue, "name", &command.name)?;
-    start(&command.to)
+    check_start(&command.to)
 }
 
 pub(crate) fn record_audit(command: &RecordAudit) -> Result<(), Refusal> {

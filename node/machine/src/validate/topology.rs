@@ -12,7 +12,7 @@ pub(crate) fn declare_queue(
     }: &DeclareQueue,
 ) -> Result<(), Refusal> {
     super::create_queue(create)?;
-    labels(&options.labels)?;
+    check_labels(&options.labels)?;
     at_most("expires_ms", options.expires_ms, TTL_MS_MAX, "ms")?;
     at_most(
         "max_priority",
@@ -20,20 +20,20 @@ pub(crate) fn declare_queue(
         PRIORITY_MAX.into(),
         "",
     )?;
-    key("key_header", options.key_header())?;
-    key("id_header", options.id_header())?;
+    check_routing_key("key_header", options.key_header())?;
+    check_routing_key("id_header", options.id_header())?;
     let Some(dead_letter) = &options.dead_letter else {
         return Ok(());
     };
-    optional_name("dead_letter", &dead_letter.exchange)?;
-    key("dead_letter", dead_letter.routing_key())
+    check_optional_name("dead_letter", &dead_letter.exchange)?;
+    check_routing_key("dead_letter", dead_letter.routing_key())
 }
 
 pub(crate) fn declare_exchange(command: &DeclareExchange) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
     known::<ExchangeKind>("kind", command.exchange.kind)?;
-    optional_name("alternate", &command.exchange.alternate)?;
-    labels(&command.exchange.labels)
+    check_optional_name("alternate", &command.exchange.alternate)?;
+    check_labels(&command.exchange.labels)
 }
 
 pub(crate) fn bind(
@@ -43,8 +43,8 @@ pub(crate) fn bind(
 ) -> Result<(), Refusal> {
     queue(namespace, "source", &binding.source)?;
     check_queue_name("target", &binding.target)?;
-    key("key", &binding.key)?;
-    labels(&binding.labels)?;
+    check_routing_key("key", &binding.key)?;
+    check_labels(&binding.labels)?;
     check_pair_sizes(
         "headers",
         binding
@@ -54,7 +54,7 @@ pub(crate) fn bind(
     )
 }
 
-fn optional_name(field: &'static str, name: &str) -> Result<(), Refusal> {
+fn check_optional_name(field: &'static str, name: &str) -> Result<(), Refusal> {
     if name.is_empty() {
         Ok(())
     } else {
@@ -62,11 +62,11 @@ fn optional_name(field: &'static str, name: &str) -> Result<(), Refusal> {
     }
 }
 
-fn key(field: &'static str, key: &str) -> Result<(), Refusal> {
+fn check_routing_key(field: &'static str, key: &str) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, key.len(), ROUTING_KEY_BYTES_MAX, "bytes")
 }
 
-fn labels(labels: &[Label]) -> Result<(), Refusal> {
+fn check_labels(labels: &[Label]) -> Result<(), Refusal> {
     check_pair_sizes(
         "labels",
         labels

@@ -25,7 +25,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     super::field::known::<crate::command::Tolerance>("tolerance", command.tolerance)?;
     check_counts(command)?;
     for part in &command.require {
-        require(part)?;
+        check_requirement(part)?;
     }
     reasons(&command.reasons)?;
     for SettleLease {
@@ -78,7 +78,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
             return invalid("routes", "the indexes of their messages must ascend");
         }
     }
-    command.put.iter().try_for_each(put)?;
+    command.put.iter().try_for_each(check_put)?;
     command.joins.iter().try_for_each(super::join)?;
     super::workflow::parts(command)?;
     check_reports(command)
@@ -211,7 +211,7 @@ fn check_counts(command: &Transact) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn require(require: &Require) -> Result<(), Refusal> {
+fn check_requirement(require: &Require) -> Result<(), Refusal> {
     match &require.condition {
         None => invalid(
             "require",
@@ -252,7 +252,7 @@ fn require(require: &Require) -> Result<(), Refusal> {
     }
 }
 
-fn put(put: &Put) -> Result<(), Refusal> {
+fn check_put(put: &Put) -> Result<(), Refusal> {
     KvKey::of(&put.key)?;
     at_most(
         "value",

@@ -45,7 +45,7 @@ pub(super) fn user(name: &str, user: Option<&crate::command::User>) -> Result<()
         GRANTS_MAX as u64,
         "grants",
     )?;
-    user.tokens.iter().try_for_each(token)?;
+    user.tokens.iter().try_for_each(check_token)?;
     let names: BTreeSet<&str> = user
         .tokens
         .iter()
@@ -54,10 +54,10 @@ pub(super) fn user(name: &str, user: Option<&crate::command::User>) -> Result<()
     if names.len() != user.tokens.len() {
         return invalid("tokens", "token names must be unique");
     }
-    user.grants.iter().try_for_each(grant)
+    user.grants.iter().try_for_each(check_grant)
 }
 
-fn token(token: &ApiToken) -> Result<(), Refusal> {
+fn check_token(token: &ApiToken) -> Result<(), Refusal> {
     Name::of("token", &token.name)?;
     if token.hash.len() != TOKEN_HASH_BYTES {
         return invalid(
@@ -71,7 +71,7 @@ fn token(token: &ApiToken) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn grant(grant: &Grant) -> Result<(), Refusal> {
+fn check_grant(grant: &Grant) -> Result<(), Refusal> {
     if grant.namespace != "*" {
         Name::of("namespace", &grant.namespace)?;
     }

@@ -16,7 +16,7 @@ use crate::reply::Refusal;
 const OPERATION_BYTES_MAX: usize = STEP_NAME_BYTES_MAX + 32;
 
 pub(super) fn parts(command: &Transact) -> Result<(), Refusal> {
-    command.record.as_deref().map_or(Ok(()), record)?;
+    command.record.as_deref().map_or(Ok(()), check_record)?;
     if !command
         .addresses
         .is_sorted_by(|one, next| one.nth < next.nth)
@@ -26,7 +26,7 @@ pub(super) fn parts(command: &Transact) -> Result<(), Refusal> {
     command
         .addresses
         .iter()
-        .try_for_each(|one| address(command, one))?;
+        .try_for_each(|one| check_address(command, one))?;
     let audited = command.addresses.iter().filter(|it| it.kind().is_audited());
     Refusal::unless_at_most(
         "addresses",
@@ -40,14 +40,14 @@ pub(super) fn parts(command: &Transact) -> Result<(), Refusal> {
     command
         .failures
         .iter()
-        .try_for_each(|nth| failure(command, *nth))
+        .try_for_each(|nth| check_failure(command, *nth))
 }
 
 fn at_most(field: &'static str, text: impl AsRef<[u8]>, limit: usize) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, text.as_ref().len(), limit, "bytes")
 }
 
-fn record(record: &Record) -> Result<(), Refusal> {
+fn check_record(record: &Record) -> Result<(), Refusal> {
     Name::queue("workflow", &record.workflow)?;
     known::<Then>("then", record.then)?;
     at_most("value", &record.value, VALUE_BYTES_MAX)?;
@@ -63,10 +63,10 @@ fn record(record: &Record) -> Result<(), Refusal> {
     )?;
     let bytes = record.entries.iter().map(Entry::size).sum();
     Refusal::unless_at_most("entries", bytes, RECORD_BYTES_MAX, "bytes")?;
-    record.entries.iter().try_for_each(entry)
+    record.entries.iter().try_for_each(check_entry)
 }
 
-fn entry(entry: &Entry) -> Result<(), Refusal> {
+fn check_entry(entry: &Entry) -> Result<(), Refusal> {
     if !EntryKind::try_from(entry.kind).is_ok_and(EntryKind::is_recorded) {
         return invalid(
             "entries",
@@ -81,7 +81,7 @@ fn entry(entry: &Entry) -> Result<(), Refusal> {
     reasons(std::slice::from_ref(&entry.error))
 }
 
-fn address(command: &Transact, address: &Address) -> Result<(), Refusal> {
+fn check_address(command: &Transact, address: &Address) -> Result<(), Refusal> {
     known::<AddressKind>("addresses", address.kind)?;
     let batch = command.publish.get(address.nth as usize);
     if batch.is_none_or(|it| it.lengths.len() != 1 || ["", EXCHANGES].contains(&&*it.queue)) {
@@ -109,7 +109,7 @@ fn address(command: &Transact, address: &Address) -> Result<(), Refusal> {
     Name::or_default("subscription", &address.subscription).map(drop)
 }
 
-fn failure(command: &Transact, nth: u32) -> Result<(), Refusal> {
+fn check_failure(command: &Transact, nth: u32) -> Result<(), Refusal> {
     let lease = command.settle.get(nth as usize);
     let report = command.reports.iter().find(|report| report.nth == nth);
     match report.and_then(|report| str::from_utf8(&report.value).ok()) {

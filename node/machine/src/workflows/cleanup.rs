@@ -45,7 +45,7 @@ pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreE
             None => None, // the queue's own sweep deletes everything
         };
         let stopped_at = match journal {
-            Some(journal) => clean(tx, journal, row::to_u64(&from)?, until)?,
+            Some(journal) => clean_journal(tx, journal, row::to_u64(&from)?, until)?,
             None => None,
         };
         match stopped_at {
@@ -60,7 +60,7 @@ pub(super) fn run<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreE
 
 /// Cleans up one journal. Returns the entry number at which to continue, if the work budget ran
 /// out.
-fn clean<S: Store>(
+fn clean_journal<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
     mut from: u64,
@@ -82,7 +82,7 @@ fn clean<S: Store>(
         if is_finished
             && entry.is_unread()
             && !entry.is_forwarded
-            && forward(tx, &journal, number, &entry)?
+            && forward_signal(tx, &journal, number, &entry)?
         {
             entry.is_forwarded = true;
             journal.header.forwarded += 1;
@@ -113,7 +113,7 @@ fn clean<S: Store>(
 
 /// The queue that gets a workflow's unread signals, and whether the owner of that forward rule
 /// still has permission.
-fn target<S: Store>(tx: &Tx<'_, S>, queue: QueueId) -> Result<Option<(String, bool)>, StoreError> {
+fn unread_signal_target<S: Store>(tx: &Tx<'_, S>, queue: QueueId) -> Result<Option<(String, bool)>, StoreError> {
     let rule: Forwarding = row::get(&tx.rows, &key::forward(sub_of(queue)))?.unwrap_or_default();
     let to = rule.rules.dropped;
     if to.is_empty() {
@@ -127,19 +127,19 @@ pub(super) fn is_forwarding_stopped<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
 ) -> Result<bool, StoreError> {
-    Ok(matches!(target(tx, queue)?, Some((_, false))))
+    Ok(matches!(unread_signal_target(tx, queue)?, Some((_, false))))
 }
 
 /// Sends an unread signal to the queue that gets the workflow's dropped messages. Returns false if
 /// there is none, or if the owner of that rule has lost the permission.
-fn forward<S: Store>(
+fn forward_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &OpenJournal,
     number: u64,
     signal: &Entry,
 ) -> Result<bool, StoreError> {
     let RunId { queue, position } = journal.id;
-    let Some((to, true)) = target(tx, queue)? else {
+    let Some((to, true)) = unread_signal_target(tx, queue)? else {
         return Ok(false);
     };
     let workflow = state(tx, queue)?;

@@ -79,7 +79,7 @@ pub(crate) fn end<S: Store>(
 }
 
 /// Restarts the retention period of a finished run, because it has unread signals.
-pub(crate) fn renew<S: Store>(
+pub(crate) fn restart_retention<S: Store>(
     tx: &mut Tx<'_, S>,
     journal: &mut OpenJournal,
 ) -> Result<(), StoreError> {
@@ -98,7 +98,7 @@ pub(crate) fn index_row(id: RunId, header: &Journal) -> Key {
 }
 
 /// The time and position of the run that finished first.
-pub(crate) fn oldest(rows: &impl Read, queue: QueueId) -> Result<Option<(u64, u64)>, StoreError> {
+pub(crate) fn oldest_finished(rows: &impl Read, queue: QueueId) -> Result<Option<(u64, u64)>, StoreError> {
     let mut found = None;
     for ending in RunState::ALL.into_iter().filter(|it| it.is_finished()) {
         let all = key::finished_runs(queue, ending.section());
@@ -114,7 +114,7 @@ pub(crate) fn oldest(rows: &impl Read, queue: QueueId) -> Result<Option<(u64, u6
 /// Sets the workflow's timer for its oldest finished run.
 pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let keep_ms = Limits::of(&tx.queue(queue)?.settings).keep_ms;
-    let oldest = oldest(&tx.rows, queue)?;
+    let oldest = oldest_finished(&tx.rows, queue)?;
     let due_ms = oldest.map_or(0, |(ended_ms, _)| ended_ms.saturating_add(keep_ms));
     let before_ms = std::mem::replace(&mut state(tx, queue)?.expiry_ms, due_ms);
     if before_ms != 0 {
@@ -133,7 +133,7 @@ pub(crate) fn set_timer<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<
 pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), StoreError> {
     let queue = Fields::of(timer).queue()?;
     let missing = || StoreError(format!("{queue:?} has a timer but no finished run"));
-    let (_, position) = oldest(&tx.rows, queue)?.ok_or_else(missing)?;
+    let (_, position) = oldest_finished(&tx.rows, queue)?.ok_or_else(missing)?;
     let id = RunId { queue, position };
     let mut journal = OpenJournal::stored(&tx.rows, id)?.ok_or_else(missing)?;
     let is_kept = journal.header.unread > journal.header.forwarded
@@ -147,7 +147,7 @@ pub(crate) fn expire<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), S
         end: position + u64::from(!is_kept),
     });
     if is_kept {
-        renew(tx, &mut journal)?;
+        restart_retention(tx, &mut journal)?;
         return journal.save(tx);
     }
     let header = &mut journal.header;

@@ -74,7 +74,7 @@ impl Journal {
 
     /// Whether a signal's id no longer deduplicates. A run that restarts may live for ever, so the
     /// ids from before a restart expire.
-    fn has_forgotten(&self, id: &SignalId, now_ms: u64) -> bool {
+    fn is_signal_id_expired(&self, id: &SignalId, now_ms: u64) -> bool {
         id.number < self.first && id.expires_ms <= now_ms
     }
 }
@@ -105,7 +105,7 @@ pub(crate) fn has_signal<S: Store>(
     let Some(known) = row::get(&tx.rows, &key::signal_id(run, id_of(id)))? else {
         return Ok(false);
     };
-    Ok(header(&tx.rows, run)?.is_some_and(|it| !it.has_forgotten(&known, tx.now_ms)))
+    Ok(header(&tx.rows, run)?.is_some_and(|it| !it.is_signal_id_expired(&known, tx.now_ms)))
 }
 
 /// Whether a run exists and has not finished. `cursor` is the cursor of the workflow's
@@ -137,7 +137,7 @@ pub(crate) fn find(
     }
     match parse_implicit_id(id) {
         Some((_, position)) if is_unfinished(position)? => {
-            let (header, _) = unopened(rows, at(position), workflow)?;
+            let (header, _) = initial_journal(rows, at(position), workflow)?;
             Ok((header.id == id).then_some(at(position)))
         }
         _ => Ok(None),
@@ -146,15 +146,15 @@ pub(crate) fn find(
 
 /// Builds the journal header and first entry from the stored message of a run that has no journal
 /// yet.
-pub(crate) fn unopened(
+pub(crate) fn initial_journal(
     rows: &impl Read,
     id: RunId,
     workflow: &Workflow,
 ) -> Result<(Journal, Entry), StoreError> {
     let chunk = chunk::holding(rows, id.queue, id.position)?;
-    let encoded = chunk.kept_message(&chunk::body(rows, id.queue, &chunk)?, id.position)?;
+    let encoded = chunk.detached_message(&chunk::body(rows, id.queue, &chunk)?, id.position)?;
     let message = Message::decode(encoded).unwrap_or_default();
-    Ok(describe(
+    Ok(journal_from_message(
         workflow,
         id.position,
         chunk.published_at_ms(),
@@ -162,8 +162,8 @@ pub(crate) fn unopened(
     ))
 }
 
-/// Like [`unopened`], for a message that was already read.
-pub(crate) fn describe(
+/// Like [`initial_journal`], for a message that was already read.
+pub(crate) fn journal_from_message(
     workflow: &Workflow,
     position: u64,
     started_ms: u64,
@@ -223,7 +223,7 @@ impl OpenJournal {
             return Ok(stored);
         }
         let workflow = state(tx, id.queue)?.clone();
-        let (header, started) = unopened(&tx.rows, id, &workflow)?;
+        let (header, started) = initial_journal(&tx.rows, id, &workflow)?;
         tx.rows.work(started.size() / LONG_ROW_BYTES as u64);
         *tx.copied_inputs
             .entry(split(&workflow.namespace).0.into())
@@ -287,7 +287,7 @@ impl OpenJournal {
         }
         let place = key::signal_id(self.id, id_of(id));
         if self.header.first > 0 {
-            self.delete_forgotten_ids(tx, place.clone())?;
+            self.delete_expired_ids(tx, place.clone())?;
         }
         let keep_ms = Limits::of(&tx.queue(self.id.queue)?.settings).keep_ms;
         let known = SignalId {
@@ -300,7 +300,7 @@ impl OpenJournal {
 
     /// Deletes the expired ones among the few signal ids that sort from the key `from` on. The keys
     /// are hashes, so this samples the ids evenly, and keeps the expired ones to a fraction of all.
-    fn delete_forgotten_ids<S: Store>(
+    fn delete_expired_ids<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         mut from: Key,
@@ -313,7 +313,7 @@ impl OpenJournal {
             let place = Key::read(&place)?;
             if self
                 .header
-                .has_forgotten(&row::decode(&place, value.clone())?, tx.now_ms)
+                .is_signal_id_expired(&row::decode(&place, value.clone())?, tx.now_ms)
             {
                 tx.rows.remove(&place, &value)?;
                 self.header.stored_bytes -= SIGNAL_ID_BYTES;

@@ -42,7 +42,7 @@ pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnA
 
 /// Identifies a step. The position of its run is left out, because that changes if the run is
 /// started again after a restore.
-fn step_of(address: &ReturnAddress) -> [&str; 3] {
+fn step_identity(address: &ReturnAddress) -> [&str; 3] {
     let RunRef {
         namespace,
         workflow,
@@ -53,7 +53,7 @@ fn step_of(address: &ReturnAddress) -> [&str; 3] {
 
 /// Hashes a step's identity; never returns 0. No name contains the NUL separator.
 fn hash_of(address: &ReturnAddress) -> u64 {
-    (id_of(&step_of(address).join("\0")) as u64).max(1)
+    (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
 
 /// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
@@ -75,7 +75,7 @@ fn is_finished<S: Store>(
 }
 
 /// Gives a return address to a step's message, which was just published.
-pub(crate) fn expect<S: Store>(
+pub(crate) fn store_return_address<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     position: u64,
@@ -107,7 +107,7 @@ pub(crate) fn on_duplicate<S: Store>(
     let is_workflow = tx.sub(sub)?.is_workflow;
     let place = key::return_address(sub, position);
     match row::get::<ReturnAddress>(&tx.rows, &place)? {
-        Some(known) if step_of(&known) == step_of(&address) => {
+        Some(known) if step_identity(&known) == step_identity(&address) => {
             return tx.put_message(&place, &address).map(|()| false);
         }
         None if !is_workflow && (has_own_id || is_finished(tx, sub, position)?) => return Ok(true),
@@ -286,7 +286,7 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
         });
         if target == outcome.source {
             receive(tx, outcome)?;
-        } else if exists(tx, &outcome)? {
+        } else if namespace_exists(tx, &outcome)? {
             let outbox = Transit {
                 namespace: namespace.into(),
                 source: outcome.source,
@@ -314,7 +314,7 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
 
 /// Whether the outcome's namespace still exists. It may have been deleted before a sweep found the
 /// return address, and then the run is gone too.
-fn exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
+fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<bool, StoreError> {
     let here = quorate_terms::partitions::bind(&outcome.caller.namespace, outcome.source);
     match lookup::namespace(&tx.rows, &here) {
         Ok(id) => Ok(id == outcome.namespace),

@@ -21,7 +21,7 @@ pub(crate) fn begin_epoch<S: Store>(tx: &mut Tx<'_, S>, command: BeginEpoch) -> 
     ids.last_producer = ids.last_producer.max(last);
     ids.last_consumer = ids.last_consumer.max(last);
     tx.put_message(&key::ids(), &ids)?;
-    tx.forget_numbers();
+    tx.invalidate_numbers_from();
     let progress = crate::read::catalogue_progress(&tx.rows)?;
     if progress.begun > 0 && progress.shard == 0 {
         tx.put_message(

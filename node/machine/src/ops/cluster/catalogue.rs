@@ -126,7 +126,7 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
         is_closing: false,
         floor,
     };
-    store(tx, name, &placement, progress)
+    store_placement(tx, name, &placement, progress)
 }
 
 pub(crate) fn find<S: Store>(
@@ -138,7 +138,7 @@ pub(crate) fn find<S: Store>(
 
 /// Applies [`PutNamespace`] to a namespace in a data shard. A deletion only marks the namespace as
 /// closing, since only that shard knows whether it is empty.
-pub(crate) fn put_placed<S: Store>(
+pub(crate) fn put_placed_namespace<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &PutNamespace,
     old: Placement,
@@ -158,7 +158,7 @@ pub(crate) fn put_placed<S: Store>(
     }
     let quotas = command.quotas.unwrap_or(old.quotas);
     let is_closing = command.quotas.is_none();
-    store(
+    store_placement(
         tx,
         name,
         &Placement {
@@ -185,7 +185,7 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     }
     let revision = given.saturating_add(1);
     let Some(ended_at) = command.ended_at else {
-        return store(
+        return store_placement(
             tx,
             name,
             &Placement {
@@ -210,7 +210,7 @@ pub(crate) fn close_placement<S: Store>(tx: &mut Tx<'_, S>, command: &ClosePlace
     Ok(Reply::Updated { revision })
 }
 
-fn store<S: Store>(
+fn store_placement<S: Store>(
     tx: &mut Tx<'_, S>,
     name: Name<'_>,
     placement: &Placement,

@@ -27,7 +27,7 @@ pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace
     if tx.version >= OUTBOXES
         && let Some(placement) = catalogue::find(tx, name)?
     {
-        return catalogue::put_placed(tx, command, placement);
+        return catalogue::put_placed_namespace(tx, command, placement);
     }
     let known = lookup::find_namespace(&tx.rows, name)?;
     match (known, command.quotas) {

@@ -155,7 +155,7 @@ fn put_placement<S: Store>(
     if shard == 0 && local.is_some() {
         return Ok(());
     }
-    record(tx, name, placement)?;
+    store_placement(tx, name, placement)?;
     let is_wanted = placement.shards.contains(&shard) && !placement.is_closing;
     match local {
         Some(id) if is_wanted => {
@@ -175,7 +175,7 @@ fn put_placement<S: Store>(
     Ok(())
 }
 
-fn record<S: Store>(
+fn store_placement<S: Store>(
     tx: &mut Tx<'_, S>,
     name: Name<'_>,
     placement: &Placement,

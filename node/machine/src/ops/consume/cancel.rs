@@ -11,7 +11,7 @@ use crate::reply::Refusal;
 use crate::store::{Store, StoreError};
 use crate::subs::complete::{Why, remove_and_complete};
 use crate::subs::runs::{self, Run, State};
-use crate::subs::scan::end_tail;
+use crate::subs::scan::move_tail_to_run;
 use crate::subs::{lanes, trace};
 use crate::tables::{EventKind, LaneId, QueueId, SubId};
 use crate::tx::Tx;
@@ -101,7 +101,7 @@ fn unfinished_runs<S: Store>(
     let mut found = Vec::new();
     for sub in tx.queue(queue)?.subs.clone() {
         let id = SubId { queue, sub };
-        if position >= tx.sub(id)?.seen_end(u64::MAX) {
+        if position >= tx.sub(id)?.scanned_end(u64::MAX) {
             let what = "a subscription that has not scanned the message yet";
             return Err(Refusal::InUse {
                 name: name.into(),
@@ -109,7 +109,7 @@ fn unfinished_runs<S: Store>(
             }
             .into());
         }
-        end_tail(tx, id, position + 1)?;
+        move_tail_to_run(tx, id, position + 1)?;
         found.extend(runs::at(&tx.rows, id, position)?.map(|run| (id, run)));
     }
     if found.is_empty() {

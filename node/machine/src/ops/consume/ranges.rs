@@ -223,12 +223,12 @@ impl Range {
             } else {
                 Refusal::StaleLease
             };
-            push(refused, start, stop - start, self.token(start), refusal);
+            push_refusal(refused, start, stop - start, self.token(start), refusal);
         }
     }
 }
 
-fn push(
+fn push_refusal(
     refused: &mut Vec<NotSettled>,
     first_position: u64,
     count: u64,

@@ -97,8 +97,8 @@ pub(crate) fn apply_range<S: Store>(
     let mut behind = Behind::default();
     for Part { run, from, to } in &parts {
         if range.outcome == Outcome::Extend {
-            let part = runs::carve(tx, sub, run, *from, *to)?;
-            let longer = extended(part, range.delay_ms, &settings, tx.now_ms);
+            let part = runs::remove_range(tx, sub, run, *from, *to)?;
+            let longer = with_extended_lease(part, range.delay_ms, &settings, tx.now_ms);
             runs::write(
                 tx,
                 sub,
@@ -169,7 +169,7 @@ fn event_of(outcome: Outcome) -> EventKind {
     }
 }
 
-fn extended(part: Run, delay_ms: u64, settings: &Settings, now_ms: u64) -> Run {
+fn with_extended_lease(part: Run, delay_ms: u64, settings: &Settings, now_ms: u64) -> Run {
     let length_ms = if delay_ms == 0 {
         settings.lease_ms
     } else {

@@ -61,7 +61,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
         lane: None,
     };
     tx.record_step(Kind::Unpark, id, 0, 0);
-    if step(tx, &mut job)? {
+    if advance_job(tx, &mut job)? {
         return Ok(Reply::Unparked {
             messages: job.done,
             job: 0,
@@ -95,7 +95,7 @@ pub(crate) fn resume_job<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Resul
         return Ok(());
     };
     let sub = sub_of(&job);
-    if tx.find_sub(sub)?.is_none() || step(tx, &mut job)? {
+    if tx.find_sub(sub)?.is_none() || advance_job(tx, &mut job)? {
         tx.rows.delete(&job_key)?;
     } else {
         store_job(tx, id, &job)?;
@@ -152,7 +152,7 @@ fn store_job<S: Store>(tx: &mut Tx<'_, S>, id: u64, job: &Job) -> Result<(), Sto
 
 /// Advances a job within the work budget. It always makes some progress if the job's rate allows.
 /// Returns true if the job is complete.
-fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
+fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError> {
     let id = sub_of(job);
     tx.touch(id);
     let mut begun = false;
@@ -161,7 +161,7 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
         if limit == 0 {
             return Ok(false);
         }
-        step_runs(tx, id, job, limit)?;
+        process_parked_runs(tx, id, job, limit)?;
         begun = true;
     }
     // In a workflow, a key is parked exactly while its run is parked, so the job must not unpark
@@ -169,12 +169,12 @@ fn step<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, StoreError>
     if tx.sub(id)?.is_workflow {
         return Ok(true);
     }
-    while let Some(lane) = next_key(&tx.rows, id, job)? {
+    while let Some(lane) = next_parked_key(&tx.rows, id, job)? {
         let limit = step_limit(tx, job, begun)?;
         if limit == 0 {
             return Ok(false);
         }
-        step_key(tx, LaneId { sub: id, lane }, job, limit)?;
+        process_parked_key(tx, LaneId { sub: id, lane }, job, limit)?;
         begun = true;
         // A key with messages left is still parked, so the next iteration finds it again.
         let parked = tx.lane(LaneId { sub: id, lane })?.parked;
@@ -196,7 +196,7 @@ fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u6
 }
 
 /// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
-fn step_runs<S: Store>(
+fn process_parked_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     job: &mut Job,
@@ -228,9 +228,9 @@ fn step_runs<S: Store>(
     let from = run.first.max(next);
     let mut stop = run.end().min(job.end).min(from.saturating_add(limit));
     // Find the longest stretch whose messages are all selected, or all unselected.
-    let selected = selects(tx, id.queue, &job.selector, from)?;
+    let selected = matches_selector(tx, id.queue, &job.selector, from)?;
     for position in from + 1..stop {
-        if tx.is_full() || selects(tx, id.queue, &job.selector, position)? != selected {
+        if tx.is_full() || matches_selector(tx, id.queue, &job.selector, position)? != selected {
             stop = position;
             break;
         }
@@ -254,7 +254,7 @@ fn step_runs<S: Store>(
 }
 
 /// Redrives or discards the messages of a parked key.
-fn step_key<S: Store>(
+fn process_parked_key<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     job: &mut Job,
@@ -274,7 +274,7 @@ fn step_key<S: Store>(
     Ok(())
 }
 
-fn selects<S: Store>(
+fn matches_selector<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
     selector: &Selector,
@@ -304,7 +304,7 @@ fn selects<S: Store>(
 }
 
 /// The next parked key that matches the job's selector.
-fn next_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>, StoreError> {
+fn next_parked_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>, StoreError> {
     let Selector {
         from_position,
         to_position,

@@ -51,7 +51,7 @@ struct Pending {
 }
 
 impl Target {
-    fn rows(&self, messages: Messages<'_>) -> u64 {
+    fn estimate_rows(&self, messages: Messages<'_>) -> u64 {
         let keyed = if messages.attributes & KEYED == 0 {
             0
         } else {
@@ -63,7 +63,7 @@ impl Target {
 
 /// Whether these publishes of a command are certain to succeed and fit in the entry's work budget.
 /// `more_bytes` is the size of anything else that the command stores.
-pub(in crate::ops) fn admits<S: Store>(
+pub(in crate::ops) fn can_defer<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     publishes: &[(QueueId, Messages<'_>)],
@@ -78,12 +78,12 @@ pub(in crate::ops) fn admits<S: Store>(
         if messages.attributes & !KEYED != 0 || messages.lengths.is_empty() {
             return Ok(false);
         }
-        let Some(target) = target(tx, *queue)? else {
+        let Some(target) = cached_target(tx, *queue)? else {
             return Ok(false);
         };
-        rows += target.rows(*messages);
+        rows += target.estimate_rows(*messages);
         bytes += messages.size();
-        if !matches!(split::homes(tx, *queue, *messages, false), Ok(None)) {
+        if !matches!(split::choose_partitions(tx, *queue, *messages, false), Ok(None)) {
             return Ok(false);
         }
     }
@@ -91,7 +91,7 @@ pub(in crate::ops) fn admits<S: Store>(
     Ok(rows < tx.budget_for(1) && quotas::check_bytes(tx.namespace(namespace)?, bytes).is_ok())
 }
 
-fn target<'t, S: Store>(
+fn cached_target<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     id: QueueId,
 ) -> Result<Option<&'t mut Target>, StoreError> {
@@ -139,7 +139,7 @@ fn plain_target<S: Store>(
     }))
 }
 
-/// Buffers a publish that [`admits`] accepted. Returns its positions.
+/// Buffers a publish that [`can_defer`] accepted. Returns its positions.
 pub(in crate::ops) fn push<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -151,10 +151,10 @@ pub(in crate::ops) fn push<S: Store>(
         attributes,
         ..
     } = messages;
-    let target = target(tx, queue)?
+    let target = cached_target(tx, queue)?
         .ok_or_else(|| StoreError(format!("{queue:?} cannot defer a publish")))?;
     let first = target.next_position;
-    let rows = target.rows(messages);
+    let rows = target.estimate_rows(messages);
     target.next_position += lengths.len() as u64;
     let end = target.next_position;
     let has_capacity = |last: &&mut Pending| {

@@ -25,7 +25,7 @@ use crate::store::{Store, StoreError};
 use crate::tx::Tx;
 use crate::versions::BATCHED;
 
-pub(super) use appends::{admits, push};
+pub(super) use appends::{can_defer, push};
 pub(super) use names::whole_queue;
 
 /// The buffered changes of commands that have been answered but not written yet.

@@ -20,7 +20,7 @@ pub(super) struct Names {
 /// Cached lookups, each as (parent, name, id).
 type Known<P, T> = Vec<(P, String, T)>;
 
-fn find<P: PartialEq, T: Copy>(
+fn cached_lookup<P: PartialEq, T: Copy>(
     known: &mut Known<P, T>,
     parent: P,
     name: &str,
@@ -36,7 +36,7 @@ fn find<P: PartialEq, T: Copy>(
 }
 
 pub(super) fn namespace<S: Store>(tx: &mut Tx<'_, S>, name: &str) -> Result<u32, Stop> {
-    find(&mut tx.deferred.names.namespaces, (), name, || {
+    cached_lookup(&mut tx.deferred.names.namespaces, (), name, || {
         lookup::namespace(&tx.rows, name)
     })
 }
@@ -46,7 +46,7 @@ pub(super) fn queue<S: Store>(
     space: &str,
     name: &str,
 ) -> Result<QueueId, Stop> {
-    Ok(lookup::in_partition(
+    Ok(lookup::require_partition(
         whole_queue(tx, space, name)?,
         space,
         name,
@@ -59,13 +59,13 @@ pub(in crate::ops) fn whole_queue<S: Store>(
     name: &str,
 ) -> Result<(QueueId, u32), Stop> {
     let parent = namespace(tx, space)?;
-    find(&mut tx.deferred.names.queues, parent, name, || {
+    cached_lookup(&mut tx.deferred.names.queues, parent, name, || {
         lookup::whole_queue(&tx.rows, space, name)
     })
 }
 
 pub(super) fn sub<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, name: &str) -> Result<SubId, Stop> {
-    find(&mut tx.deferred.names.subs, queue, name, || {
+    cached_lookup(&mut tx.deferred.names.subs, queue, name, || {
         lookup::sub(&tx.rows, queue, name)
     })
 }

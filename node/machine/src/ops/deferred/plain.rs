@@ -89,7 +89,7 @@ pub(super) fn transact<S: Store>(
         .iter()
         .map(|put| (put.key.len() + put.value.len()) as u64)
         .sum();
-    if !appends::admits(tx, namespace, &publishes, put_bytes)? {
+    if !appends::can_defer(tx, namespace, &publishes, put_bytes)? {
         return Ok(None);
     }
     let Some((acks, versions)) = check_and_put(tx, namespace, command)? else {

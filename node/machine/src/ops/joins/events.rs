@@ -13,7 +13,7 @@
 use quorate_terms::joins::{EVENT_HEADER, NO_EVENT, TIMEOUT_HEADER};
 
 use super::Decision;
-use super::home::{Encoded, Home, decode, in_transit, with_header};
+use super::home::{Encoded, Home, decode, in_transit_positions, with_header};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::ids;
@@ -109,7 +109,7 @@ fn set_timer<S: Store>(
         .queue(&tx.rows, &join.queue)?
         .ok_or_else(|| Refusal::UnknownQueue(join.queue.clone()))?;
     tx.queue(queue)?;
-    let homes = split::homes(tx, queue, Encoded::of(&message).messages(), false)?;
+    let homes = split::choose_partitions(tx, queue, Encoded::of(&message).messages(), false)?;
     let is_elsewhere = homes.is_some_and(|homes| homes.each != [home.partition]);
     let would_displace = is_elsewhere
         && (tx.queue(queue)?.settings.retain.has_bounds() || capacity::is_limited(tx, queue)?);
@@ -123,7 +123,7 @@ fn set_timer<S: Store>(
             .check_attributes(tx, queue)?;
         home.published = Some(Placed {
             queue: join.queue.clone(),
-            positions: in_transit(),
+            positions: in_transit_positions(),
             nth: 0,
         });
         return Ok(Timer::None);
@@ -247,7 +247,7 @@ pub(super) fn take_timer<S: Store>(
     };
     for sub in tx.queue(queue)?.subs.clone() {
         // The subscription has not scanned the timer yet. A tick will do that soon.
-        if position >= tx.sub(SubId { queue, sub })?.seen_end(u64::MAX) {
+        if position >= tx.sub(SubId { queue, sub })?.scanned_end(u64::MAX) {
             return Err(Refusal::Postponed.into());
         }
     }
@@ -300,7 +300,7 @@ pub(super) fn time_out_without_timer<S: Store>(
     then: Continuation,
 ) -> Result<Record, Stop> {
     let mut home = Home::of_timeout(namespace, &then);
-    if let Some(message) = kept_message(tx, &home, &then)? {
+    if let Some(message) = untimed_timeout_message(tx, &home, &then)? {
         replace_timer(tx, &mut home, &then.queue, &message)?;
     }
     Ok(Record::Waiting(then.due_at(0)))
@@ -322,7 +322,7 @@ pub(super) fn detach_waiter<S: Store>(
     let message = match record {
         _ if then.due_ms == 0 => None,
         Record::Waiting(_) => take_timer(tx, &home, key, then)?,
-        _ => kept_message(tx, &home, then)?,
+        _ => untimed_timeout_message(tx, &home, then)?,
     };
     let Some(message) = message else {
         return Ok(());
@@ -343,7 +343,7 @@ pub(super) fn detach_waiter<S: Store>(
 }
 
 /// The timeout message of a waiter without a timer, unless its queue was purged or deleted.
-fn kept_message<S: Store>(
+fn untimed_timeout_message<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
     then: &Continuation,

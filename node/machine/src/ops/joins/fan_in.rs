@@ -10,7 +10,7 @@ use crate::joins::{Children, Continuation, Record};
 use crate::store::Store;
 use crate::tx::Tx;
 
-pub(super) fn child<S: Store>(
+pub(super) fn complete_child<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
     join: &Join,

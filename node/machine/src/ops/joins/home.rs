@@ -149,7 +149,7 @@ impl Home {
                     partition: self.partition,
                 };
                 split::relay_to_partition_zero(tx, from, queue, encoded.messages())
-                    .map(|()| in_transit())
+                    .map(|()| in_transit_positions())
             }
             _ => Err(Refusal::UnknownQueue(queue.into()).into()),
         };
@@ -165,7 +165,7 @@ impl Home {
                         ..StoredParcel::default()
                     },
                 )?;
-                in_transit()
+                in_transit_positions()
             }
             stored => stored?,
         };
@@ -191,7 +191,7 @@ fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
         .is_none_or(|row| via.source >= row.count))
 }
 
-pub(super) fn in_transit() -> Vec<PositionRun> {
+pub(super) fn in_transit_positions() -> Vec<PositionRun> {
     vec![PositionRun {
         first_position: 0,
         count: 1,

@@ -72,7 +72,7 @@ pub(super) fn apply<S: Store>(
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
         }
-        found => Joining::Yes.during(tx, |tx| decide(tx, &mut here, join, found))?,
+        found => Joining::Yes.during(tx, |tx| apply_step(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
     done.published
@@ -83,13 +83,13 @@ pub(super) fn apply<S: Store>(
 }
 
 /// Applies a step to its record. Returns the outcome, and the record's new version.
-fn decide<S: Store>(
+fn apply_step<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
     join: &Join,
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
-    let record = found.fitting(join)?;
+    let record = found.into_matching_record(join)?;
     // Steps on an existing record need no quota, so that a join that has begun can always finish.
     // Setting a timeout is the exception: it is optional, and adds a message to the record.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
@@ -97,7 +97,7 @@ fn decide<S: Store>(
         needs_quota: grows && !home.is_accepted,
     };
     let Decision { record, outcome } = match join.kind() {
-        JoinKind::Child => fan_in::child(tx, home, join, record)?,
+        JoinKind::Child => fan_in::complete_child(tx, home, join, record)?,
         JoinKind::Timeout => {
             home.check_target(tx, join)?;
             fan_in::set_timeout(tx.now_ms, home, join, record)
@@ -154,7 +154,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     if join.kind() != JoinKind::Child || !is_small(join) {
         quotas::check_stored(tx, here.id, join.message.len() as u64)?;
     }
-    send(tx, here.id, to, &placed)?;
+    push_to_outbox(tx, here.id, to, &placed)?;
     if here.partition == 0 {
         return Ok(0);
     }
@@ -175,7 +175,7 @@ fn is_small(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
 
-fn send<S: Store>(
+fn push_to_outbox<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     to: Transit,
@@ -263,7 +263,7 @@ pub(super) fn take_relayed<S: Store>(
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
     let reason = match tx
-        .atomically(|tx| Joining::Yes.during(tx, |tx| decide(tx, &mut home, join, found)))
+        .atomically(|tx| Joining::Yes.during(tx, |tx| apply_step(tx, &mut home, join, found)))
     {
         Err(Stop::Refused(Refusal::Invalid {
             field: STEP_FIELD,

@@ -4,7 +4,7 @@
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
 use super::home::Home;
-use super::{events, reschedule_untimed, send};
+use super::{events, push_to_outbox, reschedule_untimed};
 use crate::command::{Cancel, Cargo, Join, Put};
 use crate::error::Stop;
 use crate::joins::{self, Found};
@@ -35,7 +35,7 @@ pub(in crate::ops) fn write_key<S: Store>(
 ) -> Result<u64, Stop> {
     if tx.version >= JOINS && may_delete_record(put) {
         match joins::read(&tx.rows, id, KvKey::of(&put.key)?)? {
-            Found::Record(record) if keeps_open && record.is_spared() => return Ok(0),
+            Found::Record(record) if keeps_open && record.survives_deletion() => return Ok(0),
             Found::Record(record) => events::detach_waiter(tx, id, &put.key, &record)?,
             Found::Nothing => relay(
                 tx,
@@ -136,7 +136,7 @@ fn relay<S: Store>(
         ..here.outbox()
     };
     transit::check_capacity(tx, id, &to, None)?;
-    Ok(send(
+    Ok(push_to_outbox(
         tx,
         id,
         to,

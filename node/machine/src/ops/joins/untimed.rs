@@ -75,7 +75,7 @@ pub(in crate::ops) fn withdraw_timers<S: Store>(
         else {
             return Err(StoreError(format!("{key:?} has a timer but no waiter")).into());
         };
-        withdraw(tx, queue.namespace, &key, then)?;
+        withdraw_timer(tx, queue.namespace, &key, then)?;
     }
     Ok(tx.rows.first(&waiters, &waiters.end())?.is_none())
 }
@@ -92,7 +92,7 @@ fn sets_limits(op: &Op) -> bool {
     }
 }
 
-fn withdraw<S: Store>(
+fn withdraw_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     key: &str,

@@ -90,12 +90,12 @@ pub(crate) fn set_partitions<S: Store>(
         ..before
     });
     let place = key::queue_name(id.namespace, Name::queue("name", name)?);
-    Ok(tx.rows.put(&place, row::of_queue_name(id.queue, count))?)
+    Ok(tx.rows.put(&place, row::encode_queue_name_row(id.queue, count))?)
 }
 
 /// Records the number of the definition that this partition has applied, unless the definition
 /// deleted the queue.
-pub(crate) fn set_defined<S: Store>(
+pub(crate) fn set_definition_number<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     name: &str,
@@ -179,7 +179,7 @@ pub(crate) fn adopt<S: Store>(
     if let Some(settings) = &wanted.log {
         crate::ops::queues::log_queue::configure(tx, id, settings)?;
         if found.is_none() && own < Some(wanted.used_partitions) {
-            crate::ops::queues::log_queue::replace_lost(tx, id)?;
+            crate::ops::queues::log_queue::skip_lost_offsets(tx, id)?;
         }
     }
     adopt_subs(

@@ -66,7 +66,7 @@ fn has_peer_with_workers<S: Store>(
         let Some((place, value)) = tx.rows.first(&from, &end)? else {
             return Ok(false);
         };
-        let (queue, partitions) = row::to_queue_name(&value)?;
+        let (queue, partitions) = row::decode_queue_name_row(&value)?;
         if queue != id.queue
             && partitions == count
             && !tx.queue(QueueId { queue, ..id })?.subs.is_empty()

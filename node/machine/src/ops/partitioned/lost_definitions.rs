@@ -48,7 +48,7 @@ pub(crate) fn receive<S: Store>(
                 namespace,
                 Definition {
                     origin: u64::MAX,
-                    ..union(sent, &own)
+                    ..merge_subs(sent, &own)
                 },
             )?;
             let (id, _) = lookup::whole_queue(&tx.rows, namespace, &name)?;
@@ -85,7 +85,7 @@ pub(crate) fn receive<S: Store>(
                     .for_each(|row| row.origin = sent.origin);
             }
             definitions::adopt(tx, namespace, sent)?;
-            definitions::set_defined(tx, space, &name, number)
+            definitions::set_definition_number(tx, space, &name, number)
         }
     }
 }
@@ -105,7 +105,7 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     let Some(before) = sent.before.take() else {
         return Definition {
             origin: sent.origin,
-            ..union(own, &sent)
+            ..merge_subs(own, &sent)
         };
     };
     for old in own
@@ -116,7 +116,7 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
             continue;
         };
         *new = match before.subs.iter().find(|sub| sub.name == old.name) {
-            Some(before) => changed_sub(old, before, new),
+            Some(before) => apply_sub_change(old, before, new),
             // A subscription that is created again keeps its backlog.
             None => SubDefinition {
                 start: Start::default(),
@@ -161,11 +161,11 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
     own.queue = settings::resolve_queue(&queue).unwrap_or(own.queue);
     Definition {
         origin: sent.origin,
-        ..union(own, &sent)
+        ..merge_subs(own, &sent)
     }
 }
 
-fn changed_sub(
+fn apply_sub_change(
     mut own: SubDefinition,
     before: &SubDefinition,
     after: &SubDefinition,
@@ -179,7 +179,7 @@ fn changed_sub(
 }
 
 /// Returns `newer` plus the subscriptions that only `other` has, since those may hold messages too.
-fn union(mut newer: Definition, other: &Definition) -> Definition {
+fn merge_subs(mut newer: Definition, other: &Definition) -> Definition {
     for sub in &other.subs {
         if newer.subs.len() < SUBSCRIPTIONS_MAX
             && newer.subs.iter().all(|known| known.name != sub.name)

@@ -9,7 +9,7 @@
 
 use quorate_simpoint::{Bug, planted};
 
-use super::relay::take_parcel;
+use super::relay::store_parcel;
 use crate::command::{Parcel, Relay};
 use crate::error::{Done, Stop};
 use crate::ops::workflows::send;
@@ -33,7 +33,7 @@ pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply
 }
 
 /// Delivers those parcels of an overtaking relay that the queue accepts now.
-pub(super) fn take<S: Store>(
+pub(super) fn deliver_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -42,7 +42,7 @@ pub(super) fn take<S: Store>(
     let next = marker.next;
     let mut numbers = Vec::new();
     for parcel in command.parcels.iter().filter(|it| it.number >= next) {
-        if !deliver(tx, command, queue, parcel)? {
+        if !try_deliver(tx, command, queue, parcel)? {
             continue;
         }
         numbers.push(parcel.number);
@@ -61,7 +61,7 @@ pub(super) fn take<S: Store>(
 
 /// Tries to deliver one parcel out of order. Returns false if it must wait, for example because an
 /// earlier parcel may be the one that starts its run.
-fn deliver<S: Store>(
+fn try_deliver<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -72,7 +72,7 @@ fn deliver<S: Store>(
         Some(address) if !is_passed_on && send::may_overtake(tx, queue, address)? => {}
         _ => return Ok(false),
     }
-    match take_parcel(tx, command, queue, parcel, &mut 0) {
+    match store_parcel(tx, command, queue, parcel, &mut 0) {
         Ok(()) => Ok(true),
         Err(Stop::Refused(_)) => Ok(false),
         Err(failed) => Err(failed),

@@ -81,7 +81,7 @@ pub(crate) fn set_partition_count<S: Store>(
     )?;
     let mut definition = definitions::of(tx, id, &create.name)?;
     definition.used_partitions = definition.used_partitions.min(before);
-    check(tx, id, &definition)?;
+    check_partitionable(tx, id, &definition)?;
     if lacks_partitions {
         return Err(Refusal::TooFewPartitions(partitions).into());
     }
@@ -152,7 +152,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         };
         let mut after = definitions::of(tx, id, &name)?;
         if after.partitions > 0 {
-            check(tx, id, &after)?;
+            check_partitionable(tx, id, &after)?;
         }
         if after != before {
             let is_new = |name: &String| before.subs.iter().all(|old| old.name != *name);
@@ -198,7 +198,7 @@ fn start_of(op: &Op) -> Result<Start, Refusal> {
 }
 
 /// Refuses settings and consumers that cannot work across partitions.
-fn check<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
+fn check_partitionable<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
     for sub in &definition.subs {
         if sub.settings.order() == Order::Total {
             return Err(unsupported(
@@ -272,7 +272,7 @@ pub(crate) fn send<S: Store>(
         }
     }
     let number = send_to(tx, id, namespace, 0, &definition, targets_end)?;
-    definitions::set_defined(tx, id, &definition.name, number)
+    definitions::set_definition_number(tx, id, &definition.name, number)
 }
 
 /// Puts a definition in the outbox of the partition `source`, and returns its number.

@@ -46,13 +46,13 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
             Err(Stop::Refused(refusal @ Refusal::UnknownQueue(_))) => {
                 let mut taken = 0;
                 if is_by_name {
-                    taken = passed::next(
+                    taken = passed::next_expected(
                         &tx.rows,
                         lookup::namespace(&tx.rows, &command.namespace)?,
                         command,
                     )?;
                 }
-                return without_queue(command, taken, refusal);
+                return reply_for_missing_queue(command, taken, refusal);
             }
             found => found?,
         },
@@ -65,7 +65,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     if is_by_name {
         before.next = before
             .next
-            .max(passed::next(&tx.rows, queue.namespace, command)?);
+            .max(passed::next_expected(&tx.rows, queue.namespace, command)?);
     }
     tx.placing = if command.cargo().is_passed_on() {
         Placing::Passing
@@ -76,9 +76,9 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         return Ok(reply);
     }
     if command.overtakes {
-        return overtake::take(tx, command, queue, before);
+        return overtake::deliver_parcels(tx, command, queue, before);
     }
-    let (next, blocked) = take_parcels(tx, command, queue, before.next)?;
+    let (next, blocked) = store_parcels(tx, command, queue, before.next)?;
     if is_by_name {
         passed::advance(tx, queue.namespace, command, next)?;
         return Ok(Reply::Relayed {
@@ -154,7 +154,7 @@ fn check_definition<S: Store>(
 
 /// Stores the messages from the number `expected` on, until one is refused or the entry is full.
 /// Returns the next number, and the refusal.
-fn take_parcels<S: Store>(
+fn store_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -173,7 +173,7 @@ fn take_parcels<S: Store>(
         });
         tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
         let taken =
-            Joining::of(parcel).during(tx, |tx| take_parcel(tx, command, queue, parcel, &mut next));
+            Joining::of(parcel).during(tx, |tx| store_parcel(tx, command, queue, parcel, &mut next));
         tx.sent.via = None;
         tx.sent.is_behind = false;
         match taken {
@@ -190,7 +190,7 @@ fn take_parcels<S: Store>(
 /// Answers a relay to a missing queue. Skips the parcels that the queue took before it was deleted,
 /// and the copies that an exchange routed to it, since the deletion would have removed those too.
 /// The other parcels wait until the queue exists.
-fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
+fn reply_for_missing_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
     let is_gone = |parcel: &&Parcel| parcel.is_routed || parcel.end() <= taken;
     let Some(last) = command.parcels.iter().take_while(is_gone).last() else {
         return Err(refusal.into());
@@ -208,7 +208,7 @@ fn without_queue(command: &Relay, taken: u64, refusal: Refusal) -> Done {
 }
 
 /// Stores the messages of a parcel from the number `next` on, and advances `next`.
-pub(super) fn take_parcel<S: Store>(
+pub(super) fn store_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -227,7 +227,7 @@ pub(super) fn take_parcel<S: Store>(
         let lengths = &parcel.lengths[at..at + step];
         let bytes = parcel.messages.slice(offset..offset + size(lengths));
         let some = Messages::new(lengths, &bytes, parcel.attributes, 0);
-        match store(
+        match store_messages(
             tx,
             command,
             queue,
@@ -255,7 +255,7 @@ pub(super) fn take_parcel<S: Store>(
     Ok(())
 }
 
-fn store<S: Store>(
+fn store_messages<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
     queue: QueueId,
@@ -314,7 +314,7 @@ fn store<S: Store>(
     }
     let is_passed_on = transit::is_passing(tx) && tx.queue(queue)?.partitioning.is_some();
     if !messages.forwarded && !is_passed_on {
-        outbox::check_pressure(tx.queue(queue)?)?;
+        outbox::check_backpressure(tx.queue(queue)?)?;
     }
     if parcel.is_routed {
         if parcel.origin != queue.queue {

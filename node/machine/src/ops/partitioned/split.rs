@@ -16,7 +16,7 @@ use crate::message::{ASSIGNED, IDENTIFIED, KEYED, Message};
 use crate::names::Name;
 use crate::ops::produce::append;
 use crate::ops::produce::messages::Messages;
-use crate::ops::workflows::send::check_leaving;
+use crate::ops::workflows::send::check_outbound_quota;
 use crate::owner::Owners;
 use crate::reply::{Placed, PositionRun, Problem, Refusal};
 use crate::store::{Store, StoreError};
@@ -47,7 +47,7 @@ pub(crate) struct Homes {
 
 /// Chooses each message's partition. Returns `None` if all messages stay in this one. The entry
 /// must already have read the queue.
-pub(crate) fn homes<S: Store>(
+pub(crate) fn choose_partitions<S: Store>(
     tx: &Tx<'_, S>,
     queue: QueueId,
     messages: Messages<'_>,
@@ -120,7 +120,7 @@ pub(crate) fn plan<S: Store>(
     let Some(Homes {
         each: homes,
         rotated,
-    }) = homes(tx, queue, messages, is_own_full)?
+    }) = choose_partitions(tx, queue, messages, is_own_full)?
     else {
         return Ok(None);
     };
@@ -197,7 +197,7 @@ pub(crate) fn plan<S: Store>(
         split.foreign.push((to, parcel));
     }
     if !messages.is_copy && tx.joining < Joining::Exempt {
-        check_leaving(tx, queue.namespace, messages.address, messages.size())?;
+        check_outbound_quota(tx, queue.namespace, messages.address, messages.size())?;
     }
     Ok(Some(split))
 }
@@ -315,7 +315,7 @@ pub(crate) fn relay_parcel<S: Store>(
         let Parcel {
             address, messages, ..
         } = &stored.parcel;
-        check_leaving(tx, id, address.as_deref(), messages.len() as u64)?;
+        check_outbound_quota(tx, id, address.as_deref(), messages.len() as u64)?;
     }
     Ok(transit::push(tx, id, to, stored)?)
 }

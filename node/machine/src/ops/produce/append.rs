@@ -49,7 +49,7 @@ pub(crate) fn plan_or_defer<'a, S: Store>(
     queue: QueueId,
     messages: Messages<'a>,
 ) -> Result<Plan<'a>, Stop> {
-    if deferred::admits(tx, queue.namespace, &[(queue, messages)], 0)? {
+    if deferred::can_defer(tx, queue.namespace, &[(queue, messages)], 0)? {
         return Ok(Plan {
             queue,
             messages,
@@ -134,7 +134,7 @@ fn admit<S: Store>(
     } else {
         fresh(&lengths).into()
     };
-    check_capacity(tx, queue, &lengths, messages.omitted(), messages.is_copy)?;
+    check_capacity(tx, queue, &lengths, messages.omitted_bytes(), messages.is_copy)?;
     if !lengths.is_empty() && !admits_oversized(tx, queue, &lengths)? {
         ready_limit::check_capacity(tx, queue, || fresh(&messages.body_sizes()))?;
     }
@@ -189,7 +189,7 @@ impl Plan<'_> {
                     tx,
                     queue,
                     count as u64,
-                    messages.size() + u64::from(messages.omitted()),
+                    messages.size() + u64::from(messages.omitted_bytes()),
                 )?;
             }
             superseded.sort_unstable();
@@ -329,7 +329,7 @@ pub(crate) fn write<S: Store>(
         9
     };
     let queue = tx.queue(id)?;
-    let columns = columns(messages, published_at_ms, &queue.settings, priority_max);
+    let columns = extract_columns(messages, published_at_ms, &queue.settings, priority_max);
     let columns = Columns {
         saved_before: queue.bytes_saved,
         ..columns
@@ -343,7 +343,7 @@ pub(crate) fn write<S: Store>(
     );
     let first_position = queue.next_position;
     queue.next_position += lengths.len() as u64;
-    queue.bytes_published += size + u64::from(messages.omitted());
+    queue.bytes_published += size + u64::from(messages.omitted_bytes());
     queue.bytes_saved += size.saturating_sub(bytes.len() as u64);
     let key = key::chunk(id, first_position);
     let chunk = Chunk::decode(&key, row.clone())?;
@@ -370,7 +370,7 @@ pub(crate) fn write<S: Store>(
 }
 
 /// Extracts the per-message metadata that the chunk row needs, if any.
-fn columns(
+fn extract_columns(
     messages: Messages<'_>,
     now_ms: u64,
     settings: &QueueSettings,

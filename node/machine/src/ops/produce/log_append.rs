@@ -52,10 +52,10 @@ fn deletes_keys<S: Store>(
 
 fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Done {
     let Some(sequence) = command.sequence else {
-        return Ok(stored_reply(store(tx, id, command, 0)?));
+        return Ok(stored_reply(store_batch(tx, id, command, 0)?));
     };
     let producer = (sequence.producer, sequence.owner);
-    let mut row = load(tx, id, producer)?;
+    let mut row = load_appender(tx, id, producer)?;
     if row.is_open && sequence.epoch > row.epoch {
         return Ok(Reply::Appended(Appended::NotInTransaction));
     }
@@ -70,14 +70,14 @@ fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Don
     if row.is_open && row.transaction == 0 {
         row.transaction = tx.next_position(id)?;
     }
-    let batch = store(tx, id, command, row.transaction)?;
+    let batch = store_batch(tx, id, command, row.transaction)?;
     row.batches.push(AppendedBatch {
         sequence: sequence.first,
         ..batch
     });
     row.batches
         .drain(..row.batches.len().saturating_sub(APPENDER_BATCHES));
-    save(tx, id, producer, row)?;
+    save_appender(tx, id, producer, row)?;
     Ok(stored_reply(batch))
 }
 
@@ -112,7 +112,7 @@ fn check_sequence(row: &Appender, given: Sequence, count: u32) -> Option<Appende
     }
 }
 
-fn store<S: Store>(
+fn store_batch<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     command: &Append,
@@ -174,7 +174,7 @@ fn store<S: Store>(
 pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     let id = log_queue::find(tx, &command.namespace, &command.queue)?;
     let producer = (command.producer, command.owner);
-    let mut row = load(tx, id, producer)?;
+    let mut row = load_appender(tx, id, producer)?;
     let serial = if command.serial == 0 {
         row.serial
     } else {
@@ -198,16 +198,16 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
     }
     // An earlier transaction is still open only if its coordinator has lost data.
     let commits = command.marker() == Marker::Commit && serial == row.serial;
-    resolve(tx, id, &mut row, commits)?;
+    end_transaction(tx, id, &mut row, commits)?;
     raise_epoch(&mut row, command.epoch);
     row.serial = serial;
     row.is_open = begins;
-    save(tx, id, producer, row)?;
+    save_appender(tx, id, producer, row)?;
     Ok(Reply::Done)
 }
 
 /// Ends the producer's open transaction, if it has one with messages.
-fn resolve<S: Store>(
+fn end_transaction<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     row: &mut Appender,
@@ -245,7 +245,7 @@ fn resolve<S: Store>(
     // Wake compaction in case it stopped at this transaction. Usually its timer is already set.
     let log = *log::state(tx, id)?;
     match crate::tables::chunk::at_or_after(&tx.rows, id, first)?.zip(log.compaction) {
-        Some((chunk, settings)) => compact::wake(
+        Some((chunk, settings)) => compact::schedule(
             tx,
             id,
             chunk.published_at_ms().saturating_add(settings.lag_ms),
@@ -254,7 +254,7 @@ fn resolve<S: Store>(
     }
 }
 
-fn load<S: Store>(
+fn load_appender<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,
     producer: AppenderId,
@@ -270,7 +270,7 @@ fn raise_epoch(row: &mut Appender, epoch: u32) {
     }
 }
 
-fn save<S: Store>(
+fn save_appender<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
     producer: AppenderId,

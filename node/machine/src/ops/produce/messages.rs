@@ -78,8 +78,8 @@ impl<'a> Messages<'a> {
         }
     }
 
-    pub(crate) fn omitted(&self) -> u32 {
-        self.link.map_or(0, Link::omitted)
+    pub(crate) fn omitted_bytes(&self) -> u32 {
+        self.link.map_or(0, Link::omitted_bytes)
     }
 
     pub(crate) fn is_compressed(&self) -> bool {
@@ -110,7 +110,7 @@ impl<'a> Messages<'a> {
             Some(link) => self
                 .lengths
                 .iter()
-                .map(|length| length + link.omitted())
+                .map(|length| length + link.omitted_bytes())
                 .collect(),
             None => self.lengths.into(),
         }

@@ -42,7 +42,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
         return Ok(reply(positions, tx.sent.span));
     }
     let known = check_session(tx, id.namespace, &command)?;
-    let (mut positions, earlier) = receipts(tx, id, &command, known)?;
+    let (mut positions, earlier) = read_receipts(tx, id, &command, known)?;
     let rest = all.slice(known as usize..lengths.len())?;
     let plan = append::plan_or_defer(
         tx,
@@ -153,7 +153,7 @@ fn check_session<S: Store>(
 
 /// Reads the session's receipts for the first `known` messages of the batch. Returns their
 /// positions, and the relay numbers of any that were relayed.
-fn receipts<S: Store>(
+fn read_receipts<S: Store>(
     tx: &Tx<'_, S>,
     id: QueueId,
     command: &Publish,

@@ -32,7 +32,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         }
         return match_existing(tx, id, command, queue_settings, resolved, filter);
     }
-    forward::find(tx, namespace, &command.forward)?;
+    forward::check_targets_exist(tx, namespace, &command.forward)?;
     let mut counts = *tx.namespace(namespace)?;
     if counts.queues >= QUEUES_MAX {
         return Err(Refusal::LimitReached {
@@ -119,7 +119,7 @@ fn match_existing<S: Store>(
         && known.as_ref() == filter
         && forward::of(&tx.rows, sub)? == command.forward;
     let row = tx.queue(id)?;
-    let queue = queue.for_existing(&row.settings);
+    let queue = queue.with_omitted_from(&row.settings);
     if !same || row.settings != queue {
         return Err(other().into());
     }

@@ -40,7 +40,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
             created: false,
         });
     }
-    forward::find(tx, queue.namespace, &command.forward)?;
+    forward::check_targets_exist(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
     forbid(&row.settings, "name", "further subscriptions")?;
     settings::check_priorities("order", &row.settings, resolved.order())?;
@@ -178,7 +178,7 @@ pub(crate) fn position_of<S: Store>(
         Ok(StartKind::Latest) => tx.queue(queue)?.stable_end().max(first),
         Ok(StartKind::Position) => start.at,
         Ok(StartKind::Time) => {
-            lookup::has_come(start.at, tx.now_ms)?;
+            lookup::check_not_in_future(start.at, tx.now_ms)?;
             chunk::at_time(&tx.rows, queue, start.at, first, next)?
         }
         Err(_) => {

@@ -21,7 +21,7 @@ use crate::{lookup, owner, quotas};
 pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareExchange) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     if command.replace {
-        replace(tx, namespace, command)?;
+        update_exchange(tx, namespace, command)?;
     } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
         // Declaring the same alternate exchange again makes the caller one of its owners.
         let is_same = !row.exchange.alternate.is_empty()
@@ -40,7 +40,7 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
             EXCHANGES_MAX,
         )?;
         let row = OwnedExchange {
-            charged_bytes: charge(
+            charged_bytes: charge_topology_bytes(
                 tx,
                 namespace,
                 command.name.len() + command.exchange.encoded_len(),
@@ -59,7 +59,7 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
 
 /// Changes an exchange's alternate and labels. Its other settings cannot change, because they
 /// determine where its bindings are stored.
-fn replace<S: Store>(
+fn update_exchange<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     command: &DeclareExchange,
@@ -179,7 +179,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             ),
         ] {
             let count = counts::of(tx, &prefix)?;
-            check_below(what, count, exchanges::limit_in(tx.version, limit))?;
+            check_below(what, count, exchanges::binding_limit(tx.version, limit))?;
             counted.push((prefix, count));
         }
         if cascades {
@@ -189,14 +189,14 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
                 BINDINGS_MAX,
             )?;
         }
-        charged_bytes = charge(tx, namespace, binding.encoded_len())?;
+        charged_bytes = charge_topology_bytes(tx, namespace, binding.encoded_len())?;
         if cascades {
             tx.namespace(namespace)?.cascading += 1;
         }
         tx.rows.insert(&index, Bytes::copy_from_slice(&row))?;
         counted
             .iter()
-            .try_for_each(|(prefix, count)| counts::added(tx, prefix, *count))?;
+            .try_for_each(|(prefix, count)| counts::increment(tx, prefix, *count))?;
     }
     // Binding again adds an owner, so that an application can change its user. Before version 6, it
     // replaces the owner.
@@ -239,7 +239,7 @@ fn unlabelled_twin<S: Store>(
 
 /// Counts a new exchange or binding of this encoded size against the byte quota. Returns the bytes
 /// charged.
-fn charge<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
+fn charge_topology_bytes<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
     if tx.version < OUTBOXES {
         return Ok(0);
     }

@@ -202,7 +202,7 @@ fn sweep_range<S: Store>(
             let chunk = Chunk::decode(&row, value)?;
             remove_dependents(tx, queue, &chunk)?;
         } else if row.first() == Some(&(Table::Failures as u8)) {
-            crate::subs::failures::count(tx, &row, &value, u64::saturating_sub)?;
+            crate::subs::failures::update_byte_count(tx, &row, &value, u64::saturating_sub)?;
         } else if row.first() == Some(&(Table::ReturnAddress as u8)) {
             crate::workflows::outcomes::on_loss(tx, crate::tables::row::decode(&row, value)?)?;
         } else if let Some(queue) = key::queue_of_appender(&row) {
@@ -221,7 +221,7 @@ fn sweep_range<S: Store>(
 /// Removes a run's deadline row, whose key does not start with the queue. The row is already gone
 /// if the deadline has passed.
 fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
-    for index in runs::index(sub, run, false).into_iter().flatten() {
+    for index in runs::index_keys(sub, run, false).into_iter().flatten() {
         if index[0] == Table::Deadline as u8 {
             tx.rows.delete(&index)?;
         }

@@ -35,7 +35,7 @@ pub(crate) fn seek<S: Store>(tx: &mut Tx<'_, S>, command: &Seek) -> Done {
         }
         .into());
     }
-    let new = renumber(tx, id, name, position)?;
+    let new = assign_new_sub_id(tx, id, name, position)?;
     if position < next {
         let moved = Run::fresh(position, next - position, State::Ready);
         trace::record(tx, new, &moved, EventKind::Sought, "")?;
@@ -136,7 +136,7 @@ fn purge_sub<S: Store>(
 ) -> Result<(), StoreError> {
     let counts = tx.sub(id)?.counts;
     let tail = tx.queue(id.queue)?.next_position;
-    let new = renumber(tx, id, name, tail)?;
+    let new = assign_new_sub_id(tx, id, name, tail)?;
     tx.sub(new)?.counts = counts;
     for run in held {
         migrate_lease(tx, id, new, &run)?;
@@ -157,7 +157,7 @@ fn migrate_lease<S: Store>(
     {
         tx.set_consumer(consumer, |row| {
             if let Some(row) = row {
-                row.begin_in(new.sub);
+                row.move_to_sub(new.sub);
             }
         })?;
     }
@@ -182,7 +182,7 @@ fn migrate_lease<S: Store>(
 
 /// Gives a subscription a new internal id, with empty delivery state from the position `start`. It
 /// keeps its permanent id (the seat) and its token counter.
-fn renumber<S: Store>(
+fn assign_new_sub_id<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     name: Name<'_>,

@@ -25,7 +25,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         settings::check_priorities("priorities", &queue, order)?;
     }
     let before = tx.queue(id)?.settings;
-    let queue = queue.for_existing(&before);
+    let queue = queue.with_omitted_from(&before);
     settings::check_retain(&before.retain, &queue.retain)?;
     if queue.workflow() != before.workflow() {
         return Err(Refusal::Invalid {

@@ -121,7 +121,7 @@ impl Copies {
         mut message: Message,
         queues: usize,
     ) -> Result<Self, StoreError> {
-        let link = share(tx, namespace, &mut message, queues)?;
+        let link = share_body(tx, namespace, &mut message, queues)?;
         let all = vec![RoutedMessage::of(message, link)];
         Ok(Self {
             namespace,
@@ -180,7 +180,7 @@ impl Copies {
             && quotas::check_bytes(tx.namespace(self.namespace)?, message.body.len() as u64)
                 .is_ok();
         let link = if fits {
-            share(tx, self.namespace, message, queues)?
+            share_body(tx, self.namespace, message, queues)?
         } else {
             None
         };
@@ -265,7 +265,7 @@ impl Copies {
     /// Encoded length of a message, with its body.
     pub(crate) fn length(&self, number: u32) -> u32 {
         let StagedMessage { encoded, link } = &self.all[number as usize].stored;
-        let plain = || encoded.len() as u32 + link.map_or(0, Link::omitted);
+        let plain = || encoded.len() as u32 + link.map_or(0, Link::omitted_bytes);
         self.compressed
             .as_ref()
             .map_or_else(plain, |lengths| lengths[number as usize])
@@ -291,7 +291,7 @@ impl Copies {
                 tx,
                 self.namespace,
                 staged.encode_to_vec().into(),
-                self.bodies().collect(),
+                self.shared_body_ids().collect(),
             )?;
         }
         Ok(self.staged)
@@ -301,12 +301,12 @@ impl Copies {
     /// keep them alive.
     pub(crate) fn release<S: Store>(self, tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let staged = Some(self.staged).filter(|id| *id != 0);
-        self.bodies()
+        self.shared_body_ids()
             .chain(staged)
             .try_for_each(|id| shared::release(tx, self.namespace, id))
     }
 
-    fn bodies(&self) -> impl Iterator<Item = u64> {
+    fn shared_body_ids(&self) -> impl Iterator<Item = u64> {
         self.all
             .iter()
             .filter_map(|one| Some(one.stored.link?.shared))
@@ -314,7 +314,7 @@ impl Copies {
 }
 
 /// Moves a message's body into a shared row, if the body is large and goes to several queues.
-fn share<S: Store>(
+fn share_body<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     message: &mut Message,

@@ -35,7 +35,7 @@ pub(crate) fn publish<S: Store>(
     has_waited: bool,
     mut permits: impl FnMut(&Tx<'_, S>, &str) -> Result<bool, StoreError>,
 ) -> Result<Sent, StoreError> {
-    let (mut copy, visited) = match prepare(tx, of, to, message) {
+    let (mut copy, visited) = match build_dead_letter(tx, of, to, message) {
         Ok(prepared) => prepared,
         Err(why) => return Ok(Sent::Dropped(why)),
     };
@@ -85,9 +85,9 @@ pub(crate) fn publish<S: Store>(
             Blocked::NotPermitted
         };
     }
-    let mut class = classes::waiting(tx, of, &copy)?;
+    let mut class = classes::find_waiting_class(tx, of, &copy)?;
     if class.is_none() && others_may_pass(tx, of, to, why)? {
-        class = classes::finest(tx, of, &copy, headers)?;
+        class = classes::finest_class(tx, of, &copy, headers)?;
     }
     if let Some(class) = class.filter(|class| of.class.as_ref() != Some(class)) {
         return Ok(Sent::Aside(why, class));
@@ -96,8 +96,8 @@ pub(crate) fn publish<S: Store>(
         return Ok(Sent::Blocked(why));
     }
     let count = working.len() + stopped.len();
-    let working = unvisited(working.iter().map(|(queue, _)| queue.clone()), &visited);
-    let stopped = unvisited(stopped, &visited);
+    let working = unvisited_targets(working.iter().map(|(queue, _)| queue.clone()), &visited);
+    let stopped = unvisited_targets(stopped, &visited);
     let fresh = working.len() + stopped.len();
     let like = fan_out::template_for(of, number);
     let mut copies = Copies::of_dead_letter(tx, of.namespace, copy, fresh)?;
@@ -119,7 +119,7 @@ pub(crate) fn publish<S: Store>(
 }
 
 /// The targets among `queues` that the message has not passed through.
-fn unvisited(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Vec<Target> {
+fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Vec<Target> {
     queues
         .into_iter()
         .filter(|queue| !visited.contains(queue))
@@ -221,7 +221,7 @@ fn drops_unroutable<S: Store>(tx: &mut Tx<'_, S>, of: &Unsent) -> Result<bool, S
 
 /// Builds the dead letter. Returns it with the queues that it must not re-enter, or else the reason
 /// to drop it.
-fn prepare<S: Store>(
+fn build_dead_letter<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
     to: &DeadLetter,
@@ -277,7 +277,7 @@ fn prepare<S: Store>(
     if deaths.len() > DEATH_RECORDS_MAX {
         return Err("it came through too many queues");
     }
-    let mut copy = copy(message, to, routing_key, &deaths);
+    let mut copy = copy_with_death_headers(message, to, routing_key, &deaths);
     // Truncate long routing keys. Exchanges refuse them, so the copy would block its outbox
     // whatever the bindings are.
     for header in copy
@@ -304,7 +304,7 @@ fn queues_since_rejection<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a 
         .map(|death| death.queue)
 }
 
-fn copy(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'_>]) -> Message {
+fn copy_with_death_headers(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'_>]) -> Message {
     let header = |name: &str, value: &[u8]| Header {
         name: name.into(),
         value: Bytes::copy_from_slice(value),

@@ -115,7 +115,7 @@ pub(crate) fn resume<S: Store>(
                 // Set this copy aside, because dead letters with other routing keys may reach the
                 // same queue through working bindings.
                 return Ok(match of.class {
-                    None => Sent::Aside(Blocked::NotPermitted, classes::by_keys(copy)),
+                    None => Sent::Aside(Blocked::NotPermitted, classes::class_by_routing_keys(copy)),
                     Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 });
             }
@@ -132,10 +132,10 @@ pub(crate) fn resume<S: Store>(
     // letters go by name, so a recreated queue does get them.
     let id = match of.is_published() {
         true => tx.find_queue(of.source())?.is_some().then(|| of.source()),
-        false => find(&tx.rows, of.namespace, &of.only)?,
+        false => find_queue(&tx.rows, of.namespace, &of.only)?,
     };
     id.map_or(Ok(Sent::Blocked(Blocked::NoQueue)), |id| {
-        store(tx, copies, of, id, &target.numbers)
+        store_copies(tx, copies, of, id, &target.numbers)
     })
 }
 
@@ -149,7 +149,7 @@ pub(crate) fn first_attempt<S: Store>(
         numbers,
     }: &Target,
 ) -> Result<Sent, StoreError> {
-    let id = find(&tx.rows, of.namespace, name)?;
+    let id = find_queue(&tx.rows, of.namespace, name)?;
     let queue = match id {
         _ if !of.is_published() => of.queue,
         Some(id) => id.queue,
@@ -167,11 +167,11 @@ pub(crate) fn first_attempt<S: Store>(
         sent = Sent::Blocked(Blocked::Unspecified);
     } else if let Some(id) = id {
         let together = rest.len() > 1 && copies.can_share_chunk(rest);
-        if together && matches!(store(tx, copies, of, id, rest)?, Sent::Stored) {
+        if together && matches!(store_copies(tx, copies, of, id, rest)?, Sent::Stored) {
             return Ok(Sent::Stored);
         }
         while let [next, later @ ..] = rest {
-            sent = store(tx, copies, of, id, &[*next])?;
+            sent = store_copies(tx, copies, of, id, &[*next])?;
             if !matches!(sent, Sent::Stored) {
                 break;
             }
@@ -213,12 +213,12 @@ fn waiting_class<S: Store>(
         .next()
         .filter(|_| of.class.is_none() && !of.is_published())
     {
-        Some(copy) => classes::waiting(tx, of, copy),
+        Some(copy) => classes::find_waiting_class(tx, of, copy),
         None => Ok(None),
     }
 }
 
-fn store<S: Store>(
+fn store_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
     of: &Unsent,
@@ -237,6 +237,6 @@ fn store<S: Store>(
     }
 }
 
-fn find(rows: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+fn find_queue(rows: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
     crate::lookup::find_queue(rows, namespace, Name::stored(name)?)
 }

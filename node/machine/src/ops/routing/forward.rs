@@ -85,13 +85,13 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             // others.
             _ if tx.version >= OUTBOXES => {
                 postponed = (count - sent) as u64;
-                outbox::push(tx, next.behind(sent), Blocked::Unspecified)?;
+                outbox::push(tx, next.skip_first(sent), Blocked::Unspecified)?;
             }
             // The row is keyed by the number of its first message.
             Some((number, _)) => {
-                tx.put_message(&key::unsent(number + sent as u64), &next.behind(sent))?
+                tx.put_message(&key::unsent(number + sent as u64), &next.skip_first(sent))?
             }
-            None => copier.fresh.push_front(next.behind(sent)),
+            None => copier.fresh.push_front(next.skip_first(sent)),
         }
     }
     match tx.steps.get_mut(begun) {
@@ -200,13 +200,13 @@ impl Copier {
             match self.send(tx, of, sent, None, false)? {
                 // Add the copy to the outbox. The next entry moves it to the outbox of its class.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
-                    return outbox::push(tx, of.clone().behind(sent), Blocked::Unspecified)
+                    return outbox::push(tx, of.clone().skip_first(sent), Blocked::Unspecified)
                         .map(|()| count);
                 }
                 Sent::Blocked(why)
                     if tx.version >= OUTBOXES && !planted(Bug::BlockedCopyDropped) =>
                 {
-                    return outbox::push(tx, of.clone().behind(sent), why).map(|()| count);
+                    return outbox::push(tx, of.clone().skip_first(sent), why).map(|()| count);
                 }
                 done => done.record_result(tx, of, sent)?,
             }
@@ -281,7 +281,7 @@ impl Copier {
                 tx.rows
                     .work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
                 if (size as u64) < of.bytes(1) {
-                    body = shared::join(&tx.rows, queue, chunk, body)?;
+                    body = shared::with_shared_body(&tx.rows, queue, chunk, body)?;
                 }
                 Body::new(body)
             }

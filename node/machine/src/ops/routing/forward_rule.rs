@@ -56,7 +56,7 @@ fn append<S: Store>(
     if to.is_none() && source.is_none() {
         return Err(Refusal::UnknownQueue(of.to.clone()).into());
     }
-    let mut copy = copy(of, position, message, tx.version)?;
+    let mut copy = build_copy(of, position, message, tx.version)?;
     if let Some(to) = to
         && !tx.queue(to)?.settings.priorities
     {
@@ -86,7 +86,7 @@ fn append<S: Store>(
 
 /// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a
 /// message that has already passed through the target queue, or through too many queues.
-fn copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
+fn build_copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message
         .headers

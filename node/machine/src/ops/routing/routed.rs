@@ -106,7 +106,7 @@ pub(crate) fn publish<S: Store>(
             later.push((target, some));
             continue;
         }
-        bounds.reach(tx, *id)?;
+        bounds.count_target_queue(tx, *id)?;
         let positions = batch.append(tx, *id, &some, bounds)?;
         bounds.check(tx)?;
         done.published.push(Placed {
@@ -307,7 +307,7 @@ impl Batch {
         let mut targets = Vec::new();
         for ((queue, id), numbers) in later {
             let admitted = match counts.inbound > 0 && tx.queue(*id)?.inbound > 0 {
-                true => outbox::check_pressure(tx.queue(*id)?),
+                true => outbox::check_backpressure(tx.queue(*id)?),
                 false => for_all.clone(),
             };
             match (admitted, &mut self.rejected) {

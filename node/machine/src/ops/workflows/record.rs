@@ -41,7 +41,7 @@ pub(in crate::ops) fn record<S: Store>(
         queue,
         position: record.position,
     };
-    let lease = hold(tx, id, record)?;
+    let lease = check_lease_and_reset(tx, id, record)?;
     let mut journal = OpenJournal::of(tx, id)?;
     if record.sequence != journal.header.records && !planted(Bug::StaleLeaseRecords) {
         return Err(Refusal::StaleLease.into());
@@ -72,7 +72,7 @@ pub(in crate::ops) fn record<S: Store>(
         }
     }
     let has_unseen = done.first > record.seen && !planted(Bug::SuspendIgnoresSeen);
-    if let Some((outcome, delay_ms)) = conclude(tx, journal, record, has_unseen)? {
+    if let Some((outcome, delay_ms)) = apply_next_state(tx, journal, record, has_unseen)? {
         settle(tx, id, lease, record, outcome, delay_ms)?;
     }
     let caller = RunRef {
@@ -92,7 +92,7 @@ struct Lease {
 
 /// Checks that the record carries the run's current lease token. Unless the record reports a failed
 /// attempt, also resets the run's counts of failures and consumer deaths.
-fn hold<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Lease, Stop> {
+fn check_lease_and_reset<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Lease, Stop> {
     let sub = sub_of(id.queue);
     let position = id.position;
     let run = runs::at(&tx.rows, sub, position)?.ok_or(Refusal::StaleLease)?;
@@ -122,7 +122,7 @@ fn hold<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Leas
         ..held
     };
     if reset != held {
-        runs::carve(tx, sub, &run, position, position + 1)?;
+        runs::remove_range(tx, sub, &run, position, position + 1)?;
         runs::uncount(tx, sub, &held)?;
         runs::count(tx, sub, &reset)?;
         runs::write(tx, sub, &reset)?;
@@ -151,7 +151,7 @@ fn mark_read<S: Store>(
 
 /// Applies [`Record::then`] to the journal, and saves it. Returns how to settle the lease, and
 /// with which delay.
-fn conclude<S: Store>(
+fn apply_next_state<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
     record: &Record,

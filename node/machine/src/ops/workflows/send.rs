@@ -30,7 +30,7 @@ use crate::{lookup, quotas};
 
 /// The bytes by which workflow steps may exceed the byte quota. Journal bytes do not count against
 /// steps, because a journal expires only after its run has finished.
-pub(in crate::ops) fn allowance<S: Store>(
+pub(in crate::ops) fn step_quota_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
 ) -> Result<u64, StoreError> {
@@ -41,7 +41,7 @@ pub(in crate::ops) fn allowance<S: Store>(
 
 /// Checks the quota for messages that are relayed to another partition. A small signal, a cancel or
 /// a resume may use part of the reserve for workflow steps, because it may end a run.
-pub(in crate::ops) fn check_leaving<S: Store>(
+pub(in crate::ops) fn check_outbound_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     address: Option<&Address>,
@@ -49,7 +49,7 @@ pub(in crate::ops) fn check_leaving<S: Store>(
 ) -> Result<(), Stop> {
     let mut beyond = tx.quota_allowance;
     if address.is_some_and(|it| it.kind() != AddressKind::Step) && bytes <= SIGNAL_RESERVE_BYTES {
-        beyond = beyond.max(allowance(tx, namespace)? - STEPS_RESERVE_BYTES / 2);
+        beyond = beyond.max(step_quota_allowance(tx, namespace)? - STEPS_RESERVE_BYTES / 2);
     }
     Ok(quotas::check_bytes_beyond(
         tx.namespace(namespace)?,
@@ -67,7 +67,7 @@ pub(in crate::ops) fn relayed_allowance<S: Store>(
     address: Option<&Address>,
 ) -> Result<u64, StoreError> {
     if address.is_some_and(|it| it.kind() != AddressKind::Signal) {
-        return allowance(tx, queue.namespace);
+        return step_quota_allowance(tx, queue.namespace);
     }
     let is_workflow = tx.queue(queue)?.workflow.is_some();
     let counts = tx.namespace(queue.namespace)?;
@@ -132,7 +132,7 @@ pub(in crate::ops) fn publish<S: Store>(
     let is_new = match (run, address.kind()) {
         (Some(run), AddressKind::Signal) => send_signal(tx, run, signal, can_refuse)?,
         (None, AddressKind::Signal) => {
-            keep_stray(tx, queue, signal, &address.run).map(|()| true)?
+            store_stray_signal(tx, queue, signal, &address.run).map(|()| true)?
         }
         (Some(run), _) => send_command(tx, run, name, address, can_refuse)?,
         (None, _) => false,
@@ -213,7 +213,7 @@ fn publish_step<S: Store>(
         return Ok(positions);
     };
     if !stored.duplicate {
-        outcomes::expect(tx, sub, stored.first_position, address)?;
+        outcomes::store_return_address(tx, sub, stored.first_position, address)?;
         return Ok(positions);
     }
     let has_own_id = step.republishes || messages.heads().all(|message| message.id == step.id);
@@ -227,7 +227,7 @@ fn publish_step<S: Store>(
     publish_step(tx, queue, again, step)
 }
 
-fn finished(header: &Journal, state: RunState) -> Stop {
+fn run_finished_error(header: &Journal, state: RunState) -> Stop {
     let id = header.id.clone();
     Refusal::RunFinished { id, state }.into()
 }
@@ -263,7 +263,7 @@ fn send_signal<S: Store>(
     if let Some(header) = header.as_ref().filter(|_| can_refuse) {
         header
             .finished()
-            .map_or(Ok(()), |state| Err(finished(header, state)))?;
+            .map_or(Ok(()), |state| Err(run_finished_error(header, state)))?;
         header.check_capacity(
             header.entries,
             header.bytes,
@@ -278,14 +278,14 @@ fn send_signal<S: Store>(
     let mut journal = OpenJournal::of(tx, run)?;
     journal.remember_signal(tx, &signal.id)?;
     match journal.header.finished() {
-        Some(_) => keep_late(tx, journal, signal)?,
+        Some(_) => store_late_signal(tx, journal, signal)?,
         None => journal.deliver(tx, signal)?,
     }
     Ok(true)
 }
 
 /// Stores a relayed signal that arrived after its run had ended, as an unread signal.
-fn keep_late<S: Store>(
+fn store_late_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,
     signal: Entry,
@@ -299,7 +299,7 @@ fn keep_late<S: Store>(
 /// Stores a relayed signal for an unknown run. Such signals share the journal of a placeholder run
 /// that has already failed, so that they are listed, forwarded and expired like other unread
 /// signals.
-fn keep_stray<S: Store>(
+fn store_stray_signal<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     signal: Entry,
@@ -319,8 +319,8 @@ fn keep_stray<S: Store>(
         // retried.
         Some(journal) if journal.header.is_expired => Err(Refusal::Postponed.into()),
         Some(mut journal) => {
-            end::renew(tx, &mut journal)?;
-            Ok(keep_late(tx, journal, signal)?)
+            end::restart_retention(tx, &mut journal)?;
+            Ok(store_late_signal(tx, journal, signal)?)
         }
         None => {
             let partition = split_namespace(&state(tx, queue)?.namespace).1.unwrap_or(0);
@@ -356,7 +356,7 @@ fn send_command<S: Store>(
     let header = journal::header(&tx.rows, run)?.unwrap_or_default();
     match header.finished() {
         Some(RunState::Cancelled) if kind != AddressKind::Resume => return Ok(false),
-        Some(state) if can_refuse => return Err(finished(&header, state)),
+        Some(state) if can_refuse => return Err(run_finished_error(&header, state)),
         Some(_) => return Ok(false),
         None => {}
     }
@@ -367,7 +367,7 @@ fn send_command<S: Store>(
     let message = runs::at(&tx.rows, sub, run.position)?;
 
     let has_begun = header.records > 0 || message.is_some_and(|it| it.leases > 0);
-    let is_scanned = run.position < tx.sub(sub)?.seen_end(u64::MAX);
+    let is_scanned = run.position < tx.sub(sub)?.scanned_end(u64::MAX);
     if kind == AddressKind::ForceCancel || kind != AddressKind::Resume && !has_begun && is_scanned {
         cancel::cancel_unfinished(tx, run.queue, workflow, run.position)?;
         return Ok(true);

@@ -22,13 +22,13 @@ pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
 }
 
 /// The start of the ready runs that do not hold suspected poison messages.
-pub(crate) fn ready_in_company(id: SubId) -> Key {
+pub(crate) fn non_suspect_runs_start(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
 
 /// The suffix of a key in any index of ready runs: the priority byte and the first position.
 /// Suffixes sort the same way in all these indexes.
-pub(crate) fn turn_of(key: &[u8]) -> &[u8] {
+pub(crate) fn delivery_order_suffix(key: &[u8]) -> &[u8] {
     &key[key.len().saturating_sub(1 + size_of::<u64>())..]
 }
 
