@@ -69,7 +69,7 @@ fn every_node_exports_the_documented_metrics() {
     let rows = documented
         .lines()
         .filter_map(|line| line.strip_prefix("| `")?.split('`').next());
-    // It needs a Kafka group: `tests/kafka/protocol/test_lag.py` checks it.
+    // This metric needs a Kafka group: `tests/kafka/protocol/test_lag.py` checks it.
     let rows = rows.filter(|name| *name != "quorate_kafka_group_lag");
     assert_eq!(
         declared_names(&page),

@@ -6,7 +6,7 @@ use rustix::fs::{CWD, Mode, OFlags, mkfifoat, open};
 
 use crate::harness::{Cluster, Node, s, until};
 
-fn workers(node: &Node) -> usize {
+fn worker_thread_count(node: &Node) -> usize {
     let threads = fs::read_dir(format!("/proc/{}/task", node.pid())).expect("its threads");
     let names = threads
         .flatten()
@@ -18,7 +18,7 @@ fn workers(node: &Node) -> usize {
 fn single_threaded_nodes_serve_requests_and_fail_over() {
     let mut cluster = Cluster::start(3, &["--threads", "1"]);
     assert_eq!(
-        workers(&cluster.nodes()[0]),
+        worker_thread_count(&cluster.nodes()[0]),
         0,
         "the main thread does the work"
     );
@@ -40,7 +40,7 @@ fn single_threaded_nodes_serve_requests_and_fail_over() {
     cluster.set_flags(&["--threads", "5"]);
     cluster.restart(leader);
     cluster.converge();
-    assert_eq!(workers(&cluster.nodes()[leader]), 5);
+    assert_eq!(worker_thread_count(&cluster.nodes()[leader]), 5);
 }
 
 /// Replacing a file with a FIFO simulates a hung disk.

@@ -2,7 +2,7 @@
 //! survives the producer's crashes. After a reconnect, the last sequence number that the server
 //! stored shows which unconfirmed messages arrived.
 
-/// A message.
+/// A message that the producer has sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SentMessage {
     /// The number in its body.
@@ -13,7 +13,7 @@ pub(crate) struct SentMessage {
 /// What is known about a sent message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// It has no response, or its outcome is unknown.
+    /// There was no response, or the outcome is unknown.
     Open,
     /// It has a receipt.
     Stored,

@@ -31,12 +31,12 @@ impl PeekableRandom {
         let mut bytes = [0; 16];
         state.rng.fill(&mut bytes);
         state.next = bytes.to_vec();
-        format!("{:032x}", u128::from_be_bytes(swapped(bytes)))
+        format!("{:032x}", u128::from_be_bytes(reverse_each_word(bytes)))
     }
 }
 
 /// The client reads two little-endian words and formats them one after the other.
-fn swapped(mut bytes: [u8; 16]) -> [u8; 16] {
+fn reverse_each_word(mut bytes: [u8; 16]) -> [u8; 16] {
     bytes[..8].reverse();
     bytes[8..].reverse();
     bytes

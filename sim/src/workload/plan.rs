@@ -20,7 +20,7 @@ const BULK_MESSAGES_MAX: u64 = 900;
 pub(crate) struct QueuePlan {
     pub(crate) name: String,
     pub(crate) total: bool,
-    /// 0 means the default, as it does for the backoff.
+    /// The lease duration. 0 means the default, as it does for the backoff.
     pub(crate) lease_ms: u64,
     /// The first and the longest backoff.
     pub(crate) backoff_ms: (u64, u64),
@@ -29,7 +29,7 @@ pub(crate) struct QueuePlan {
 /// A client process: when it dies, and for how long.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HostPlan {
-    /// The range of its lifetimes, or `None` if it is never killed.
+    /// The range of the process's lifetimes, or `None` if it is never killed.
     pub(crate) lives_ms: Option<(u64, u64)>,
     /// The range of its downtimes; 0 restarts it in the same tick.
     pub(crate) down_ms: (u64, u64),
@@ -46,7 +46,7 @@ pub(crate) struct Quiet {
 #[derive(Debug, Clone)]
 pub(crate) struct ActorPlan {
     pub(crate) host: usize,
-    /// Its client's call timeout.
+    /// The call timeout of the actor's client.
     pub(crate) timeout: Duration,
     pub(crate) quiet: Option<Quiet>,
     pub(crate) role: Role,
@@ -65,7 +65,7 @@ pub(crate) enum Role {
     Users(UsersPlan),
     Scheduling(SchedulingPlan),
     Copying(CopyingPlan),
-    /// With the bounds of its pauses, in milliseconds.
+    /// Publishes through exchanges. Holds the range of its pauses, in milliseconds.
     Routing((u64, u64)),
     Flows(Duty),
 }
@@ -75,7 +75,7 @@ pub(crate) enum Role {
 pub(crate) struct ProducerPlan {
     /// An index into the plan's queues.
     pub(crate) queue: usize,
-    /// `None` lets the client choose a random name.
+    /// The producer session's name; `None` lets the client choose a random one.
     pub(crate) session: Option<String>,
     /// Whether another actor uses the same session name, so that neither can tell which messages
     /// were stored.
@@ -83,7 +83,7 @@ pub(crate) struct ProducerPlan {
     pub(crate) ttl_ms: u64,
     pub(crate) window: u32,
     pub(crate) batch_messages: usize,
-    /// Length of the bodies.
+    /// The range of message body lengths, in bytes.
     pub(crate) bytes: (u64, u64),
     /// Messages in a burst.
     pub(crate) burst: (u64, u64),
@@ -102,9 +102,9 @@ pub(crate) struct ConsumerPlan {
     pub(crate) queue: usize,
     pub(crate) credit: u64,
     pub(crate) session_timeout_ms: u64,
-    /// How long it takes to process a batch.
+    /// How long the consumer takes to process a batch.
     pub(crate) think_ms: (u64, u64),
-    /// The largest batch that it takes at once.
+    /// The most deliveries that the consumer takes in one batch.
     pub(crate) hand: u64,
     pub(crate) mix: Mix,
     /// How many batches it processes per session.
@@ -145,7 +145,7 @@ pub(crate) struct AdminPlan {
 /// See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct AllFeaturesPlan {
-    /// Its queue, which nobody else uses.
+    /// The actor's own queue, which nobody else uses.
     pub(crate) queue: String,
     pub(crate) every_ms: (u64, u64),
 }
@@ -227,11 +227,11 @@ impl WorkloadPlan {
         }
         for _ in 0..sizes.below(3) {
             roles.push(Role::Reader(ReaderPlan {
-                every_ms: spread(&mut actors, 100, 3000),
+                every_ms: draw_range(&mut actors, 100, 3000),
             }));
         }
         if sizes.percent(70) {
-            let every_ms = spread(&mut actors, 300, 4000);
+            let every_ms = draw_range(&mut actors, 300, 4000);
             roles.push(Role::Admin(AdminPlan {
                 every_ms,
                 scratch: actors.between(1, 3),
@@ -239,7 +239,7 @@ impl WorkloadPlan {
         }
         for n in 0..sizes.below(3) {
             let queue = format!("model-{}", n + 1);
-            let every_ms = spread(&mut actors, 50, 1000);
+            let every_ms = draw_range(&mut actors, 50, 1000);
             roles.push(Role::AllFeatures(AllFeaturesPlan { queue, every_ms }));
         }
         let place = |role| ActorPlan {
@@ -277,7 +277,7 @@ impl WorkloadPlan {
 /// Draws a reader, since a run without reads is inconclusive.
 fn draw_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
     let role = Role::Reader(ReaderPlan {
-        every_ms: spread(rng, 1000, 3000),
+        every_ms: draw_range(rng, 1000, 3000),
     });
     ActorPlan {
         host: rng.below(hosts as u64) as usize,
@@ -299,7 +299,7 @@ fn draw_recreate_actors(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
         timeout: Duration::from_millis(rng.between(2000, 10_000)),
         quiet: None,
         role: Role::Recreate(RecreatePlan {
-            every_ms: spread(rng, 50, 500),
+            every_ms: draw_range(rng, 50, 500),
             delete_percent: rng.between(2, 8),
             keep: rng.between(1, 8),
         }),
@@ -309,7 +309,7 @@ fn draw_recreate_actors(rng: &mut Rng, hosts: u64) -> Vec<ActorPlan> {
 
 fn draw_bulk_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let crowd = BulkPlan {
-        every_ms: spread(rng, 500, 6000),
+        every_ms: draw_range(rng, 500, 6000),
         messages: rng.magnitude(20, BULK_MESSAGES_MAX),
         long_percent: *rng.pick(&[0, 0, 30, 100]),
         long_max: rng.between(2, 8),
@@ -327,7 +327,7 @@ fn draw_bulk_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
 /// In some runs, draws an actor that creates users, after which every client must authenticate.
 fn draw_users_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let users = UsersPlan {
-        every_ms: spread(rng, 30, 600),
+        every_ms: draw_range(rng, 30, 600),
     };
     let host = rng.below(hosts as u64) as usize;
     let timeout = Duration::from_millis(rng.between(2000, 10_000));
@@ -341,7 +341,7 @@ fn draw_users_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
 
 fn draw_scheduling_actor(rng: &mut Rng, hosts: usize) -> Option<ActorPlan> {
     let scheduling = SchedulingPlan {
-        every_ms: spread(rng, 100, 2000),
+        every_ms: draw_range(rng, 100, 2000),
     };
     let host = rng.below(hosts as u64) as usize;
     let timeout = Duration::from_millis(rng.between(2000, 10_000));
@@ -366,7 +366,7 @@ fn draw_copying_actors(rng: &mut Rng, hosts: usize) -> Vec<ActorPlan> {
         timeout: Duration::from_millis(rng.between(2000, 10_000)),
         quiet: None,
         role: Role::Copying(CopyingPlan {
-            every_ms: spread(rng, 50, 1000),
+            every_ms: draw_range(rng, 50, 1000),
         }),
     };
     (0..count).map(actor).collect()
@@ -381,7 +381,7 @@ fn draw_quiet(rng: &mut Rng) -> Quiet {
 }
 
 /// Draws a range around a log-uniform value.
-fn spread(rng: &mut Rng, low: u64, high: u64) -> (u64, u64) {
+fn draw_range(rng: &mut Rng, low: u64, high: u64) -> (u64, u64) {
     let middle = rng.magnitude(low, high);
     (middle / 2, middle * 3 / 2)
 }
@@ -408,11 +408,11 @@ pub(super) fn draw_queues(rng: &mut Rng, count: u64) -> Vec<QueuePlan> {
 
 fn draw_hosts(rng: &mut Rng, count: u64) -> Vec<HostPlan> {
     let host = |_| {
-        let lives = rng.percent(60).then(|| spread(rng, 3000, 30_000));
+        let lives = rng.percent(60).then(|| draw_range(rng, 3000, 30_000));
         let down_ms = if rng.percent(40) {
             (0, 0)
         } else {
-            spread(rng, 100, 8000)
+            draw_range(rng, 100, 8000)
         };
         HostPlan {
             lives_ms: lives,
@@ -485,16 +485,16 @@ impl ConsumerPlan {
             credit: rng.magnitude(1, 500),
             session_timeout_ms: rng.magnitude(1000, 12_000),
             think_ms: if slow {
-                spread(rng, 200, 2000)
+                draw_range(rng, 200, 2000)
             } else {
                 (0, rng.magnitude(1, 100))
             },
             hand: rng.magnitude(1, 20),
             mix: Mix::sample(rng),
-            stay: spread(rng, 5, 200),
+            stay: draw_range(rng, 5, 200),
             abandon_percent: *rng.pick(&[0, 30, 100]),
             credit_percent: *rng.pick(&[0, 2, 10]),
-            away_ms: spread(rng, 10, 2000),
+            away_ms: draw_range(rng, 10, 2000),
         }
     }
 }

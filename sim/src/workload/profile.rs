@@ -26,7 +26,7 @@ impl WorkloadPlan {
         let drawn = (!profile.plain && !has_exchanges && seed.is_multiple_of(2))
             .then_some(&Actor::Exchanges);
         for actor in profile.actors.iter().chain(drawn) {
-            plan.add(plan.roles(*actor, rng));
+            plan.add(plan.roles_for_actor(*actor, rng));
         }
         plan.layout = Layout::new(seed, profile);
         if plan.layout.has_flows {
@@ -121,7 +121,7 @@ impl WorkloadPlan {
         }
     }
 
-    fn roles(&self, actor: Actor, rng: &mut Rng) -> Vec<Role> {
+    fn roles_for_actor(&self, actor: Actor, rng: &mut Rng) -> Vec<Role> {
         let every_ms = (20, 150);
         let queues = 0..self.queues.len();
         let busy = ProducerPlan {

@@ -11,7 +11,7 @@ use crate::seed::Rng;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Site {
     pub(crate) namespace: &'static str,
-    /// The partition that its client is bound to.
+    /// The partition that the actor's client is bound to.
     pub(crate) partition: Option<u32>,
 }
 

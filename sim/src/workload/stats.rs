@@ -32,7 +32,7 @@ impl WorkloadStats {
                 }
                 What::Return(op, answer) => {
                     let verb = open.remove(op).unwrap_or("unknown");
-                    *stats.calls.entry((verb, sort(answer))).or_default() += 1;
+                    *stats.calls.entry((verb, answer_kind(answer))).or_default() += 1;
                 }
                 What::Delivered { bytes, .. } => {
                     stats.deliveries += 1;
@@ -116,7 +116,7 @@ fn verb(call: &Call) -> &'static str {
     }
 }
 
-fn sort(answer: &Answer) -> &'static str {
+fn answer_kind(answer: &Answer) -> &'static str {
     match answer {
         Answer::Refused(_) => "refused",
         Answer::NotDone(_) => "not done",

@@ -22,7 +22,7 @@ const DRAINING: Duration = Duration::from_secs(120);
 
 /// The result of a trial.
 pub struct Trial {
-    /// The same for two runs of a seed.
+    /// A summary that is identical for two runs of the same seed.
     pub summary: String,
     /// What is wrong with the workload; empty if nothing is.
     pub problems: Vec<String>,
@@ -73,7 +73,7 @@ pub fn run(seed: u64, seconds: u64, crashes: bool, dir: &Path) -> Result<Trial, 
     let applied = world
         .nodes
         .iter()
-        .filter_map(|node| applied(node))
+        .filter_map(|node| applied_index(node))
         .max()
         .unwrap_or_default();
     let took = (interpose::real_now() - began).as_secs_f64();
@@ -114,7 +114,7 @@ fn advance(world: &mut World, to: Duration) -> Result<(), String> {
     Ok(())
 }
 
-fn applied(node: &NodeHost) -> Option<u64> {
+fn applied_index(node: &NodeHost) -> Option<u64> {
     node.shard()?
         .replica
         .status()
@@ -171,7 +171,7 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
             stats.damaged, stats.hung
         ));
     }
-    problems.extend(history.look(lost));
+    problems.extend(history.look(describe_lost_messages));
     let mut done: BTreeMap<&'static str, u64> = BTreeMap::new();
     for verb in stats.calls.keys().map(|(verb, _)| *verb) {
         done.insert(verb, stats.done(verb));
@@ -198,7 +198,7 @@ fn deleted(event: &crate::history::Event) -> Option<&str> {
 }
 
 /// Describes confirmed messages that were never delivered, in queues that were not deleted.
-fn lost(events: &[crate::history::Event]) -> Option<String> {
+fn describe_lost_messages(events: &[crate::history::Event]) -> Option<String> {
     let deleted: BTreeSet<&str> = events.iter().filter_map(deleted).collect();
     let mut open = BTreeMap::new();
     let mut missing = BTreeMap::new();

@@ -42,7 +42,7 @@ pub(crate) struct ClientHost {
     lives: Cell<u32>,
     /// The runtime of the current process.
     runtime: Cell<Option<tokio::runtime::Id>>,
-    /// How many faults are pausing it.
+    /// How many faults are pausing this host.
     paused: Cell<u32>,
     /// Wakes the work when the pause ends.
     waker: RefCell<Option<Waker>>,
@@ -84,7 +84,7 @@ impl ClientHost {
     }
 
     /// Polls `work`, except while the host is paused.
-    async fn work_on(&self, mut work: Work) {
+    async fn poll_unless_paused(&self, mut work: Work) {
         std::future::poll_fn(|context| {
             if self.paused.get() > 0 {
                 *self.waker.borrow_mut() = Some(context.waker().clone());
@@ -229,7 +229,7 @@ impl ClientHost {
             .set(Some(tokio::runtime::Handle::current().id()));
         let work = self.work.borrow().as_ref().map(|work| work());
         if let Some(work) = work {
-            self.work_on(work).await;
+            self.poll_unless_paused(work).await;
         }
         pending().await
     }

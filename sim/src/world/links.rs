@@ -20,7 +20,7 @@ use super::reachability::{RESEND, Reach};
 pub(crate) struct Links {
     pub(super) gate: Gate,
     pub(super) reach: Arc<Reach>,
-    /// The host it runs on.
+    /// The host that the process runs on.
     pub(super) host: usize,
 }
 

@@ -40,7 +40,7 @@ pub(crate) const HTTP_PORT: u16 = 7402;
 
 /// The length of a tick, which is the resolution of message delivery and timers.
 pub(crate) const TICK: Duration = Duration::from_millis(1);
-/// A node whose disk has less than this left admits nothing.
+/// A node whose disk has less free space than this accepts no new data.
 pub(crate) const DISK_RESERVE_BYTES: u64 = 16 << 20;
 
 /// The configuration of a [`World`].

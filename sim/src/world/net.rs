@@ -80,7 +80,7 @@ impl Net {
         self.hosts.len()
     }
 
-    /// How many of them are nodes.
+    /// How many of the hosts are nodes.
     pub(crate) fn nodes(&self) -> usize {
         self.nodes
     }
@@ -146,14 +146,14 @@ impl Net {
     }
 
     pub(super) fn power_off(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        self.power(sim, host, true);
+        self.set_powered_off(sim, host, true);
     }
 
     pub(super) fn power_on(&mut self, sim: &mut turmoil::Sim<'_>, host: usize) {
-        self.power(sim, host, false);
+        self.set_powered_off(sim, host, false);
     }
 
-    fn power(&mut self, sim: &mut turmoil::Sim<'_>, host: usize, off: bool) {
+    fn set_powered_off(&mut self, sim: &mut turmoil::Sim<'_>, host: usize, off: bool) {
         if std::mem::replace(&mut self.off[host], off) != off {
             (0..self.hosts.len())
                 .filter(|other| *other != host)
@@ -197,7 +197,7 @@ impl Net {
         let off = self.off[a] || self.off[b];
         let there = link.cut_forward > 0 || off;
         let back = link.cut_back > 0 || off;
-        // Either also ends a random loss that turmoil has not repaired yet.
+        // Both branches also end a random loss that Turmoil has not repaired yet.
         if link.held > 0 {
             sim.hold(first, second);
         } else {

@@ -51,15 +51,15 @@ pub(crate) struct NodeHost {
     lives: Cell<u32>,
     /// The format versions of the release that runs from the next start on.
     program: Cell<Versions>,
-    /// The backup from which later starts found a cluster.
+    /// The backup from which the node creates a cluster at later starts.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
     /// A shard to restore from a backup before the next start.
     pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
-    /// Whether it serves Kafka clients from its next start on.
+    /// Whether the node serves Kafka clients from its next start on.
     pub(crate) has_kafka: Cell<bool>,
-    /// Whether it serves the HTTP API from its next start on.
+    /// Whether the node serves the HTTP API from its next start on.
     pub(crate) has_http: Cell<bool>,
-    /// The backups that it writes from its next start on.
+    /// The backups that the node writes from its next start on.
     pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
     /// The runtime of the current process.
     runtime: Cell<Option<tokio::runtime::Id>>,
@@ -138,7 +138,7 @@ impl NodeHost {
         caller.is_some() && caller == self.runtime.get()
     }
 
-    /// Whether it restarts in a new pod each time.
+    /// Whether the node restarts in a new pod each time.
     pub(crate) fn is_in_pods(&self) -> bool {
         self.options.pods
     }
@@ -208,7 +208,7 @@ impl NodeHost {
         }
     }
 
-    /// Whether it still waits to join, and every address that it was given is out of date.
+    /// Whether the node still waits to join, and every address that it was given is out of date.
     pub(crate) fn is_stranded(&self) -> bool {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
@@ -361,7 +361,7 @@ impl NodeHost {
         self.runtime
             .set(Some(tokio::runtime::Handle::current().id()));
         if *self.phase.borrow() == Phase::Starting {
-            let (config, parts) = self.parts();
+            let (config, parts) = self.config_and_components();
             let stop = Rc::clone(&self.stop.borrow());
             if let Err(reason) = self.run(config, parts, &stop).await {
                 *self.phase.borrow_mut() = Phase::Ended(reason);
@@ -421,13 +421,13 @@ impl NodeHost {
         ended
     }
 
-    fn remember_list(&self, members: usize) {
+    fn remember_bootstrap_list(&self, members: usize) {
         let others = (0..members).filter(|id| *id != self.id);
         self.listed
             .replace(others.map(|id| (id, self.reach.ports(id).1)).collect());
     }
 
-    fn parts(&self) -> (Config, Components) {
+    fn config_and_components(&self) -> (Config, Components) {
         let (clients, peers) = self.reach.ports(self.id);
         let listed = |id| {
             (
@@ -436,7 +436,7 @@ impl NodeHost {
             )
         };
         let members = self.options.voters_max.unwrap_or(self.options.nodes);
-        self.remember_list(members);
+        self.remember_bootstrap_list(members);
         let config = Config {
             client_addr: format!("0.0.0.0:{clients}"),
             peer_addr: format!("0.0.0.0:{peers}"),

@@ -8,11 +8,11 @@ use quorate_raft::Fatal;
 pub(crate) enum Phase {
     /// No process is running.
     Down,
-    /// It has not yet reported that it is ready.
+    /// The process has not yet reported that it is ready.
     Starting,
-    /// It serves.
+    /// The process is serving requests.
     Running,
-    /// It has exited by itself.
+    /// The process has exited by itself.
     Ended(Ended),
 }
 

@@ -6,11 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// The flags of one process. A restart creates new ones.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Gate {
-    /// The power of its host is off.
+    /// Whether the host has lost power.
     dead: Arc<AtomicBool>,
-    /// It has exited by itself.
+    /// Whether the process has exited by itself.
     aborted: Arc<AtomicBool>,
-    /// It is paused.
+    /// Whether the process is paused.
     paused: Arc<AtomicBool>,
     /// The log's device is stalled.
     log_stalled: Arc<AtomicBool>,

@@ -17,11 +17,11 @@ pub(crate) struct Reach(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// From, to.
+    /// The links that are cut, as (source, destination).
     cut: BTreeSet<(usize, usize)>,
     /// How many faults make a firewall refuse connections, by source and destination.
     rejected: BTreeMap<(usize, usize), u32>,
-    /// Host, port.
+    /// The ports that are listening, as (host, port).
     listening: BTreeSet<(usize, u16)>,
     /// Nodes that use their alternate ports.
     moved: BTreeSet<usize>,

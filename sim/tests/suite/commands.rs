@@ -116,7 +116,7 @@ fn failing_seed_is_minimised() {
 }
 
 /// The program and arguments of a documented command; `None` for other lines.
-fn documented(line: &str) -> Option<(PathBuf, &str)> {
+fn parse_documented_command(line: &str) -> Option<(PathBuf, &str)> {
     let sim = Path::new(env!("CARGO_BIN_EXE_quorate-sim"));
     if let Some(args) = ["target/debug/quorate-sim ", "cargo sim "]
         .iter()
@@ -133,7 +133,7 @@ fn documented(line: &str) -> Option<(PathBuf, &str)> {
 fn the_documented_commands_work() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/simulation.md");
     let page = std::fs::read_to_string(page).expect("the page");
-    let commands: Vec<_> = page.lines().filter_map(documented).collect();
+    let commands: Vec<_> = page.lines().filter_map(parse_documented_command).collect();
     assert!(commands.len() >= 11, "{commands:?}");
     for (program, args) in commands {
         let output = run(&program, args);

@@ -93,7 +93,7 @@ pub fn tests() -> Vec<Trial> {
         }));
         tests.push(slow_test(
             format!("drills::{drill}_scenario_detects_injected_bugs"),
-            move || catches(drill, bugs),
+            move || assert_drill_catches(drill, bugs),
         ));
     }
     tests.push(test(
@@ -121,7 +121,7 @@ fn deprecated_names_run_a_layout() {
     }
 }
 
-fn catches(drill: &str, bugs: &[&str]) {
+fn assert_drill_catches(drill: &str, bugs: &[&str]) {
     let mut uncaught = bugs.to_vec();
     for seed in 0..4 {
         let args = format!("drill {drill} --seed {seed}");

@@ -54,7 +54,7 @@ pub fn tests() -> Vec<Trial> {
 fn a_missing_batch_is_corruption(dir: &Path) -> bool {
     open_and_append(dir, &[record(0, 500), record(1, 500), record(2, 500)]).expect("a new log");
     damage(dir, |bytes| {
-        let start = payload(bytes, 1) / BLOCK * BLOCK;
+        let start = payload_offset(bytes, 1) / BLOCK * BLOCK;
         bytes[start..start + BLOCK].fill(0);
     });
     matches!(open_and_append(dir, &[]), Err(Error::Corrupt { .. }))
@@ -80,7 +80,7 @@ fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
 
 fn tear_second_batch(dir: &Path) {
     open_and_append(dir, &[record(0, 100_000), record(1, 9000)]).expect("a new log");
-    damage(dir, |bytes| bytes[payload(bytes, 1) + 5000] = 0);
+    damage(dir, |bytes| bytes[payload_offset(bytes, 1) + 5000] = 0);
 }
 
 fn record(index: u64, bytes: usize) -> Record {
@@ -97,7 +97,7 @@ fn record(index: u64, bytes: usize) -> Record {
 }
 
 /// Where the payload of a [`record`] begins.
-fn payload(bytes: &[u8], index: u8) -> usize {
+fn payload_offset(bytes: &[u8], index: u8) -> usize {
     bytes
         .windows(100)
         .position(|here| here == [index + 1; 100])

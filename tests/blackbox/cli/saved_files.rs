@@ -6,12 +6,12 @@ use std::path::Path;
 
 use crate::harness::{Cluster, Command};
 
-fn from_windows(text: &str) -> String {
+fn with_bom_and_crlf(text: &str) -> String {
     format!("\u{feff}{}", text.replace('\n', "\r\n"))
 }
 
 fn utf16(text: &str) -> Vec<u8> {
-    from_windows(text)
+    with_bom_and_crlf(text)
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
         .collect()
@@ -27,15 +27,15 @@ fn publish_and_import_accept_files_with_a_byte_order_mark_and_crlf() {
             .stdin(bytes)
             .run()
     };
-    publish(&[], from_windows("a\nb\n").as_bytes()).ok();
+    publish(&[], with_bom_and_crlf("a\nb\n").as_bytes()).ok();
     publish(
         &["--format", "jsonl"],
-        from_windows("{\"body\":\"c\"}\n\n").as_bytes(),
+        with_bom_and_crlf("{\"body\":\"c\"}\n\n").as_bytes(),
     )
     .ok();
     publish(
         &["--key-field", "/k"],
-        from_windows("{\"k\":\"d\"}\n \n").as_bytes(),
+        with_bom_and_crlf("{\"k\":\"d\"}\n \n").as_bytes(),
     )
     .ok();
     let refused = publish(&[], &utf16("e\n"));
@@ -53,7 +53,7 @@ fn publish_and_import_accept_files_with_a_byte_order_mark_and_crlf() {
     let exported = cluster.quorate(&["export"]).ok().stdout;
     let import = |bytes: &[u8]| cluster.command(&["import", "-"]).stdin(bytes).run();
     assert_eq!(
-        import(from_windows(&exported).as_bytes()).ok().stdout,
+        import(with_bom_and_crlf(&exported).as_bytes()).ok().stdout,
         "0 changes made\n"
     );
     import(&utf16(&exported)).fails(2, &["UTF-16"]);
@@ -67,7 +67,7 @@ fn password_file_may_have_windows_line_endings_but_must_not_be_empty() {
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("a mode");
         path
     };
-    let saved = secret("saved", &from_windows("long-enough\n"));
+    let saved = secret("saved", &with_bom_and_crlf("long-enough\n"));
     let clean = secret("clean", "long-enough");
     let create =
         |file: &str| cluster.quorate(&["user", "create", "ada", "--admin", "--new-password", file]);
@@ -80,7 +80,7 @@ fn password_file_may_have_windows_line_endings_but_must_not_be_empty() {
 
 #[test]
 fn empty_environment_variable_does_not_override_the_settings_file() {
-    let file = from_windows("backup-to = \"/backups\"\n");
+    let file = with_bom_and_crlf("backup-to = \"/backups\"\n");
     let print = Command::new("", &["serve", "--config", "/dev/stdin", "--print-config"]);
     let printed = print
         .stdin(file.as_bytes())

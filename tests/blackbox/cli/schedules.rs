@@ -1,5 +1,5 @@
-//! Schedules on the command line. `node/testing` tests their times, and the simulator leader
-//! crashes.
+//! Tests schedules on the command line. `node/testing` tests their timing, and the simulator tests
+//! them under leader crashes.
 
 use crate::harness::Cluster;
 

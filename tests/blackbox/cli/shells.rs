@@ -43,8 +43,8 @@ fn bash_completes_subcommands_options_and_values() {
         ),
         ("quorate completions z", "z", &["zsh"]),
     ] {
-        // As bash calls it: the words, which one the cursor is in, what there is of it, and the
-        // word before.
+        // Call the completion function as bash does: with the words, the index of the one at the
+        // cursor, the part of it typed so far, and the word before.
         let before = line
             .strip_suffix(last)
             .unwrap_or(line)

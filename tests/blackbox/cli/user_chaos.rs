@@ -29,7 +29,7 @@ fn chaos(dir: &TempDir, args: &[&str]) -> Command {
         .timeout(s(300))
 }
 
-fn with_orders(dir: &TempDir, flags: &[&str], verdict: &str) -> Command {
+fn chaos_with_orders(dir: &TempDir, flags: &[&str], verdict: &str) -> Command {
     let check = format!("{WORK}{verdict}");
     chaos(
         dir,
@@ -51,7 +51,7 @@ fn directory() -> TempDir {
 fn chaos_run_minimises_a_double_charge_bug_to_a_single_injected_fault() {
     let dir = directory();
     let once = r#"[ "$(charged | wc -l)" = 4 ] || exit 42"#;
-    let run = with_orders(&dir, &["--only", "kill-before-ack"], once).run();
+    let run = chaos_with_orders(&dir, &["--only", "kill-before-ack"], once).run();
     assert_eq!(run.code, 42, "{}", run.stderr);
     let at = |text| {
         run.stdout
@@ -103,7 +103,7 @@ fn idempotent_worker_passes_under_every_kind_of_injected_fault() {
         "fill-queue",
     ] {
         let flags = ["--faults", &format!("{kind}@2:500ms"), "-o", "json"];
-        let run = with_orders(&dir, &flags, r#"[ "$(charged | sort -u | wc -l)" = 4 ]"#)
+        let run = chaos_with_orders(&dir, &flags, r#"[ "$(charged | sort -u | wc -l)" = 4 ]"#)
             .run()
             .ok();
         let summary: Value = serde_json::from_str(&run.stdout).expect("JSON");

@@ -177,7 +177,7 @@ fn watch_survives_failover() {
 }
 
 /// The time in seconds and the publish rate of each `stat` frame. The first frame has no rate.
-fn frames(output: &str) -> Vec<(f64, f64)> {
+fn parse_frame_rates(output: &str) -> Vec<(f64, f64)> {
     let lines: Vec<&str> = output.lines().collect();
     let frame = |at: usize| {
         let time = humantime::parse_rfc3339(lines[at].split(' ').next()?).ok()?;
@@ -216,7 +216,7 @@ fn stat_shows_the_publish_rate() {
     let output = wait_lines(&running, " 100 ", 2);
     running.signal(Signal::INT);
     running.wait().ok();
-    let frames = frames(&output);
+    let frames = parse_frame_rates(&output);
     // Each rate covers the time since the previous frame, however long that was.
     let published: f64 = frames
         .windows(2)

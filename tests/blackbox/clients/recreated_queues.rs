@@ -10,9 +10,9 @@ use crate::harness::{Cluster, runtime, s};
 
 /// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow
 /// worker instead of a dead one.
-async fn take(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
-    // Otherwise it may reattach to the recreated subscription, and hold the message for a whole
-    // lease.
+async fn attach_and_receive(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
+    // Otherwise the consumer may reattach to the recreated subscription, and hold the message for a
+    // whole lease.
     let consumer = client
         .raw_queue("pay")
         .consumer()
@@ -41,7 +41,7 @@ async fn publish(client: &Client, body: &'static str) -> u64 {
 }
 
 /// Commits a worker's result: the ack, an output message and a key write.
-async fn finish(client: &Client, delivery: &Delivery<Bytes>) -> Result<Committed, Error> {
+async fn commit_result(client: &Client, delivery: &Delivery<Bytes>) -> Result<Committed, Error> {
     let out = client.raw_queue("out");
     client
         .transaction()
@@ -82,14 +82,14 @@ fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_reject
         let make = || subscriptions.create("w", &settings, Start::Earliest);
         make().await.expect("the name is free");
         publish(&client, "order 7").await;
-        let (_slow, old) = take(&client, "w").await;
+        let (_slow, old) = attach_and_receive(&client, "w").await;
         subscriptions.delete("w").await.expect("it is there");
         make().await.expect("the name is free again");
-        let (_quick, new) = take(&client, "w").await;
+        let (_quick, new) = attach_and_receive(&client, "w").await;
         assert_eq!(new.position, old.position);
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
-        assert!(is_stale(finish(&client, &old).await, old.position));
-        finish(&client, &new).await.expect("its lease is current");
+        assert!(is_stale(commit_result(&client, &old).await, old.position));
+        commit_result(&client, &new).await.expect("its lease is current");
         let put = client
             .kv()
             .get("by")
@@ -110,14 +110,14 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
         create(&client, "pay").await;
         create(&client, "out").await;
         publish(&client, "the old order").await;
-        let (_slow, old) = take(&client, "").await;
+        let (_slow, old) = attach_and_receive(&client, "").await;
         client.queues().delete("pay").await.expect("it is there");
         create(&client, "pay").await;
         assert_eq!(publish(&client, "the new order").await, 2);
-        let (_quick, new) = take(&client, "").await;
+        let (_quick, new) = attach_and_receive(&client, "").await;
         assert_eq!((new.position, &new.value[..]), (2, &b"the new order"[..]));
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
-        assert!(is_stale(finish(&client, &old).await, old.position));
+        assert!(is_stale(commit_result(&client, &old).await, old.position));
         // The old token is rejected even with the new message's position.
         let guess = client
             .transaction()
@@ -125,7 +125,7 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
             .put("by", "a guess");
         assert!(is_stale(guess.commit().await, new.position));
         assert_eq!(cluster.stat("pay", "length"), 1);
-        finish(&client, &new).await.expect("its lease is current");
+        commit_result(&client, &new).await.expect("its lease is current");
     });
     assert_eq!(
         (cluster.stat("pay", "length"), cluster.stat("out", "length")),

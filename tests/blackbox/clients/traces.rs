@@ -51,7 +51,7 @@ impl TraceService for Collector {
 
 /// Publishes a message within a span. One worker forwards it in a transaction, and another settles
 /// it.
-async fn work(client: &Client) {
+async fn publish_and_process(client: &Client) {
     let producer = client
         .raw_queue("orders")
         .producer()
@@ -158,7 +158,7 @@ fn exported_spans_form_one_trace_tree() {
             .enable_all()
             .build()
             .expect("a runtime");
-        local.block_on(work(&client));
+        local.block_on(publish_and_process(&client));
     }
     provider.shutdown().expect("the spans are sent");
     (0..3).for_each(|node| assert_eq!(cluster.node(node).stop(), 0)); // flushes the nodes' spans
@@ -182,7 +182,7 @@ fn exported_spans_form_one_trace_tree() {
         .collect();
     assert_eq!(roots.len(), 1, "{spans:#?}");
     assert_eq!(roots[0].name, "request");
-    let mut paths: Vec<String> = spans.iter().map(|span| path(span, &by_id)).collect();
+    let mut paths: Vec<String> = spans.iter().map(|span| span_ancestry(span, &by_id)).collect();
     paths.sort();
     let expected = [
         "request",
@@ -205,9 +205,9 @@ fn exported_spans_form_one_trace_tree() {
 }
 
 /// The names of a span's ancestors and of the span itself.
-fn path(span: &Span, by_id: &BTreeMap<Vec<u8>, &Span>) -> String {
+fn span_ancestry(span: &Span, by_id: &BTreeMap<Vec<u8>, &Span>) -> String {
     match by_id.get(&span.parent_span_id) {
-        Some(above) => format!("{} > {}", path(above, by_id), span.name),
+        Some(above) => format!("{} > {}", span_ancestry(above, by_id), span.name),
         None => span.name.clone(),
     }
 }

@@ -15,7 +15,7 @@ use super::{Command, Node, Output, runtime, s, until};
 pub struct Cluster {
     nodes: Vec<Node>,
     dir: TempDir,
-    /// The namespace for its commands, if not the default.
+    /// The namespace for CLI commands, if not the default.
     namespace: Option<String>,
 }
 
@@ -30,7 +30,7 @@ pub struct Replica {
     pub id: u64,
     /// `leader`, `follower`, `learner`, `candidate` or `unreachable`.
     pub role: String,
-    /// Its term.
+    /// The replica's Raft term.
     pub term: u64,
     /// The last index of its log.
     pub last: u64,

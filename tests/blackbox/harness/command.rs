@@ -150,8 +150,8 @@ impl Running {
         let status = until(&what, left, || {
             self.child.try_wait().expect("a child can be waited for")
         });
-        let stdout = text(&self.stdout);
-        let stderr = text(&self.stderr);
+        let stdout = read_whole_file(&self.stdout);
+        let stderr = read_whole_file(&self.stderr);
         Output {
             shown: self.shown.clone(),
             code: status.code().unwrap_or(-1),
@@ -160,7 +160,7 @@ impl Running {
         }
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the command.
     pub fn signal(&self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).expect("a signal reaches the command");
     }
@@ -181,14 +181,14 @@ impl Running {
             .is_none()
     }
 
-    /// What it has written to standard output so far.
+    /// What the command has written to standard output so far.
     pub fn output(&self) -> String {
-        text(&self.stdout)
+        read_whole_file(&self.stdout)
     }
 
-    /// What it has written to standard error so far.
+    /// What the command has written to standard error so far.
     pub fn error_output(&self) -> String {
-        text(&self.stderr)
+        read_whole_file(&self.stderr)
     }
 }
 
@@ -197,7 +197,7 @@ impl Drop for Running {
         let _ = self.child.kill(); // it may have exited already
         let _ = self.child.wait();
         if std::thread::panicking() {
-            eprintln!("--- {}\n{}", self.shown, text(&self.stderr));
+            eprintln!("--- {}\n{}", self.shown, read_whole_file(&self.stderr));
         }
     }
 }
@@ -265,7 +265,7 @@ impl Output {
 
 /// Reads a whole file that a child may still be writing. Uses a positional read because the file
 /// offset is shared.
-fn text(file: &File) -> String {
+fn read_whole_file(file: &File) -> String {
     let length = file.metadata().expect("a scratch file has a length").len();
     let mut bytes = vec![0; usize::try_from(length).expect("a length in memory")];
     file.read_exact_at(&mut bytes, 0)

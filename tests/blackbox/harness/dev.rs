@@ -39,7 +39,7 @@ impl Dev {
         Self { running, endpoints }
     }
 
-    /// Runs a command against it.
+    /// Runs a command against this cluster.
     pub fn quorate(&self, args: &[&str]) -> Output {
         Command::new(&self.endpoints, args).run()
     }

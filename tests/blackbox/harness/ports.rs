@@ -5,8 +5,8 @@ use std::net::{Ipv4Addr, TcpListener};
 
 use parking_lot::Mutex;
 
-/// Below the range of outgoing ports: a stopped node must find its port free when it restarts, and
-/// a peer that dials it meanwhile must not connect to itself.
+/// The lowest port to hand out. It is below the ephemeral range: a stopped node must find its port
+/// free when it restarts, and a peer that dials it meanwhile must not connect to itself.
 const FIRST: u16 = 10_000;
 const BLOCK_PORTS: u16 = 50;
 const BLOCKS: u16 = 400;
@@ -37,7 +37,7 @@ impl Blocks {
         assert!(count <= BLOCK_PORTS, "a row lies within one block");
         loop {
             if self.unused.len() < count.into() {
-                self.reserve();
+                self.reserve_block();
             }
             let first = self.unused.start;
             self.unused.start += count;
@@ -49,7 +49,7 @@ impl Blocks {
         }
     }
 
-    fn reserve(&mut self) {
+    fn reserve_block(&mut self) {
         let dir = std::env::temp_dir().join(format!(
             "quorate-test-ports-{}",
             rustix::process::getuid().as_raw()

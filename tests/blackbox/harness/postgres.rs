@@ -20,7 +20,7 @@ pub struct Postgres {
 impl Postgres {
     /// Starts a server with an empty database.
     pub fn start() -> Self {
-        let bin = installed().expect("this test needs the Debian package postgresql");
+        let bin = newest_bin_dir().expect("this test needs the Debian package postgresql");
         let dir = tempfile::tempdir().expect("a temporary directory");
         let own = dir.path().to_str().expect("a path in UTF-8");
         let data = format!("{own}/data");
@@ -99,7 +99,7 @@ impl Postgres {
 }
 
 /// The `bin` directory of the newest installed version.
-fn installed() -> Option<PathBuf> {
+fn newest_bin_dir() -> Option<PathBuf> {
     let versions = Path::new(INSTALLED)
         .read_dir()
         .ok()?

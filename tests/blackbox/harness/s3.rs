@@ -20,7 +20,7 @@ fn run(args: &[&str]) -> Command {
 }
 
 impl S3 {
-    /// Starts it and waits until it answers.
+    /// Starts the server and waits until it answers.
     pub fn start() -> Self {
         let port = ports::free();
         let server = run(&[

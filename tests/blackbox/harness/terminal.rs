@@ -67,7 +67,7 @@ impl Terminal {
         }
     }
 
-    /// What it has written so far.
+    /// What the command has written so far.
     pub fn output(&mut self) -> String {
         let mut chunk = [0; 4096];
         // Reads fail once the child has closed the terminal, so keep the output read so far.

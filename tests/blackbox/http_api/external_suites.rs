@@ -7,7 +7,8 @@ use super::{admin_token, api_of, with_token};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, Command, QUORATE, python, root, s};
 
-/// Most cases name things that exist, so that they get past the 404.
+/// The schemathesis configuration. Most cases name things that exist, so that they get past the
+/// 404.
 const CONFIG: &str = r#"
 # Deleting a namespace with 1,024 partitions takes an unoptimised build longer than the default of 10 s.
 request-timeout = 120
@@ -34,7 +35,7 @@ phases.coverage.enabled = false
 
 const CHECKS: &str = "not_a_server_error,status_code_conformance,content_type_conformance,response_schema_conformance";
 
-/// Returns how many cases it tried.
+/// Runs schemathesis, and returns how many cases it tried.
 fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
     let program = python::installed("tests/blackbox/http_api/schemathesis.txt", "schemathesis")
         .with_file_name("st");

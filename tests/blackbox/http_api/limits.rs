@@ -11,14 +11,14 @@ use crate::harness::{Cluster, Node, s, until};
 
 const PUBLISH: &str = "POST /v1/queues/q/messages";
 
-fn open(node: &Node, bytes: &str) -> TcpStream {
+fn connect_and_send(node: &Node, bytes: &str) -> TcpStream {
     let mut connection = TcpStream::connect(&node.http_addr).expect("it listens");
     connection.set_read_timeout(Some(s(60))).expect("a socket");
     connection.write_all(bytes.as_bytes()).expect("it reads");
     connection
 }
 
-fn head(request: &str, length: usize) -> String {
+fn request_head(request: &str, length: usize) -> String {
     format!("{request} HTTP/1.1\r\nhost: localhost\r\ncontent-length: {length}\r\n\r\n")
 }
 
@@ -49,7 +49,7 @@ fn oversized_or_deeply_nested_request_bodies_are_rejected_using_bounded_memory()
     let node = &cluster.nodes()[0];
     let before = peak_mib(node);
     assert_eq!(
-        status_line(&open(node, &head(PUBLISH, 1 << 40))),
+        status_line(&connect_and_send(node, &request_head(PUBLISH, 1 << 40))),
         "HTTP/1.1 413",
         "before the body is sent"
     );
@@ -92,7 +92,7 @@ fn unfinished_chunked_uploads_leave_enough_memory_for_a_large_publish() {
     let head =
         format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
-    let uploads: Vec<TcpStream> = (0..12).map(|_| open(&cluster.nodes()[0], &begun)).collect();
+    let uploads: Vec<TcpStream> = (0..12).map(|_| connect_and_send(&cluster.nodes()[0], &begun)).collect();
     api.ok(PUBLISH, vec![b'x'; 9 << 20]);
     for mut upload in &uploads {
         upload.write_all(b"0\r\n\r\n").expect("it reads");
@@ -117,9 +117,9 @@ fn stalled_requests_time_out_without_blocking_others() {
     let nodes = [cluster.leader(), cluster.follower()];
     let api = api_of(&cluster, nodes[1]);
     api.ok("PUT /v1/queues/q", "");
-    let stall = |bytes: &str| nodes.map(|node| open(&cluster.nodes()[node], bytes));
+    let stall = |bytes: &str| nodes.map(|node| connect_and_send(&cluster.nodes()[node], bytes));
     let heads = stall("POST /v1/queues/q/messages HTTP/1.1\r\nho");
-    let bodies = stall(&(head(PUBLISH, 20 << 20) + "x"));
+    let bodies = stall(&(request_head(PUBLISH, 20 << 20) + "x"));
     api.ok(PUBLISH, "meanwhile");
     assert_eq!(bodies.each_ref().map(status_line), ["HTTP/1.1 408"; 2]);
     assert_eq!(
@@ -133,10 +133,10 @@ fn stalled_requests_time_out_without_blocking_others() {
 fn long_polls_count_as_client_connections_and_do_not_block_health_probes() {
     let (cluster, api) = single_node(&["--client-connections-max", "80"], "");
     let node = &cluster.nodes()[0];
-    let poll = head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#;
+    let poll = request_head("POST /v1/queues/q/receive", 17) + r#"{"wait_ms":60000}"#;
     let mut polls = Vec::new();
     until("the limit", s(60), || {
-        polls.extend((0..8).map(|_| open(node, &poll)));
+        polls.extend((0..8).map(|_| connect_and_send(node, &poll)));
         (api.call("GET /v1/queues", "").status == 429).then_some(())
     });
     assert!(polls.len() >= 80);
@@ -194,9 +194,9 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     let (cluster, api) = single_node(&[], "");
     api.ok("PUT /v1/queues/news", "");
     let follow = |_| {
-        let stream = open(
+        let stream = connect_and_send(
             &cluster.nodes()[0],
-            &head("GET /v1/queues/news/messages?follow=true", 0),
+            &request_head("GET /v1/queues/news/messages?follow=true", 0),
         );
         assert_eq!(status_line(&stream), "HTTP/1.1 200");
         BufReader::new(stream)
@@ -233,7 +233,7 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
     let (cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
     let receive = || {
         api.ok(PUBLISH, vec![1; 6_500_000]);
-        open(&cluster.nodes()[0], &head("POST /v1/queues/q/receive", 0))
+        connect_and_send(&cluster.nodes()[0], &request_head("POST /v1/queues/q/receive", 0))
     };
     let unread = receive();
     assert_eq!(status_line(&unread), "HTTP/1.1 200");
@@ -288,9 +288,9 @@ fn simultaneous_searches_of_all_queues_stay_within_the_send_budget() {
 
 fn assert_simultaneous_reads_are_bounded(node: &Node, path: &str, count: usize) {
     let before = peak_mib(node);
-    let request = head(&format!("GET {path}"), 0);
+    let request = request_head(&format!("GET {path}"), 0);
     let (start, end) = request.split_at(request.len() - 1);
-    let mut readers: Vec<_> = (0..count).map(|_| open(node, start)).collect();
+    let mut readers: Vec<_> = (0..count).map(|_| connect_and_send(node, start)).collect();
     readers
         .iter_mut()
         .for_each(|reader| reader.write_all(end.as_bytes()).expect("it reads"));

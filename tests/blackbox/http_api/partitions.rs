@@ -13,7 +13,7 @@ use crate::harness::{Cluster, Command, s, until};
 const SUB: &str = "/v1/queues/q/subscriptions/default";
 
 /// One node, whose queue `q` has these settings besides its partitions.
-fn partitioned(more: &str) -> (Cluster, Curl) {
+fn start_partitioned_node(more: &str) -> (Cluster, Curl) {
     single_node(&[], &format!(r#"{{"partitions":4,"shards":1{more}}}"#))
 }
 
@@ -59,7 +59,7 @@ fn settle(api: &Curl, messages: &[Value], outcome: &str) -> Value {
     api.ok("POST /v1/queues/q/settle", leases.to_string())["results"].take()
 }
 
-fn by_partition(api: &Curl, figure: &str) -> Vec<Value> {
+fn stat_by_partition(api: &Curl, figure: &str) -> Vec<Value> {
     each(&each(&api.get(SUB)["by_partition"], "stats").into(), figure)
 }
 
@@ -72,7 +72,7 @@ fn key_in(partition: u32) -> String {
 
 #[test]
 fn every_publish_endpoint_stores_a_message_once_in_the_right_partition() {
-    let (_cluster, api) = partitioned(r#","routes":["a"]"#);
+    let (_cluster, api) = start_partitioned_node(r#","routes":["a"]"#);
     let keyed = |partition| api.header(&format!("Quorate-Key: {}", key_in(partition)));
     assert_eq!(
         keyed(0).ok("POST /v1/queues/q/messages", "x"),
@@ -106,12 +106,12 @@ fn every_publish_endpoint_stores_a_message_once_in_the_right_partition() {
     }
     api.call("GET /v1/queues/q?partition=4", "")
         .fails(404, "UNKNOWN_");
-    assert_eq!(by_partition(&api, "length"), [1, 1, 2, 2]);
+    assert_eq!(stat_by_partition(&api, "length"), [1, 1, 2, 2]);
 }
 
 #[test]
 fn receive_draws_from_every_partition_and_leases_only_the_messages_it_returns() {
-    let (_cluster, api) = partitioned(r#","lease_ms":600000"#);
+    let (_cluster, api) = start_partitioned_node(r#","lease_ms":600000"#);
     publish(&api, &[[0; 40], [1; 40], [2; 40], [3; 40]].concat());
     let taken = lease(&api, 32);
     assert!(
@@ -158,7 +158,7 @@ fn receive_draws_from_every_partition_and_leases_only_the_messages_it_returns() 
 
 #[test]
 fn long_polls_wake_on_a_publish_to_any_partition() {
-    let (_cluster, api) = partitioned(r#","auto_ack":true"#);
+    let (_cluster, api) = start_partitioned_node(r#","auto_ack":true"#);
     assert_eq!(
         api.ok("POST /v1/queues/q/receive", r#"{"wait_ms":300}"#),
         json!({ "messages": [] })
@@ -181,7 +181,7 @@ fn long_polls_wake_on_a_publish_to_any_partition() {
 
 #[test]
 fn long_poll_gets_the_next_message_with_the_same_key_once_the_previous_is_acked() {
-    let (_cluster, api) = partitioned(r#","order":"key","lease_ms":600000"#);
+    let (_cluster, api) = start_partitioned_node(r#","order":"key","lease_ms":600000"#);
     let keyed = api.header(&format!("Quorate-Key: {}", key_in(2)));
     ["first", "second"]
         .into_iter()
@@ -202,7 +202,7 @@ fn long_poll_gets_the_next_message_with_the_same_key_once_the_previous_is_acked(
 
 #[test]
 fn transaction_runs_in_the_partition_of_the_messages_it_settles() {
-    let (_cluster, api) = partitioned("");
+    let (_cluster, api) = start_partitioned_node("");
     api.ok("PUT /v1/queues/plain", "");
     publish(&api, &[0, 1, 2]);
     let leases: Vec<_> = lease(&api, 3)
@@ -242,7 +242,7 @@ fn transaction_runs_in_the_partition_of_the_messages_it_settles() {
             "{reply:?}"
         );
     }
-    assert_eq!(by_partition(&api, "leased"), [1, 0, 0, 0]);
+    assert_eq!(stat_by_partition(&api, "leased"), [1, 0, 0, 0]);
     assert_eq!(
         api.get("/v1/queues/plain")["subscriptions"][0]["stats"]["length"],
         1
@@ -251,7 +251,7 @@ fn transaction_runs_in_the_partition_of_the_messages_it_settles() {
 
 #[test]
 fn statistics_and_searches_cover_all_partitions() {
-    let (_cluster, api) = partitioned("");
+    let (_cluster, api) = start_partitioned_node("");
     api.ok("PUT /v1/queues/plain", "");
     (0..2).for_each(|_| _ = api.ok("POST /v1/queues/plain/messages", "3"));
     assert_eq!(
@@ -329,7 +329,7 @@ fn statistics_and_searches_cover_all_partitions() {
 
 #[test]
 fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
-    let (_cluster, api) = partitioned(r#","retain":{"count":100}"#);
+    let (_cluster, api) = start_partitioned_node(r#","retain":{"count":100}"#);
     api.ok(
         &format!("PUT {SUB}/options"),
         r#"{"keep_status_ms":600000}"#,
@@ -347,7 +347,7 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
     api.ok(&format!("POST {SUB}/pause"), "");
     assert!(receive(&api, "").is_empty());
     api.ok(&format!("POST {SUB}/resume"), "");
-    assert_eq!(by_partition(&api, "ready"), [1, 0, 1, 1]);
+    assert_eq!(stat_by_partition(&api, "ready"), [1, 0, 1, 1]);
     api.call(&format!("POST {SUB}/seek"), r#"{"to":1}"#)
         .fails(400, "PARTITION_REQUIRED");
     api.ok(
@@ -355,7 +355,7 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
         r#"{"to":"2001-01-01T00:00:00Z"}"#,
     );
     until("all messages again", s(30), || {
-        (by_partition(&api, "ready") == [1, 1, 1, 1]).then_some(())
+        (stat_by_partition(&api, "ready") == [1, 1, 1, 1]).then_some(())
     });
     api.ok("POST /v1/queues/q/purge", "");
     until("no messages", s(30), || {
@@ -383,7 +383,7 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
 
 #[test]
 fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option() {
-    let (_cluster, api) = partitioned("");
+    let (_cluster, api) = start_partitioned_node("");
     let admin = with_token(&api, &admin_token(&api));
     let grants = |permission: &str| json!([{ "namespace": "default", "pattern": "*", "permissions": [permission] }]);
     let manager = user(&api, &admin, "manager", &grants("manage"));
@@ -526,7 +526,7 @@ fn client_certificate_authenticates_requests_that_a_follower_forwards_to_any_sha
     through(0).ok("PUT /v1/users/root", super::ADMIN);
     let api = through(index_of(&cluster, &spread_over_shards(&through(0))[2]));
     publish(&api, &[0, 1, 2, 3]);
-    assert_eq!(by_partition(&api, "ready"), [1, 1, 1, 1]);
+    assert_eq!(stat_by_partition(&api, "ready"), [1, 1, 1, 1]);
     assert_eq!(
         each(&settle(&api, &lease(&api, 4), "ack"), "settled"),
         [true; 4]
@@ -648,7 +648,7 @@ fn unavailable_shard_is_reported_while_other_shards_keep_delivering_messages() {
 
 #[test]
 fn consumer_of_all_partitions_is_counted_once() {
-    let (cluster, api) = partitioned("");
+    let (cluster, api) = start_partitioned_node("");
     let runtime = crate::harness::runtime();
     let queue = cluster.client(s(60)).queue::<u32>("q");
     let _consumer = runtime.block_on(queue.consumer().attach()).unwrap();
@@ -662,7 +662,7 @@ fn consumer_of_all_partitions_is_counted_once() {
 
 #[test]
 fn long_poll_wakes_when_a_retry_is_due_or_its_subscription_is_resumed() {
-    let (_cluster, api) = partitioned(r#","lease_ms":600000,"backoff_first_ms":1500"#);
+    let (_cluster, api) = start_partitioned_node(r#","lease_ms":600000,"backoff_first_ms":1500"#);
     publish(&api, &[2]);
     settle(&api, &lease(&api, 1), "retry");
     let second = lease(&api, 1);

@@ -177,7 +177,7 @@ fn documented_routes(api: &Curl) -> BTreeSet<String> {
 }
 
 /// Gives the filtered routes something to show.
-fn make_busy(admin: &Curl) {
+fn populate_cluster(admin: &Curl) {
     admin.ok(
         "PUT /v1/queues/q",
         r#"{"trace_bytes":65536,"routes":["subject"],"lease_ms":600000}"#,
@@ -208,7 +208,7 @@ fn every_route_needs_its_permission() {
         documented_routes(&api)
     );
     let admin = with_token(&api, &admin_token(&api));
-    make_busy(&admin);
+    populate_cluster(&admin);
     let stranger = user(&api, &admin, "stranger", &grants("elsewhere", &PERMISSIONS));
     let all = user(&api, &admin, "all", &grants("default", &PERMISSIONS));
     let with_and_without = BTreeMap::from(PERMISSIONS.map(|one| {

@@ -1,4 +1,4 @@
-//! Workflows through HTTP and the command line, and their way through a backup and an export.
+//! Tests workflows through HTTP and the command line, and that they survive a backup and an export.
 
 use quorate_client::{Run, RunError};
 use serde_json::{Value, json};

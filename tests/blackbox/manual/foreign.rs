@@ -65,7 +65,7 @@ impl PythonClient {
 }
 
 /// All message bodies in a queue, by position.
-fn stored(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
+fn stored_bodies(cluster: &Cluster, queue: &str) -> BTreeMap<u64, String> {
     let client = cluster.client(s(30));
     runtime().block_on(async {
         let mut reader = client.queues().read(queue, Start::Position(1), 0, false);
@@ -161,7 +161,7 @@ fn run_with_fault(fault: impl FnOnce(&mut Cluster, usize)) {
         (1..60).contains(&known.expect("a number")),
         "it was killed in the middle: {known:?}"
     );
-    let bodies: Vec<String> = stored(&cluster, "kept").into_values().collect();
+    let bodies: Vec<String> = stored_bodies(&cluster, "kept").into_values().collect();
     assert_eq!(
         bodies,
         (1..=60)
@@ -229,7 +229,7 @@ fn check_transact(report: &Value, cluster: &Cluster) {
         report["refused"],
         json!(["PRECONDITION_FAILED", "require", "0", version])
     );
-    let bodies: Vec<String> = stored(cluster, "work").into_values().collect();
+    let bodies: Vec<String> = stored_bodies(cluster, "work").into_values().collect();
     assert_eq!(
         bodies,
         ["order", "ship"],
@@ -259,7 +259,7 @@ fn check_stream(done: &Value, cluster: &Cluster) {
         receipts.keys().copied().eq(1..=sent),
         "each message has a receipt"
     );
-    let stored = stored(cluster, "stream");
+    let stored = stored_bodies(cluster, "stream");
     let expected = receipts
         .iter()
         .map(|(seq, (position, _))| (*position, format!("message {seq}")));
@@ -304,7 +304,7 @@ fn check_steps(done: &Value, cluster: &Cluster) {
         done["reopened"].as_u64() > Some(0),
         "an answer was lost with the leader"
     );
-    let bodies: Vec<String> = stored(cluster, "steps").into_values().collect();
+    let bodies: Vec<String> = stored_bodies(cluster, "steps").into_values().collect();
     assert_eq!(
         bodies,
         (1..=steps)

@@ -151,7 +151,7 @@ fn cluster_for(page: &Page) -> Cluster {
     }
 }
 
-/// A Kafka producer has died in the middle of a transaction.
+/// Starts a cluster in which a Kafka producer has died in the middle of a transaction.
 fn with_open_transaction() -> Cluster {
     let kafka = free_addr();
     let cluster = Cluster::start(1, &["--kafka-addr", &kafka]);
@@ -189,7 +189,7 @@ struct Sandbox {
     cluster: Cluster,
     dir: PathBuf,
     path: String,
-    /// Only while a page of the outbox runs.
+    /// Set only while the examples of an `outbox` help page run.
     database: Option<Postgres>,
 }
 
@@ -245,14 +245,14 @@ impl Sandbox {
             return page
                 .examples()
                 .iter()
-                .filter_map(|example| self.example(example).err())
+                .filter_map(|example| self.run_example(example).err())
                 .collect();
         }
         if page.name() == REFOUND_PAGE {
             (3..6).for_each(|index| self.cluster.kill(index));
             // It is rejected until the cluster has noticed the loss.
             for example in page.examples() {
-                until(&example, s(60), || self.example(&example).ok());
+                until(&example, s(60), || self.run_example(&example).ok());
             }
             return Vec::new();
         }
@@ -287,15 +287,15 @@ impl Sandbox {
         }
         if page.name().starts_with("quorate outbox") {
             self.database = Some(Postgres::start());
-            self.example("quorate outbox init --postgres \"$DATABASE_URL\"")
+            self.run_example("quorate outbox init --postgres \"$DATABASE_URL\"")
                 .expect("the tables");
         }
         if page.name() == "quorate inspect" {
             let stopped = "quorate cluster backup - | quorate cluster restore - --data-dir stopped";
-            self.example(stopped).expect("a data directory");
+            self.run_example(stopped).expect("a data directory");
         }
         if page.name() == "quorate amqp policies" {
-            self.example("quorate amqp import definitions.json")
+            self.run_example("quorate amqp import definitions.json")
                 .expect("a policy");
         }
         if page.name() == "quorate cluster convert" {
@@ -308,7 +308,7 @@ impl Sandbox {
                 &page.examples().concat(),
             ));
         }
-        let failed = |example: &String| self.example(example).err();
+        let failed = |example: &String| self.run_example(example).err();
         let wrong = page
             .examples()
             .iter()
@@ -320,7 +320,7 @@ impl Sandbox {
         wrong
     }
 
-    fn example(&self, line: &str) -> Result<(), String> {
+    fn run_example(&self, line: &str) -> Result<(), String> {
         let serves = ["quorate dev", "quorate serve"]
             .iter()
             .any(|verb| line.starts_with(verb));

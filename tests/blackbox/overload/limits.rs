@@ -28,7 +28,7 @@ async fn channel(address: &str) -> Channel {
 }
 
 /// The reason code of a rejection, or an empty string if it has none.
-fn reason(refused: &tonic::Status) -> String {
+fn reason_code(refused: &tonic::Status) -> String {
     refused
         .get_details_error_info()
         .map(|info| info.reason)
@@ -193,7 +193,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
                 .expect_err("too many");
             assert_eq!(refused.code(), Code::InvalidArgument, "{refused:?}");
             assert!(refused.message().contains("fields"), "{refused:?}");
-            assert_eq!(reason(&refused), "INVALID", "{refused:?}");
+            assert_eq!(reason_code(&refused), "INVALID", "{refused:?}");
         }
         let create = wire::CreateQueueRequest {
             name: "x".repeat(2 << 20),
@@ -204,7 +204,7 @@ fn request_with_millions_of_empty_repeated_fields_is_rejected_before_decoding() 
             .await
             .expect_err("too long");
         assert_eq!(refused.code(), Code::OutOfRange, "{refused:?}");
-        assert_eq!(reason(&refused), "INVALID", "{refused:?}");
+        assert_eq!(reason_code(&refused), "INVALID", "{refused:?}");
     });
     for (node, before) in cluster.nodes().iter().zip(before) {
         let grown = anonymous_memory(node.pid()).saturating_sub(before);

@@ -168,7 +168,7 @@ fn cluster() -> Cluster {
 }
 
 /// The publish rate in messages per second, measured by `bench publish` with these flags.
-fn rate(cluster: &Cluster, flags: &[&str]) -> f64 {
+fn measure_publish_rate(cluster: &Cluster, flags: &[&str]) -> f64 {
     let bench = ["bench", "publish", "--warmup", "500ms"];
     cluster.json(&[&bench, flags].concat())["msgs_per_second"]
         .as_f64()
@@ -182,7 +182,7 @@ fn rate_under_attack(cluster: &Cluster, attack: Attack, flags: &[&str]) -> f64 {
     thread::scope(|scope| {
         scope.spawn(|| attack(address, &stop));
         let _stop_on_drop = StopOnDrop(&stop);
-        let rate = rate(cluster, flags);
+        let rate = measure_publish_rate(cluster, flags);
         let taken = cluster
             .nodes()
             .iter()
@@ -215,7 +215,7 @@ const SHORT: &[&str] = &["--seconds", "2"];
 fn how_much_a_hostile_client_slows_a_loaded_node() {
     let pair = |attack| {
         let cluster = cluster();
-        rate_under_attack(&cluster, attack, SHORT) / rate(&cluster, SHORT)
+        rate_under_attack(&cluster, attack, SHORT) / measure_publish_rate(&cluster, SHORT)
     };
     for (name, attack) in ATTACKS {
         let mut ratios: Vec<f64> = (0..7).map(|_| pair(attack)).collect();

@@ -29,7 +29,7 @@ fn metric(node: &Node, series: &str) -> u64 {
     value.expect("the metric") as u64
 }
 
-fn forwarded(node: &Node) -> u64 {
+fn forwarded_call_count(node: &Node) -> u64 {
     metric(node, "quorate_forwarded_calls_total")
 }
 
@@ -105,7 +105,7 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
     let leader = &cluster.nodes()[cluster.leader()];
     let follower = &cluster.nodes()[cluster.follower()];
-    assert_eq!(forwarded(follower), 0, "the Rust client goes to the leader");
+    assert_eq!(forwarded_call_count(follower), 0, "the Rust client goes to the leader");
     runtime().block_on(async {
         let kv = KvClient::connect(endpoint(follower))
             .await
@@ -150,7 +150,7 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
             .expect("its own answer");
         assert_eq!(diagnosis.into_inner().name, follower.name);
     });
-    assert_eq!(forwarded(follower), 2);
+    assert_eq!(forwarded_call_count(follower), 2);
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
         let mut consumer = consumer.expect("attached");
         for number in 0..20u8 {
             if number == 10 {
-                assert!(forwarded(&cluster.nodes()[follower]) >= 3);
+                assert!(forwarded_call_count(&cluster.nodes()[follower]) >= 3);
                 cluster.kill(leader);
             }
             // Some bodies exceed the flow-control windows of the forwarding link.
@@ -232,11 +232,11 @@ fn client_sends_requests_through_a_follower_until_it_can_reach_the_leader_direct
         .quorate(&["cluster", "transfer-leader", &cluster.nodes()[leader].name])
         .ok();
     let is_forwarded = || {
-        let before = forwarded(&cluster.nodes()[follower]);
+        let before = forwarded_call_count(&cluster.nodes()[follower]);
         runtime
             .block_on(client.queues().stat("q", "default"))
             .expect("an answer");
-        forwarded(&cluster.nodes()[follower]) > before
+        forwarded_call_count(&cluster.nodes()[follower]) > before
     };
     assert!(is_forwarded());
     is_open.store(true, Ordering::Relaxed);

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::harness::{Cluster, runtime, s, until};
 
 /// The checks that `/readyz` reports as failing.
-fn failing(cluster: &Cluster, index: usize) -> Vec<String> {
+fn failing_readiness_checks(cluster: &Cluster, index: usize) -> Vec<String> {
     let (status, body) = cluster.nodes()[index].get("/readyz");
     let body: Value = serde_json::from_str(&body).expect("JSON");
     let failing = body["failing"].as_array().expect("a list").iter();
@@ -19,7 +19,7 @@ fn failing(cluster: &Cluster, index: usize) -> Vec<String> {
 
 fn until_ready(cluster: &Cluster, index: usize) {
     until("the node to be ready", s(20), || {
-        failing(cluster, index).is_empty().then_some(())
+        failing_readiness_checks(cluster, index).is_empty().then_some(())
     });
 }
 
@@ -49,7 +49,7 @@ fn drained_node_leads_only_if_no_other_node_can() {
     let name = cluster.nodes()[drained].name.clone();
     cluster.quorate(&["cluster", "drain", &name]).ok();
     assert_ne!(cluster.leader(), drained);
-    assert_eq!(failing(&cluster, drained), ["not_drained"]);
+    assert_eq!(failing_readiness_checks(&cluster, drained), ["not_drained"]);
     let status = cluster.quorate(&["cluster", "status"]).ok().stdout;
     assert!(status.contains("follower, drained"), "{status}");
     let leader = cluster.leader();
@@ -92,7 +92,7 @@ fn node_without_a_majority_is_live_but_not_ready() {
     cluster.quorate(&["health"]).ok();
     cluster.node(others[1]).freeze();
     until("the last one to be unready", s(30), || {
-        (!failing(&cluster, left).is_empty()).then_some(())
+        (!failing_readiness_checks(&cluster, left).is_empty()).then_some(())
     });
     assert_eq!(cluster.nodes()[left].get("/livez").0, 200);
     cluster

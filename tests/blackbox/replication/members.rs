@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, Node, s, until};
 
-fn ids(cluster: &Cluster) -> Vec<(String, u64)> {
+fn member_ids(cluster: &Cluster) -> Vec<(String, u64)> {
     let mut ids: Vec<_> = cluster
         .status()
         .into_iter()
@@ -25,7 +25,7 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
                 .status()
                 .iter()
                 .all(|replica| replica.role != "learner");
-            (votes && ids(cluster) == expected).then_some(())
+            (votes && member_ids(cluster) == expected).then_some(())
         },
     );
 }
@@ -74,7 +74,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     std::fs::remove_dir_all(&cluster.nodes()[back].data_dir).expect("the directory is emptied");
     cluster.restart(back);
     until("a new id for an old name", s(30), || {
-        ids(&cluster).contains(&(gone.clone(), 5)).then_some(())
+        member_ids(&cluster).contains(&(gone.clone(), 5)).then_some(())
     });
     cluster.converge();
     let received = cluster
@@ -133,7 +133,7 @@ fn duplicate_node_name_is_rejected() {
             "choose a different name",
         ],
     );
-    assert_eq!(ids(&cluster).len(), 3);
+    assert_eq!(member_ids(&cluster).len(), 3);
 
     let mut hidden = Node::new("n7", &dir);
     hidden.peer_addr = "0.0.0.0:7999".into();

@@ -14,7 +14,7 @@ fn reason<T>(outcome: Result<T, Error>) -> Option<Reason> {
 }
 
 /// Creates a user, and returns its client.
-async fn with_user(cluster: &Cluster, admin: &Client, name: &str, grant: Grant) -> Client {
+async fn create_user_client(cluster: &Cluster, admin: &Client, name: &str, grant: Grant) -> Client {
     let token = admin.users().new_token(name);
     let user = NewUser {
         token: Some(("t".into(), token.clone())),
@@ -281,7 +281,7 @@ fn per_user_rate_and_connection_limits_are_enforced() {
 fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
     let cluster = Cluster::start(1, &["--user-requests-per-second", "1"]);
     runtime().block_on(async {
-        let ada = with_user(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await;
+        let ada = create_user_client(&cluster, &cluster.client(s(30)), "ada", Grant::admin()).await;
         create(&ada, "q").await.expect("created");
         let nodes = ada.cluster();
         let queues = ada.queues();
@@ -303,12 +303,12 @@ fn explain_shows_the_names_of_fan_ins_only_to_those_who_may_read_messages() {
             .transaction()
             .fan_in("secret", (0, 2), &open.queue::<u32>("q"), 1);
         child.commit().await.expect("a commit");
-        let admin = with_user(&cluster, &open, "ada", Grant::admin()).await;
+        let admin = create_user_client(&cluster, &open, "ada", Grant::admin()).await;
         for (name, permission, sees) in [
             ("pia", Permission::Publish, false),
             ("pete", Permission::Peek, true),
         ] {
-            let user = with_user(&cluster, &admin, name, Grant::queue("q", [permission])).await;
+            let user = create_user_client(&cluster, &admin, name, Grant::queue("q", [permission])).await;
             let found = user
                 .subscriptions("q")
                 .explain("default")

@@ -6,7 +6,8 @@ use crate::harness::{Cluster, Output, s, until};
 struct Users(Cluster);
 
 impl Users {
-    /// With the administrator `ada`, the user `u`, and the queues `secret` and `mine`.
+    /// Starts a cluster with the administrator `ada`, the user `u`, and the queues `secret` and
+    /// `mine`.
     fn start() -> Self {
         let users = Self(Cluster::start(1, &[]));
         let [ada, u] = ["ada", "u"].map(|name| users.0.path(name));
@@ -16,7 +17,7 @@ impl Users {
                 "user", "create", "ada", "--admin", "--token", "t", "--to", &ada,
             ])
             .ok();
-        users.admin(&[
+        users.run_as_admin(&[
             &format!("user create u --token t --to {u}"),
             "queue create secret",
             "queue create mine",
@@ -34,7 +35,7 @@ impl Users {
         )
     }
 
-    fn admin(&self, lines: &[&str]) {
+    fn run_as_admin(&self, lines: &[&str]) {
         lines
             .iter()
             .for_each(|line| drop(self.run("ada", line).ok()));
@@ -44,7 +45,7 @@ impl Users {
 #[test]
 fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
     let users = Users::start();
-    users.admin(&[
+    users.run_as_admin(&[
         "grant add u manage,peek secret",
         "grant add u publish mine",
         "queue create ticks",
@@ -69,7 +70,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
     until("the schedule publishes", s(30), || {
         (length("ticks") != 0).then_some(())
     });
-    users.admin(&[
+    users.run_as_admin(&[
         "publish secret 1",
         "publish secret 2",
         "grant remove u peek secret",
@@ -84,7 +85,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
             .contains("secret/tap to mine is stopped")
     );
 
-    users.admin(&["grant remove u publish ticks"]);
+    users.run_as_admin(&["grant remove u publish ticks"]);
     let ticks = length("ticks");
     until("it is late", s(30), || {
         users.0.nodes()[0]
@@ -101,7 +102,7 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
             .stdout
             .contains("s cannot publish: stopped")
     );
-    users.admin(&["grant add u publish ticks"]);
+    users.run_as_admin(&["grant add u publish ticks"]);
     until("it resumes", s(30), || {
         (length("ticks") != ticks).then_some(())
     });
@@ -110,11 +111,11 @@ fn revoking_a_permission_stops_that_users_forwarding_rules_and_schedules() {
 #[test]
 fn unauthorized_users_cannot_see_a_schedules_message_body_or_target_queue() {
     let users = Users::start();
-    users.admin(&[
+    users.run_as_admin(&[
         "schedule create s secret CONFIDENTIAL --cron @daily",
         "schedule create t mine CONFIDENTIAL --cron @daily",
     ]);
-    users.admin(&[
+    users.run_as_admin(&[
         "grant add u peek * --key",
         "grant add u publish mine",
         "kv put z v",
@@ -151,7 +152,7 @@ fn unauthorized_users_cannot_see_a_schedules_message_body_or_target_queue() {
 #[test]
 fn forbidden_namespace_looks_the_same_as_a_missing_one() {
     let users = Users::start();
-    users.admin(&["namespace create hidden", "grant add u consume order*"]);
+    users.run_as_admin(&["namespace create hidden", "grant add u consume order*"]);
     let [hidden, absent] = ["hidden", "absent"].map(|name| {
         users
             .run("u", &format!("queue list --namespace {name}"))
@@ -176,7 +177,7 @@ fn identity_provider_subjects_are_valid_user_names() {
         "auth0|64f1c2",
         "_Xy12@clients",
     ] {
-        users.admin(&[&format!(
+        users.run_as_admin(&[&format!(
             "user create {name} --token t --to {}",
             users.0.path(name)
         )]);
@@ -187,7 +188,7 @@ fn identity_provider_subjects_are_valid_user_names() {
 #[test]
 fn removing_messages_in_a_transaction_needs_no_publish_grant() {
     let users = Users::start();
-    users.admin(&[
+    users.run_as_admin(&[
         "publish mine parked",
         "receive mine --count 1 --park",
         "publish mine ready --id a",
@@ -207,7 +208,7 @@ fn removing_messages_in_a_transaction_needs_no_publish_grant() {
             )],
         );
     }
-    users.admin(&["grant add u manage,redrive mine"]);
+    users.run_as_admin(&["grant add u manage,redrive mine"]);
     commands
         .iter()
         .for_each(|command| drop(users.run("u", command).ok()));

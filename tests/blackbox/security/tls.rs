@@ -52,7 +52,8 @@ impl Secured {
         Self { cluster, dir }
     }
 
-    /// Polls, because a node is listed as unreachable until its first TLS handshake completes.
+    /// Finds a follower. Polls, because a node is listed as unreachable until its first TLS
+    /// handshake completes.
     fn follower(&self) -> &Node {
         until("a follower", s(30), || {
             let status = self
@@ -86,7 +87,7 @@ impl Secured {
         self.command("ca", Some("app"), args).run()
     }
 
-    fn members(&self) -> usize {
+    fn member_count(&self) -> usize {
         self.quorate(&["cluster", "status", "-o", "json"])
             .ok()
             .lines()
@@ -189,7 +190,7 @@ fn clients_and_peers_need_a_certificate_signed_by_the_cluster_ca() {
         stranger.start();
         std::thread::sleep(s(3));
         assert!(!stranger.has_printed("ready"), "it is a member");
-        assert_eq!(secured.members(), 3);
+        assert_eq!(secured.member_count(), 3);
     }
     // With a client certificate from the cluster's CA, the node fails before it contacts any peer.
     let mut stranger = Node::new("n4", &others);

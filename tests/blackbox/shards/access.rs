@@ -7,7 +7,7 @@ use crate::harness::curl::Curl;
 use crate::harness::{Cluster, s, until};
 
 /// Runs a command that prints a token, and returns the option that uses it.
-fn token(cluster: &Cluster, name: &str, line: &str) -> String {
+fn token_file_option(cluster: &Cluster, name: &str, line: &str) -> String {
     let file = cluster.file(name, run(cluster, line).ok().stdout);
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o600)).expect("a file");
     format!("--token-file {file}")
@@ -17,10 +17,10 @@ fn token(cluster: &Cluster, name: &str, line: &str) -> String {
 fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
     let mut cluster = start(2, &[]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
-    let root = token(&cluster, "root", "user create root --admin --token t");
+    let root = token_file_option(&cluster, "root", "user create root --admin --token t");
     run(&cluster, "publish q x --namespace shop").fails(1, &["UNAUTHENTICATED"]);
     let [one, two] = ["one", "two"]
-        .map(|name| token(&cluster, name, &format!("token create root {name} {root}")));
+        .map(|name| token_file_option(&cluster, name, &format!("token create root {name} {root}")));
     run(&cluster, &format!("publish q x --namespace shop {one}")).ok();
     run(&cluster, &format!("token revoke root one {root}")).ok();
     run(&cluster, &format!("publish q x --namespace shop {one}")).fails(1, &["UNAUTHENTICATED"]);
@@ -53,7 +53,7 @@ fn token_revocation_applies_to_every_shard_or_reports_the_lagging_shards() {
 fn data_shard_serves_requests_and_restarts_while_the_metadata_shard_is_down() {
     let mut cluster = start(2, &[]);
     pin(&cluster, place(&cluster, "shop"), [2, 3, 4]);
-    let root = token(&cluster, "root", "user create root --admin --token t");
+    let root = token_file_option(&cluster, "root", "user create root --admin --token t");
     (0..3).for_each(|index| cluster.kill(index));
     run(
         &cluster,

@@ -34,13 +34,13 @@ enum Posting {
     Credit(Transfer),
 }
 
-/// Stored under its name, in the KV store of the partition that has its postings.
+/// An account. It is stored under its name, in the KV store of the partition that has its postings.
 #[derive(Default, Serialize, Deserialize)]
 struct Account {
-    /// Relative to the opening balance. Accounts may be overdrawn.
+    /// The balance, relative to the opening balance. Accounts may be overdrawn.
     change: i64,
     last_debit: u64,
-    /// By sender.
+    /// The number of the last transfer credited, by sender.
     last_credit: BTreeMap<String, u64>,
     /// Postings that came twice or out of order.
     misplaced: u64,
@@ -95,7 +95,7 @@ impl Plan {
         let number = nth / self.accounts + 1;
         let mut others = (nth..)
             .map(|index| self.name(index))
-            .filter(|to| home(to) != home(&from));
+            .filter(|to| partition_of_account(to) != partition_of_account(&from));
         let to = others.nth(number as usize % 3).expect("an endless range");
         Transfer {
             from,
@@ -106,7 +106,7 @@ impl Plan {
     }
 }
 
-fn home(account: &str) -> u32 {
+fn partition_of_account(account: &str) -> u32 {
     partition_of(account.as_bytes(), PARTITIONS)
 }
 
@@ -136,8 +136,8 @@ fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
     (stat.acknowledged, stat.length + in_transit)
 }
 
-/// Partitions are counted at different instants, so one count can miss a credit. Two equal ones
-/// cannot.
+/// Waits until no postings are left. Partitions are counted at different instants, so one count can
+/// miss a credit, but two equal counts cannot.
 fn drain(rt: &Runtime, client: &Client) {
     let mut before = progress(rt, client);
     loop {
@@ -164,7 +164,7 @@ async fn audit(client: &Client, plan: Plan) -> u64 {
             for entry in entries {
                 let account: Account = entry.json().expect("an account");
                 assert_eq!(
-                    (home(&entry.key), account.misplaced),
+                    (partition_of_account(&entry.key), account.misplaced),
                     (partition, 0),
                     "{}",
                     entry.key

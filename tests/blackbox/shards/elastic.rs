@@ -4,7 +4,7 @@ use super::{add, has_replica, hosts, place, run, shards, start};
 use crate::harness::{Cluster, Load, s, until};
 
 /// The numbers of replicas and of leaders on each node, shard 0 included.
-fn counts(cluster: &Cluster) -> [Vec<usize>; 2] {
+fn replica_and_leader_counts(cluster: &Cluster) -> [Vec<usize>; 2] {
     let all = shards(cluster);
     let holds = |name: &str| {
         all.iter()
@@ -28,7 +28,7 @@ fn assert_balanced(cluster: &Cluster) {
                 .iter()
                 .all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1))
         };
-        counts(cluster).iter().all(is_even).then_some(())
+        replica_and_leader_counts(cluster).iter().all(is_even).then_some(())
     });
 }
 

@@ -10,7 +10,7 @@ use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s, until};
 
 /// The queue `q` of `default`, with partition 1 in shard 1, on the data nodes n4 to n6.
-fn partitioned() -> Cluster {
+fn start_partitioned_cluster() -> Cluster {
     let cluster = start(3, &[]);
     run(&cluster, "queue create q --partitions 2 --timeout 60s").ok();
     pin(&cluster, 1, [3, 4, 5]);
@@ -19,7 +19,7 @@ fn partitioned() -> Cluster {
 
 #[test]
 fn commands_name_the_shard_that_is_down() {
-    let mut cluster = partitioned();
+    let mut cluster = start_partitioned_cluster();
     for partition in [0, 1] {
         run(
             &cluster,
@@ -152,7 +152,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
 
 #[test]
 fn queue_that_a_restored_partition_lacks_is_reported_with_its_repair() {
-    let mut cluster = partitioned();
+    let mut cluster = start_partitioned_cluster();
     (3..6).for_each(|index| wipe(&mut cluster, index));
     until("an empty shard", s(60), || {
         (run(&cluster, "shard refound 1 --on n1").code == 0).then_some(())

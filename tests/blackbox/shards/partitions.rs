@@ -67,7 +67,7 @@ async fn take(consumer: &mut Consumer<u32, Json>) -> u32 {
 }
 
 /// The length of `q`, and its messages in transit.
-async fn counts(client: &Client) -> (u64, u64) {
+async fn length_and_in_transit(client: &Client) -> (u64, u64) {
     let (stat, in_transit) = client
         .queues()
         .stat_with_transit("q", "default")
@@ -79,14 +79,14 @@ async fn counts(client: &Client) -> (u64, u64) {
 async fn until_counts(client: &Client, length: u64, in_transit: u64) {
     let wanted = (length, in_transit);
     let reached = async {
-        while counts(client).await != wanted {
+        while length_and_in_transit(client).await != wanted {
             tokio::time::sleep(s(1) / 20).await;
         }
     };
     assert!(
         timeout(s(60), reached).await.is_ok(),
         "{:?} instead of {wanted:?}",
-        counts(client).await
+        length_and_in_transit(client).await
     );
 }
 
@@ -112,7 +112,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
         )
         .await;
         publish(client.clone(), 1, 10).await.expect("there is room");
-        assert_eq!(counts(&client.partition(1)).await, (1, 0));
+        assert_eq!(length_and_in_transit(&client.partition(1)).await, (1, 0));
 
         let waiting = tokio::spawn(publish(client.clone(), 1, 11));
         until_counts(&client, 1, 1).await;
@@ -309,12 +309,12 @@ fn transaction_that_publishes_to_an_unknown_queue_is_rejected_without_effect() {
             &Reason::UnknownQueue,
             "invoces",
         );
-        assert_eq!(counts(&client).await, (1, 0));
+        assert_eq!(length_and_in_transit(&client).await, (1, 0));
         step("invoices")
             .commit()
             .await
             .expect("the lease is still held");
-        assert_eq!(counts(&client).await, (0, 0));
+        assert_eq!(length_and_in_transit(&client).await, (0, 0));
         assert_eq!(take(&mut attach(&client, "invoices").await).await, 8);
     });
 }
@@ -447,7 +447,7 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
         publish(client.clone(), 1023, all.end)
             .await
             .expect("a receipt");
-        assert_eq!(counts(&client).await.0, 201);
+        assert_eq!(length_and_in_transit(&client).await.0, 201);
         // With less credit than partitions they would take turns, which is slow.
         let consumer = client
             .queue::<u32>("q")
@@ -470,7 +470,7 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
             delivery.settle_later(Outcome::Ack);
         }
         consumer.settled().await.expect("it is attached");
-        assert_eq!(counts(&client.partition(1023)).await, (0, 0));
+        assert_eq!(length_and_in_transit(&client.partition(1023)).await, (0, 0));
         assert_refused(
             queues.repartition("q", 1025, 1, true).await,
             &Reason::Invalid,
@@ -601,7 +601,7 @@ fn namespace_is_updated_listed_and_deleted_with_all_its_partitions() {
         publish(shop.clone(), 2, 1)
             .await
             .expect("the relay starts afresh");
-        assert_eq!(counts(&shop.partition(2)).await, (1, 0));
+        assert_eq!(length_and_in_transit(&shop.partition(2)).await, (1, 0));
     });
 }
 

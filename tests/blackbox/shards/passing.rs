@@ -30,7 +30,7 @@ fn with_a_full_partition() -> (Cluster, Curl) {
 }
 
 /// Publishes from partition 3, and returns the HTTP status.
-fn step(http: &Curl, queue: &str, partition: u32, body: &str) -> u16 {
+fn publish_from_partition_3(http: &Curl, queue: &str, partition: u32, body: &str) -> u16 {
     let publish = json!({ "publish": [{ "queue": queue, "message": { "body": body, "partition": partition } }] });
     http.call("POST /v1/transact?partition=3", publish.to_string())
         .status
@@ -39,11 +39,11 @@ fn step(http: &Curl, queue: &str, partition: u32, body: &str) -> u16 {
 #[test]
 fn message_for_a_full_partition_delays_no_other_that_passes_through_partition_0() {
     let (cluster, http) = with_a_full_partition();
-    assert_eq!(step(&http, "mail", 1, "stuck"), 202);
+    assert_eq!(publish_from_partition_3(&http, "mail", 1, "stuck"), 202);
     // Send more messages than one relay batch holds.
     for number in 0..300 {
         assert_eq!(
-            step(&http, "mail", 0, &number.to_string()),
+            publish_from_partition_3(&http, "mail", 0, &number.to_string()),
             200,
             "message {number}"
         );
@@ -61,8 +61,8 @@ fn message_for_a_full_partition_delays_no_other_that_passes_through_partition_0(
 #[test]
 fn acknowledged_message_does_not_return_when_its_queue_is_created_again() {
     let (cluster, http) = with_a_full_partition();
-    step(&http, "mail", 1, "stuck");
-    step(&http, "mail", 0, "invoice");
+    publish_from_partition_3(&http, "mail", 1, "stuck");
+    publish_from_partition_3(&http, "mail", 0, "invoice");
     assert_eq!(
         run(&cluster, "receive mail --partition 0 --count 1 --body")
             .ok()
@@ -71,7 +71,7 @@ fn acknowledged_message_does_not_return_when_its_queue_is_created_again() {
     );
     run(&cluster, "queue delete mail --yes").ok();
     run(&cluster, "queue create mail --partitions 2").ok();
-    assert_eq!(step(&http, "mail", 0, "new"), 200);
+    assert_eq!(publish_from_partition_3(&http, "mail", 0, "new"), 200);
     assert_eq!(cluster.stat("mail", "length"), 1);
 }
 

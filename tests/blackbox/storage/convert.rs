@@ -37,7 +37,8 @@ fn convert(cluster: &Cluster, nodes: &[&str], flags: &[&str]) -> crate::harness:
     cluster.quorate(&[&["cluster", "convert", "--data-dir", &to], &from[..], flags].concat())
 }
 
-/// Just after the fixtures were written. By the real clock, their leases and delays have ended.
+/// A clock fixed at just after the time when the fixtures were written. By the real clock, their
+/// leases and delays have ended.
 struct FixtureClock;
 
 impl Clock for FixtureClock {

@@ -241,7 +241,8 @@ fn full_state_database_rejects_publishes_without_crashing() {
     fill_and_drain(&orders::file(20_000));
 }
 
-/// As above, with bodies that each take two state pages once they are moved out of the log.
+/// Like the previous test, but with bodies that each take two state pages once they are moved out
+/// of the log.
 #[test]
 fn state_database_full_of_large_bodies_can_be_drained() {
     fill_and_drain(&format!("{}\n", "b".repeat(4_100)).repeat(5_000));

@@ -143,7 +143,7 @@ fn node_starts_from_data_of_every_supported_version() {
 }
 
 /// Builds a released commit once, unoptimised, and returns its program.
-fn released(commit: &str) -> String {
+fn build_released_binary(commit: &str) -> String {
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("released-{commit}"));
     let script = r#"mkdir -p "$2" && git archive "$1" | tar -x -C "$2" && cd "$2" &&
         sed -i '/^\[profile/,$d' Cargo.toml &&
@@ -169,7 +169,7 @@ fn released(commit: &str) -> String {
 #[test]
 #[ignore = "full tier: builds a release"]
 fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
-    let old = released("8c615c6");
+    let old = build_released_binary("8c615c6");
     let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
@@ -215,7 +215,7 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
 #[ignore = "full tier: builds a release"]
 fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     const MESSAGES: u64 = 10_000;
-    let old = released("ab427b0");
+    let old = build_released_binary("ab427b0");
     let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
@@ -294,7 +294,7 @@ fn cluster_of_format_version_5_gains_shards_while_its_clients_keep_working() {
 
     use crate::shards::run;
 
-    let old = released("ab427b0");
+    let old = build_released_binary("ab427b0");
     let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
@@ -388,7 +388,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
     use crate::harness::runtime;
     use crate::shards::{joins, run};
 
-    let old = released("63de46c");
+    let old = build_released_binary("63de46c");
     let mut cluster = Cluster::prepare(3, &[]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();
@@ -479,7 +479,7 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
 fn signal_fails_while_the_shard_of_a_waiter_of_format_version_6_is_down() {
     use crate::shards::{add, joins, move_to, run};
 
-    let old = released("63de46c");
+    let old = build_released_binary("63de46c");
     let mut cluster = Cluster::prepare(3, &["--voters-max", "3"]);
     (0..3).for_each(|node| cluster.node(node).set_program(&[&old]));
     cluster.start_all();

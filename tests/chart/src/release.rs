@@ -36,7 +36,7 @@ impl Release {
     /// Adds a values file.
     #[must_use]
     pub fn values(self, file: &Path) -> Self {
-        self.with(&["--values", file.to_str().expect("a path in UTF-8")])
+        self.with_arguments(&["--values", file.to_str().expect("a path in UTF-8")])
     }
 
     /// Adds values in the syntax of `helm --set`, such as `replicaCount=5`.
@@ -44,32 +44,32 @@ impl Release {
     pub fn set(self, values: &[&str]) -> Self {
         values
             .iter()
-            .fold(self, |release, value| release.with(&["--set", value]))
+            .fold(self, |release, value| release.with_arguments(&["--set", value]))
     }
 
     /// Sets the Kubernetes version, such as `1.33`.
     #[must_use]
     pub fn on(self, version: &str) -> Self {
-        self.with(&["--kube-version", version])
+        self.with_arguments(&["--kube-version", version])
     }
 
     /// Sets the namespace.
     #[must_use]
     pub fn namespace(self, name: &str) -> Self {
-        self.with(&["--namespace", name])
+        self.with_arguments(&["--namespace", name])
     }
 
     /// Renders an upgrade of an existing release.
     #[must_use]
     pub fn upgrade(self) -> Self {
-        self.with(&["--is-upgrade"])
+        self.with_arguments(&["--is-upgrade"])
     }
 
     /// Lets the chart's `lookup` calls query the Kubernetes API server at this address.
     #[must_use]
     pub fn asking(self, address: SocketAddr) -> Self {
         let api = format!("http://{address}");
-        self.with(&[
+        self.with_arguments(&[
             "--dry-run=server",
             "--disable-openapi-validation",
             "--kube-apiserver",
@@ -77,7 +77,7 @@ impl Release {
         ])
     }
 
-    fn with(mut self, arguments: &[&str]) -> Self {
+    fn with_arguments(mut self, arguments: &[&str]) -> Self {
         self.arguments
             .extend(arguments.iter().map(|&argument| argument.to_owned()));
         self

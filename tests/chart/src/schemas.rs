@@ -61,7 +61,7 @@ impl Schemas {
             own: schema,
             shared: &self.definitions,
         };
-        check.value(schema, &object.0, "", &mut errors);
+        check.validate_value(schema, &object.0, "", &mut errors);
         errors
     }
 }
@@ -78,11 +78,11 @@ struct Check<'a> {
 }
 
 impl Check<'_> {
-    fn value(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
+    fn validate_value(&self, schema: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
         let schema = schema.as_object().expect("a schema");
         for (word, wanted) in schema {
             match word.as_str() {
-                "$ref" => self.value(self.definition(wanted), value, at, errors),
+                "$ref" => self.validate_value(self.definition(wanted), value, at, errors),
                 "type" if !is_of_type(wanted, value) => {
                     errors.push(format!("{at}: {value} is not of type {wanted}"));
                 }
@@ -99,10 +99,10 @@ impl Check<'_> {
                     let missing = names.filter(|name| value.get(name).is_none());
                     errors.extend(missing.map(|name| format!("{at}: {name} is missing")));
                 }
-                "anyOf" | "oneOf" => self.any(wanted, value, at, errors),
+                "anyOf" | "oneOf" => self.validate_any_of(wanted, value, at, errors),
                 "items" => {
                     for (index, item) in value.as_array().into_iter().flatten().enumerate() {
-                        self.value(wanted, item, &format!("{at}/{index}"), errors);
+                        self.validate_value(wanted, item, &format!("{at}/{index}"), errors);
                     }
                 }
                 "type" | "enum" | "const" | "properties" | "additionalProperties" => {}
@@ -110,10 +110,10 @@ impl Check<'_> {
                 other => panic!("{at}: the schema says {other}, which the test does not know"),
             }
         }
-        self.fields(schema, value, at, errors);
+        self.validate_fields(schema, value, at, errors);
     }
 
-    fn fields(
+    fn validate_fields(
         &self,
         schema: &serde_json::Map<String, Value>,
         value: &Value,
@@ -125,20 +125,20 @@ impl Check<'_> {
         for (name, field) in value.as_object().into_iter().flatten() {
             let at = format!("{at}/{name}");
             match (known.and_then(|known| known.get(name)), others) {
-                (Some(known), _) => self.value(known, field, &at, errors),
+                (Some(known), _) => self.validate_value(known, field, &at, errors),
                 (None, Some(Value::Bool(false))) => {
                     errors.push(format!("{at}: there is no such field"))
                 }
-                (None, Some(others @ Value::Object(_))) => self.value(others, field, &at, errors),
+                (None, Some(others @ Value::Object(_))) => self.validate_value(others, field, &at, errors),
                 (None, _) => {}
             }
         }
     }
 
-    fn any(&self, schemas: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
+    fn validate_any_of(&self, schemas: &Value, value: &Value, at: &str, errors: &mut Vec<String>) {
         let tried = schemas.as_array().expect("schemas").iter().map(|schema| {
             let mut errors = Vec::new();
-            self.value(schema, value, at, &mut errors);
+            self.validate_value(schema, value, at, &mut errors);
             errors
         });
         let tried: Vec<Vec<String>> = tried.collect();

@@ -9,7 +9,7 @@ use crate::nodes::{settings, template};
 const INTERNAL: &str = "rel-quorate-1.rel-quorate-headless.default.svc.cluster.local:9092";
 
 /// What pod 1 advertises on the host 192.0.2.7.
-fn advertised(objects: &[Object]) -> String {
+fn advertised_addresses(objects: &[Object]) -> String {
     let variables = Pod::of(only(objects, "StatefulSet"), 1).variables("192.0.2.7");
     variables["QUORATE_ADVERTISE_KAFKA_ADDR"].clone()
 }
@@ -42,7 +42,7 @@ fn internal_listener_advertises_the_name_of_the_pod() {
         settings(&objects)["kafka-addr"].as_str(),
         Some("0.0.0.0:9092")
     );
-    assert_eq!(advertised(&objects), INTERNAL);
+    assert_eq!(advertised_addresses(&objects), INTERNAL);
     let pod = Pod::of(only(&objects, "StatefulSet"), 0);
     assert_eq!(
         pod.container("/ports/3"),
@@ -80,7 +80,7 @@ fn external_listener_advertises_the_node_port_of_the_pod() {
         settings(&objects)["kafka-auto-create"].as_str(),
         Some("false")
     );
-    assert_eq!(advertised(&objects), format!("{INTERNAL},192.0.2.7:30941"));
+    assert_eq!(advertised_addresses(&objects), format!("{INTERNAL},192.0.2.7:30941"));
     let service = find(&objects, "Service", "rel-quorate-1");
     assert_eq!(service.text("/spec/ports/1/targetPort"), "kafka-external");
     assert_eq!(service.number("/spec/ports/1/nodePort"), 30941);
@@ -103,7 +103,7 @@ fn certificate_covers_the_advertised_load_balancers() {
         .set(&["kafka.enabled=true,kafka.external=true"])
         .objects();
     assert_eq!(
-        advertised(&objects),
+        advertised_addresses(&objects),
         format!("{INTERNAL},rel-quorate-1.queues.example.com:9094")
     );
     assert_eq!(

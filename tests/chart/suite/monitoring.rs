@@ -16,7 +16,7 @@ groups:
 ";
 const DASHBOARD: &str = "{ \"title\": \"{{instance}}\" }\n";
 
-fn monitored() -> Release {
+fn release_with_monitoring() -> Release {
     Release::new("rel").values(&root().join("helm/quorate/ci/metrics-values.yaml"))
 }
 
@@ -33,7 +33,7 @@ fn prometheus_rules_and_grafana_dashboards_are_installed_unmodified() {
         fs::create_dir_all(file.parent().expect("a directory")).expect("a directory");
         fs::write(file, text).expect("a file");
     }
-    let objects = monitored().of(dir.path()).objects();
+    let objects = release_with_monitoring().of(dir.path()).objects();
     let rule = find(&objects, "PrometheusRule", "rel-quorate-example");
     let groups = &Object::read_all(RULES).expect("rules")[0];
     assert_eq!(rule.at("/spec/groups"), groups.at("/groups"));
@@ -47,7 +47,7 @@ fn prometheus_rules_and_grafana_dashboards_are_installed_unmodified() {
     assert_eq!(dashboard.text("/metadata/labels/grafana_dashboard"), "1");
 
     fs::write(dir.path().join("rules/example.yaml"), "alerts: []\n").expect("a file");
-    let printed = monitored()
+    let printed = release_with_monitoring()
         .of(dir.path())
         .text()
         .expect_err("a file without rules");
@@ -59,7 +59,7 @@ fn prometheus_rules_and_grafana_dashboards_are_installed_unmodified() {
 
 #[test]
 fn each_pod_is_scraped_once_on_a_declared_port() {
-    let objects = monitored().objects();
+    let objects = release_with_monitoring().objects();
     let monitor = only(&objects, "PodMonitor");
     let ports = only(&objects, "StatefulSet")
         .list("/spec/template/spec/containers/0/ports")
@@ -82,8 +82,8 @@ fn pod_monitor_uses_a_bearer_token_only_if_a_token_secret_is_configured() {
             .at("/spec/podMetricsEndpoints/0/authorization")
             .clone()
     };
-    assert!(endpoint(monitored()).is_null());
-    let shown = endpoint(monitored().set(&["metrics.tokenSecret=scrape"]));
+    assert!(endpoint(release_with_monitoring()).is_null());
+    let shown = endpoint(release_with_monitoring().set(&["metrics.tokenSecret=scrape"]));
     assert_eq!(
         shown,
         serde_json::json!({ "credentials": { "name": "scrape", "key": "token" } })

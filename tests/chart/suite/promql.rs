@@ -18,7 +18,7 @@ const RULES: &str = "helm/quorate/rules/quorate.yaml";
 const DASHBOARDS: &str = "helm/quorate/dashboards";
 const PAGES: &str = "docs/operations/runbooks";
 const TABLE: &str = "node/service/src/metrics/table.rs";
-/// Its section Metrics has the metrics that no node serves.
+/// The page whose Metrics section lists the relays' metrics, which no node serves.
 const RELAY_METRICS: &str = "docs/outbox.md";
 
 fn read(name: &str) -> String {

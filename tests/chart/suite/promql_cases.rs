@@ -277,7 +277,7 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_queue_parked", "0x9 3x90")],
         &[(13, &["QuorateParkedGrow"]), (50, &[])],
     ),
-    // Unlike the alert for parked messages, it lasts until the runs are resumed.
+    // Unlike the alert for parked messages, this one lasts until the runs are resumed.
     (
         &[
             (

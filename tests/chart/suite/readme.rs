@@ -16,7 +16,7 @@ fn file(name: &str) -> String {
 }
 
 /// The path, default and comment of each value whose comment begins with `# --`.
-fn documented(text: &str) -> Vec<(String, String, String)> {
+fn documented_values(text: &str) -> Vec<(String, String, String)> {
     let defaults = Object::read_all(text).expect("values").remove(0);
     let mut path: Vec<&str> = Vec::new();
     let mut comment = String::new();
@@ -50,7 +50,7 @@ fn documented(text: &str) -> Vec<(String, String, String)> {
 
 fn table(text: &str) -> String {
     let mut table = "\n| value | default | description |\n|---|---|---|\n".to_owned();
-    for (path, default, comment) in documented(text) {
+    for (path, default, comment) in documented_values(text) {
         writeln!(
             table,
             "| `{path}` | `{default}` | {} |",
@@ -81,11 +81,11 @@ fn the_table_of_values_is_up_to_date() {
 }
 
 /// Collects the paths of all leaf values.
-fn leaves(value: &Value, path: &str, found: &mut Vec<String>) {
+fn collect_leaf_paths(value: &Value, path: &str, found: &mut Vec<String>) {
     match value.as_object().filter(|map| !map.is_empty()) {
         Some(map) => map
             .iter()
-            .for_each(|(key, value)| leaves(value, &format!("{path}.{key}"), found)),
+            .for_each(|(key, value)| collect_leaf_paths(value, &format!("{path}.{key}"), found)),
         None => found.push(path.trim_start_matches('.').into()),
     }
 }
@@ -95,13 +95,13 @@ fn every_value_is_documented_and_in_the_schema() {
     let text = file("values.yaml");
     assert!(text.lines().count() <= VALUES_LINES_MAX);
     let values = Object::read_all(&text).expect("values").remove(0);
-    let documented: Vec<String> = documented(&text)
+    let documented: Vec<String> = documented_values(&text)
         .into_iter()
         .map(|(path, ..)| path)
         .collect();
     let schema = Object(serde_json::from_str(&file("values.schema.json")).expect("JSON"));
     let mut all = Vec::new();
-    leaves(&values.0, "", &mut all);
+    collect_leaf_paths(&values.0, "", &mut all);
     assert!(all.len() > 50, "the values are found: {all:?}");
     for path in all {
         let above = |one: &String| path == *one || path.starts_with(&format!("{one}."));
@@ -136,7 +136,7 @@ fn values_table_is_generated_from_comments() {
     let row =
         |path: &str, default: &str, comment: &str| (path.into(), default.into(), comment.into());
     assert_eq!(
-        documented(text),
+        documented_values(text),
         [
             row("a", "1", "First, and more"),
             row("b.c", "[\"x\"]", "In `b`")

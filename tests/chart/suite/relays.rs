@@ -12,7 +12,7 @@ use crate::object_rules::selects;
 const DIR: &str = "/etc/quorate/relay";
 const OUTBOX: &str = "rel-quorate-outbox-shop";
 const PUSH: &str = "rel-quorate-push-invoices";
-/// The least that each kind of relay needs.
+/// The minimal chart values for each kind of relay.
 const SMALLEST: &str =
     "relays.outbox.a.urlSecret=db,relays.push.a.queue=q,relays.push.a.url=http://a";
 

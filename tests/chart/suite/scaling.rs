@@ -8,7 +8,7 @@ use crate::lookup::try_upgrade;
 use crate::nodes::{settings, template};
 use crate::object_rules;
 
-fn elastic(pods: u32) -> Release {
+fn release_with_three_voters(pods: u32) -> Release {
     Release::new("rel").set(&["votersMax=3", &format!("replicaCount={pods}")])
 }
 
@@ -35,7 +35,7 @@ fn shard_settings_appear_in_the_node_config_only_when_set_in_helm_values() {
     }
     let config = "config.replicas=5,config.replace-after=1h,config.shards-per-node=2";
     let settings = settings(
-        &elastic(3)
+        &release_with_three_voters(3)
             .set(&[config, "config.catalogue-max-age=0"])
             .objects(),
     );
@@ -55,9 +55,9 @@ fn shard_settings_appear_in_the_node_config_only_when_set_in_helm_values() {
 #[test]
 fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
     let values = ["networkPolicy.enabled=true", "zones.byOrdinal={a,b,c}"];
-    let three = elastic(3).set(&values).objects();
+    let three = release_with_three_voters(3).set(&values).objects();
     for pods in [4, 6, 12, 65] {
-        let objects = elastic(pods).set(&values).objects();
+        let objects = release_with_three_voters(pods).set(&values).objects();
         let nodes = only(&objects, "StatefulSet");
         assert_eq!(nodes.number("/spec/replicas"), i64::from(pods));
         assert_eq!(
@@ -79,7 +79,7 @@ fn scaling_up_adds_a_peer_service_per_pod_without_restarting_existing_pods() {
     }
     let longest = format!("fullnameOverride={}", "a".repeat(46));
     assert_eq!(
-        object_rules::errors(&elastic(101).set(&[&longest]).objects()),
+        object_rules::errors(&release_with_three_voters(101).set(&[&longest]).objects()),
         Vec::<String>::new()
     );
 }
@@ -111,7 +111,7 @@ fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
 
 #[test]
 fn tenth_pod_advertises_the_node_port_of_its_own_service() {
-    let objects = elastic(10).set(&["external.type=NodePort"]).objects();
+    let objects = release_with_three_voters(10).set(&["external.type=NodePort"]).objects();
     let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
     let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");
     assert_eq!(
@@ -122,15 +122,15 @@ fn tenth_pod_advertises_the_node_port_of_its_own_service() {
 
 #[test]
 fn zones_are_assigned_round_robin_by_pod_ordinal() {
-    let release = elastic(12).set(&["zones.byOrdinal={a,b,c}"]);
+    let release = release_with_three_voters(12).set(&["zones.byOrdinal={a,b,c}"]);
     let objects = release.objects();
-    let common = settings(&elastic(12).objects());
+    let common = settings(&release_with_three_voters(12).objects());
     for (pod, zone) in [(0, "a"), (1, "b"), (2, "c"), (3, "a"), (11, "c")] {
         let mut own = settings_of(&objects, pod);
         assert_eq!(own.remove("zone"), Some(zone.into()));
         assert_eq!(own, common);
     }
-    let changed = elastic(12).set(&["zones.byOrdinal={a,c,b}"]);
+    let changed = release_with_three_voters(12).set(&["zones.byOrdinal={a,c,b}"]);
     assert_ne!(
         template(&changed),
         template(&release),
@@ -192,6 +192,6 @@ fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     ] {
         assert_eq!(upgrade(from, to), Ok(()), "from {from} to {to}");
     }
-    try_upgrade(&elastic(6), "rel-quorate", &json!({ "replicas": 0 }))
+    try_upgrade(&release_with_three_voters(6), "rel-quorate", &json!({ "replicas": 0 }))
         .expect("a stopped cluster starts");
 }

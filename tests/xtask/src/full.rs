@@ -16,7 +16,7 @@ const STEPS: [Step; 17] = [
     ("lints", lint::everything_else),
     ("benchmarks", benchmarks),
     ("site", || clients::check("docs", "site")),
-    ("product", || ignored(PRODUCT)),
+    ("product", || run_ignored_tests(PRODUCT)),
     ("conformance", || {
         clients::build() && clients::check(clients::CONFORMANCE, "full")
     }),
@@ -39,7 +39,7 @@ const STEPS: [Step; 17] = [
     ("packages", clients::packages),
     ("release", release),
     ("model", more_model_cases),
-    ("simulator", || ignored(SIMULATOR)),
+    ("simulator", || run_ignored_tests(SIMULATOR)),
     ("seeds", || soak(&fresh_seeds(40))),
     ("fuzzers", || fuzz::run("10")),
 ];
@@ -112,7 +112,7 @@ fn run_steps(
     done
 }
 
-fn ignored(manifest: &str) -> bool {
+fn run_ignored_tests(manifest: &str) -> bool {
     let only = if has_nextest() {
         "--run-ignored only"
     } else {

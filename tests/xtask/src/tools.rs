@@ -18,7 +18,7 @@ const PACKAGES: [(&str, &str); 12] = [
     ("zlib1g-dev", "test -e /usr/include/zlib.h"),
 ];
 
-fn missing() -> Vec<&'static str> {
+fn missing_packages() -> Vec<&'static str> {
     PACKAGES
         .iter()
         .filter(|(_, test)| !succeeds(test))
@@ -33,7 +33,7 @@ pub fn install() -> bool {
         );
         return false;
     }
-    if !missing().is_empty()
+    if !missing_packages().is_empty()
         && succeeds("command -v apt-get")
         && run(command("apt-get").arg("update"))
     {
@@ -41,12 +41,12 @@ pub fn install() -> bool {
         install.env("DEBIAN_FRONTEND", "noninteractive");
         run(install
             .args(["install", "--yes", "--no-install-recommends"])
-            .args(missing()));
+            .args(missing_packages()));
     }
-    if !missing().is_empty() {
+    if !missing_packages().is_empty() {
         eprintln!(
             "the full tier needs these Debian packages, or their programs: {}",
-            missing().join(" ")
+            missing_packages().join(" ")
         );
         return false;
     }

@@ -13,7 +13,7 @@ use crate::workload::context::Cx;
 
 /// The marker key expires, so that the state does not grow during a run.
 const KEY_TTL: Duration = Duration::from_secs(3);
-/// Length of the bodies.
+/// The range of message body lengths, in bytes.
 const BYTES: (u64, u64) = (16, 100);
 
 /// Commits the transaction with a unique marker key.

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::history::{Answer, Call};
 use crate::workload::context::Cx;
 
-/// Without it, the client would wait as long as a disk hangs. The operation continues after the
-/// timeout.
+/// Without this timeout, the client would wait as long as a disk hangs. The operation continues
+/// after the timeout.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Scrubs the member if `scrubs` is set, and otherwise compacts it.

@@ -31,11 +31,11 @@ struct Record {
     confirmed_at: Option<Duration>,
     is_cancel_sent: bool,
     is_cancel_confirmed: bool,
-    /// The run that started it as a child.
+    /// The run that started this one as a child.
     parent: Option<usize>,
-    /// Its first UUID, once its code has begun.
+    /// The first UUID that the run generated, once its code has begun.
     identity: Option<String>,
-    /// What its code saw after each action.
+    /// What the run's code saw after each action.
     seen: BTreeMap<usize, String>,
     /// The id of each local step or undo that has begun its work.
     attempted: BTreeMap<(usize, bool), String>,
@@ -48,10 +48,10 @@ struct Record {
     confirmed_signals: BTreeSet<usize>,
     /// The action that has received each signal.
     received: BTreeMap<Note, usize>,
-    /// The state that the end of its code implies.
+    /// The final state that the result of the run's code implies.
     ending: Option<RunState>,
     is_finished: bool,
-    /// An operator has given up data that it may depend on.
+    /// Whether an operator has accepted the loss of data that this run may depend on.
     is_void: bool,
 }
 
@@ -60,8 +60,8 @@ struct Record {
 pub(crate) struct Ledger {
     runs: Vec<Record>,
     violations: Vec<Violation>,
-    /// How often data was given up. Later runs get new keys, because a damaged run may hold its
-    /// own.
+    /// How often an operator has accepted data loss. Later runs get new keys, because a damaged run
+    /// may hold its own.
     losses: u32,
     is_losing: bool,
     /// At a quota, a step's transaction may be refused after its function has run.
@@ -75,7 +75,7 @@ impl Record {
         (self.confirmed_at.is_some() || self.identity.is_some()) && !self.is_void
     }
 
-    /// What has yet to happen.
+    /// Describes what has yet to happen for this run, if anything.
     fn missing(&self, run: usize) -> Option<Finding> {
         if !self.is_finished {
             return Some(("run-lost", "never ends".into()));
@@ -98,8 +98,8 @@ impl Record {
         lost.map(|signal| ("run-signal", format!("has lost {signal:?}")))
     }
 
-    /// What is wrong, given that it has finished in this state.
-    fn review(&self, state: RunState, has_quotas: bool) -> Option<Finding> {
+    /// Describes what is wrong with a run that has finished in `state`, if anything.
+    fn check_final_state(&self, state: RunState, has_quotas: bool) -> Option<Finding> {
         let never_began = self.ending.is_none() && state == RunState::Cancelled;
         let ending = match self.ending {
             Some(RunState::Completed) if self.is_cancel_confirmed => Some(RunState::Cancelled),
@@ -149,7 +149,7 @@ impl Ledger {
 
     pub(super) fn started(&mut self, run: usize, is_duplicate: bool) {
         if self.runs[run].confirmed_at.is_some() && !is_duplicate {
-            self.violate("run-once", run, "is started a second time");
+            self.record_violation("run-once", run, "is started a second time");
         }
         self.runs[run]
             .confirmed_at
@@ -174,10 +174,10 @@ impl Ledger {
         self.id(child)
     }
 
-    /// An execution of its code begins.
+    /// Records that an execution of the run's code begins.
     pub(super) fn executes(&mut self, run: usize, identity: String) {
         match self.runs[run].identity.replace(identity.clone()) {
-            Some(known) if known != identity => self.violate("run-once", run, "runs twice"),
+            Some(known) if known != identity => self.record_violation("run-once", run, "runs twice"),
             Some(_) => {}
             None => self.check_order(run),
         }
@@ -194,7 +194,7 @@ impl Ledger {
         };
         let earlier = self.runs.iter().enumerate().position(blocks);
         if let Some(earlier) = earlier.filter(|_| !own.key.is_empty() && !own.is_cancel_sent) {
-            self.violate(
+            self.record_violation(
                 "run-order",
                 run,
                 format!("begins before run {earlier} has ended"),
@@ -209,7 +209,7 @@ impl Ledger {
             .or_insert_with(|| seen.clone())
             != seen
         {
-            self.violate(
+            self.record_violation(
                 "run-replay",
                 run,
                 format!("now sees {seen} after action {action}"),
@@ -219,7 +219,7 @@ impl Ledger {
 
     pub(super) fn answered(&mut self, run: usize, found: usize) {
         if found != run {
-            self.violate("run-result", run, format!("gets the result of run {found}"));
+            self.record_violation("run-result", run, format!("gets the result of run {found}"));
         }
     }
 
@@ -228,7 +228,7 @@ impl Ledger {
         let is_own = matches!(signal, Note::Signal { run: addressee, .. } if addressee == run);
         let is_repeat = *record.received.entry(signal).or_insert(action) != action;
         if !is_own || is_repeat {
-            self.violate("run-signal", run, format!("should not receive {signal:?}"));
+            self.record_violation("run-signal", run, format!("should not receive {signal:?}"));
         }
     }
 
@@ -236,7 +236,7 @@ impl Ledger {
         let record = &mut self.runs[run];
         match record.attempted.insert((step, is_undo), id.into()) {
             Some(known) if known != id => {
-                self.violate("run-replay", run, format!("changes the id of step {step}"))
+                self.record_violation("run-replay", run, format!("changes the id of step {step}"))
             }
             None if is_undo => record.undone.push(step),
             _ => {}
@@ -253,22 +253,22 @@ impl Ledger {
         let state = match result {
             Ok(_) => RunState::Completed,
             Err(RunError::Cancelled) => RunState::Cancelled,
-            Err(RunError::Bug(bug)) => return self.violate("run-result", run, bug),
+            Err(RunError::Bug(bug)) => return self.record_violation("run-result", run, bug),
             Err(_) => RunState::Failed,
         };
         if *self.runs[run].ending.get_or_insert(state) != state {
-            self.violate("run-replay", run, format!("now ends as {state}"));
+            self.record_violation("run-replay", run, format!("now ends as {state}"));
         }
     }
 
-    /// A message of a run has reached a worker.
+    /// Records that a message of a run has reached a worker.
     pub(super) fn delivered(&mut self, note: Note, place: (u32, u64)) {
         let (Note::Effect { run, .. } | Note::Call { run, .. } | Note::Signal { run, .. }) = note;
         let record = &mut self.runs[run];
         // A relayed repeat of a signal is reported as unread if it arrives after the run's end.
         let is_signal = matches!(note, Note::Signal { .. });
         if *record.mail.entry(note).or_insert(place) != place && !is_signal {
-            self.violate("run-effects", run, format!("has published {note:?} twice"));
+            self.record_violation("run-effects", run, format!("has published {note:?} twice"));
         }
         self.check_effects(run);
     }
@@ -277,7 +277,7 @@ impl Ledger {
         let record = &self.runs[run];
         let is_phantom = |note: &&Note| matches!(note, Note::Effect { step, .. } if record.is_finished && !record.succeeded.contains(step));
         if let Some(note) = record.mail.keys().find(is_phantom).copied() {
-            self.violate("run-effects", run, format!("has {note:?} without its step"));
+            self.record_violation("run-effects", run, format!("has {note:?} without its step"));
         }
     }
 
@@ -305,8 +305,8 @@ impl Ledger {
         if let Some(parent) = self.runs[run].parent {
             self.runs[run].is_cancel_sent |= self.runs[parent].is_cancel_sent;
         }
-        if let Some((check, what)) = self.runs[run].review(state, self.has_quotas) {
-            self.violate(check, run, what);
+        if let Some((check, what)) = self.runs[run].check_final_state(state, self.has_quotas) {
+            self.record_violation(check, run, what);
         }
         if let Some(result) = &found.result {
             self.answered(run, serde_json::from_slice(result).unwrap_or(usize::MAX));
@@ -316,10 +316,10 @@ impl Ledger {
 
     pub(super) fn parked(&mut self, info: &RunInfo) {
         let run = info.id[1..].parse().expect("the id of a run");
-        self.violate("run-lost", run, format!("is parked: {:?}", info.error));
+        self.record_violation("run-lost", run, format!("is parked: {:?}", info.error));
     }
 
-    fn violate(&mut self, check: &'static str, run: usize, what: impl Display) {
+    fn record_violation(&mut self, check: &'static str, run: usize, what: impl Display) {
         if !self.runs[run].is_void && self.violations.iter().all(|known| known.check != check) {
             self.violations.push(self.violation(check, run, what));
         }

@@ -24,7 +24,7 @@ use crate::plan::Layout;
 use script::{Note, Script};
 
 const WORKFLOW: &str = "flow-runs";
-/// Gets the messages of steps, those that local steps publish, and unread signals.
+/// The queue for the messages of queue steps, those that local steps publish, and unread signals.
 const MAIL: &str = "flow-run-mail";
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -59,7 +59,7 @@ pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<()
         .map(drop)
 }
 
-/// Never returns.
+/// Runs the workflow's workers and watches its runs. Never returns.
 pub(super) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     futures::join!(
@@ -100,13 +100,13 @@ async fn read_mail(client: &Client, book: &Book) {
             .worker()
             .concurrency(8)
             .session_timeout(SESSION_TIMEOUT);
-        let ended = worker.run(|job| answer(job, book.clone())).await;
+        let ended = worker.run(|job| handle_mail(job, book.clone())).await;
         tracing::debug!(target: "history", "the worker of {MAIL} ends: {ended:?}");
         sleep(STOP_CHECK_INTERVAL).await;
     }
 }
 
-async fn answer(job: Job<Note>, book: Book) -> Transaction {
+async fn handle_mail(job: Job<Note>, book: Book) -> Transaction {
     let place = (job.partition().unwrap_or(0), job.position);
     book.open().runs.delivered(job.value, place);
     match job.value {

@@ -15,10 +15,10 @@ pub(super) const EVENT: &str = "ping";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Script {
-    /// Its number in the ledger.
+    /// The run's number in the ledger.
     pub(super) run: usize,
     pub(super) actions: Vec<Action>,
-    /// Whether it fails after its last action.
+    /// Whether the run fails after its last action.
     pub(super) fails: bool,
 }
 
@@ -30,7 +30,7 @@ pub(super) enum Action {
     Call {
         fails: bool,
     },
-    /// A step on a queue that loses against a sleep, and may outlast its run.
+    /// A step on a queue that loses a race against a sleep, and may outlast its run.
     SlowCall,
     Child(Box<Script>),
     Sleep {
@@ -39,18 +39,19 @@ pub(super) enum Action {
     Event {
         timeout_ms: u64,
     },
-    /// A sleep against an event.
+    /// A race between a sleep and an event.
     Race {
         sleep_ms: u64,
     },
-    /// An event, and then a sleep until its time against the next, which may have the same time.
+    /// Waits for an event, then races a sleep until that event's time against the next event, which
+    /// may have the same time.
     Tie,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub(super) struct Local {
     run: usize,
-    /// Unique in its run.
+    /// The step's number, which is unique in its run.
     step: usize,
     takes_ms: u64,
     fails_once: bool,
@@ -59,7 +60,7 @@ pub(super) struct Local {
 /// The body of every message in [`MAIL`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Note {
-    /// The transaction of a local step or its undo has published it.
+    /// Published by the transaction of a local step or of its undo.
     Effect {
         run: usize,
         step: usize,
@@ -78,7 +79,8 @@ pub(super) enum Note {
 }
 
 impl Script {
-    /// `child` registers a child, and returns its number. Without it, there is none.
+    /// Draws a script. `child` registers a child run and returns its number; without `child`, the
+    /// script starts none.
     pub(super) fn draw(
         rng: &mut Rng,
         run: usize,

@@ -29,7 +29,7 @@ pub(in crate::workload) async fn submit(cx: &Cx, mut rng: Rng) {
             client: client.clone(),
             book: cx.shared.book.clone(),
         };
-        tokio::task::spawn_local(Box::pin(submitter.one_run(rng.fork())));
+        tokio::task::spawn_local(Box::pin(submitter.drive_one_run(rng.fork())));
         cx.think(&mut rng, RUN_EVERY_MS).await;
     }
 }
@@ -41,7 +41,7 @@ struct Submitter {
 }
 
 impl Submitter {
-    async fn one_run(self, mut rng: Rng) {
+    async fn drive_one_run(self, mut rng: Rng) {
         let key = rng.percent(60).then(|| rng.below(KEYS));
         let number = self.book.open().runs.register(key);
         let mut register_child = || self.book.open().runs.register(None);
@@ -78,8 +78,8 @@ impl Submitter {
         }
     }
 
-    /// Sends it directly, or in a transaction that may have to relay it. Half of the calls lack the
-    /// run's key, and so search the partitions.
+    /// Sends a signal directly, or in a transaction that may have to relay it. Half of the calls
+    /// lack the run's key, and so search the partitions.
     async fn signal(&self, run: usize, nth: usize, mut rng: Rng) {
         let within_ms = *rng.pick(&[1, FOLLOW_UP_MS]);
         sleep(Duration::from_millis(rng.below(within_ms))).await;

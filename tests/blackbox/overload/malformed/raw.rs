@@ -16,7 +16,7 @@ const WAIT_TIMEOUT: Duration = Duration::from_millis(5);
 pub fn send_garbage(addresses: &[String; 3], random: &mut SmallRng) {
     let port = random.random_range(0..3);
     let bytes = match random.random_range(0..8) {
-        0 => noise(4096, random),
+        0 => random_bytes(4096, random),
         1..=5 if port < 2 => frames(random),
         _ => http1_requests(random),
     };
@@ -30,7 +30,7 @@ pub fn send_garbage(addresses: &[String; 3], random: &mut SmallRng) {
     }
 }
 
-fn noise(limit: usize, random: &mut SmallRng) -> Vec<u8> {
+fn random_bytes(limit: usize, random: &mut SmallRng) -> Vec<u8> {
     let mut noise = vec![0; random.random_range(0..limit)];
     random.fill_bytes(&mut noise);
     noise
@@ -48,14 +48,14 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
                 stream,
                 &headers("/quorate.v1.Queues/List", &[]),
             ),
-            1 => frame(DATA, random.random_range(0..2), stream, &noise(64, random)),
+            1 => frame(DATA, random.random_range(0..2), stream, &random_bytes(64, random)),
             // A burst of unsolicited acks: the node must not react to each one separately.
             2 => frame(PING, ACK, 0, &[7; 8]).repeat(*one_of(&[1, 300], random)),
             _ => frame(
                 random.random_range(0..11),
                 random.random(),
                 stream,
-                &noise(32, random),
+                &random_bytes(32, random),
             ),
         };
         if random.random_ratio(1, 8) {

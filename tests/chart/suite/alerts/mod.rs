@@ -37,7 +37,7 @@ impl Drop for Files {
 }
 
 /// Copies the binary, and patches a different version number into it.
-fn of_another_version(program: &Path, dir: &Path) -> PathBuf {
+fn copy_with_other_version(program: &Path, dir: &Path) -> PathBuf {
     let own = env!("CARGO_PKG_VERSION");
     let other = env!("CARGO_PKG_VERSION").replace(char::is_numeric, "9");
     let mut bytes = fs::read(program).expect("the program");
@@ -75,7 +75,7 @@ async fn every_alert_fires_and_resolves_in_a_running_cluster() {
     let dir = files.0.path();
     fs::create_dir(dir.join("logs")).expect("a directory");
     host_faults::build(dir);
-    let other = of_another_version(&program, dir);
+    let other = copy_with_other_version(&program, dir);
     let members = members::prepare(dir, &program);
     let room = disk_space::prepare(dir, &program);
     let queues = queues::prepare(dir, &program).await;

@@ -60,7 +60,7 @@ const LAYERS: [&str; 51] = [
 /// The path prefixes by which the client refers to protobuf and gRPC types.
 const WIRE: [&str; 3] = ["v1::", "quorate_proto", "tonic::"];
 
-fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
+fn client_sources(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
     sources
         .iter()
         .filter(|source| !source.path.ends_with("_test.rs"))
@@ -71,7 +71,7 @@ fn of_the_client(sources: &[Source]) -> impl Iterator<Item = (&str, &Source)> {
 }
 
 /// Finds a module's references to modules that are not below it in `layers`.
-fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
+fn upward_imports(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
     let Some(layer) = layers.iter().position(|known| *known == module) else {
         return vec![format!(
             "{}: give {module} its place among the layers",
@@ -94,8 +94,8 @@ fn upward(module: &str, source: &Source, layers: &[&str]) -> Vec<String> {
 #[test]
 fn client_modules_do_not_import_higher_layers() {
     let sources = sources();
-    let broken: Vec<String> = of_the_client(&sources)
-        .flat_map(|(module, source)| upward(module, source, &LAYERS))
+    let broken: Vec<String> = client_sources(&sources)
+        .flat_map(|(module, source)| upward_imports(module, source, &LAYERS))
         .collect();
     assert_none(
         &broken,
@@ -104,7 +104,7 @@ fn client_modules_do_not_import_higher_layers() {
 }
 
 /// The externally visible declarations in a file, each with its first line number and its text.
-fn shown(text: &str) -> Vec<(usize, String)> {
+fn public_declarations(text: &str) -> Vec<(usize, String)> {
     let lines: Vec<&str> = text
         .lines()
         .map(|line| line.split("//").next().unwrap_or_default().trim_end())
@@ -134,9 +134,9 @@ fn shown(text: &str) -> Vec<(usize, String)> {
     found
 }
 
-fn leaks(path: &str, text: &str) -> Vec<String> {
+fn wire_type_leaks(path: &str, text: &str) -> Vec<String> {
     let names_wire = |(_, item): &(usize, String)| WIRE.iter().any(|word| item.contains(word));
-    let found = shown(text).into_iter().filter(names_wire);
+    let found = public_declarations(text).into_iter().filter(names_wire);
     found
         .map(|(line, item)| format!("{path}:{line}: {}", item.trim()))
         .collect()
@@ -146,9 +146,9 @@ fn leaks(path: &str, text: &str) -> Vec<String> {
 fn client_api_exposes_no_wire_types() {
     let sources = sources();
     // `compat` is exempt: it keeps released names that expose wire types.
-    let broken: Vec<String> = of_the_client(&sources)
+    let broken: Vec<String> = client_sources(&sources)
         .filter(|(module, _)| *module != "compat")
-        .flat_map(|(_, source)| leaks(&source.path, source.product()))
+        .flat_map(|(_, source)| wire_type_leaks(&source.path, source.product()))
         .collect();
     assert_none(
         &broken,
@@ -160,11 +160,11 @@ fn client_api_exposes_no_wire_types() {
 #[test]
 fn client_layer_rules_detect_violations() {
     let sources = sources();
-    let (module, source) = of_the_client(&sources)
+    let (module, source) = client_sources(&sources)
         .find(|(module, _)| *module == "client")
         .expect("the facade");
     assert!(
-        !upward(module, source, &["client"]).is_empty(),
+        !upward_imports(module, source, &["client"]).is_empty(),
         "a module that knows less is seen"
     );
     for leak in [
@@ -174,13 +174,13 @@ fn client_layer_rules_detect_violations() {
         "impl From<v1::Queue> for Queue {",
         "pub use quorate_proto::v1 as wire;",
     ] {
-        assert_eq!(leaks("x.rs", leak).len(), 1, "{leak}");
+        assert_eq!(wire_type_leaks("x.rs", leak).len(), 1, "{leak}");
     }
     for none in [
         "pub(crate) fn to_wire(self) -> v1::Start {",
         "struct Own {\n    wire: v1::Queue,\n}",
         "fn f() -> v1::X {",
     ] {
-        assert!(leaks("x.rs", none).is_empty(), "{none}");
+        assert!(wire_type_leaks("x.rs", none).is_empty(), "{none}");
     }
 }

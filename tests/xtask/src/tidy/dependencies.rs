@@ -144,7 +144,7 @@ fn every_dependency_is_pinned_in_the_workspace_table() {
 }
 
 /// Maps each dependency to its version requirement, whether written as a string or in a table.
-fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
+fn version_requirements(manifest: &toml::Table) -> BTreeMap<String, String> {
     let version = |value: &toml::Value| match value {
         toml::Value::Table(table) => table
             .get("version")
@@ -163,12 +163,12 @@ fn asked_for(manifest: &toml::Table) -> BTreeMap<String, String> {
 fn simulator_uses_the_same_dependency_versions_as_the_product() {
     let product = table_of("Cargo.toml");
     let sim = table_of("sim/Cargo.toml");
-    let named = asked_for(
+    let named = version_requirements(
         product["workspace"]["dependencies"]
             .as_table()
             .expect("a table"),
     );
-    let broken: Vec<String> = asked_for(sim["dependencies"].as_table().expect("a table"))
+    let broken: Vec<String> = version_requirements(sim["dependencies"].as_table().expect("a table"))
         .into_iter()
         .filter(|(name, version)| named.get(name).is_some_and(|other| other != version))
         .map(|(name, version)| format!("{name} {version}"))
@@ -206,7 +206,7 @@ fn simulator_uses_the_same_dependency_versions_as_the_product() {
 }
 
 /// Each package with its resolved features.
-fn resolved(selection: &str) -> BTreeSet<String> {
+fn resolved_features(selection: &str) -> BTreeSet<String> {
     let tree = format!("cargo tree --locked {selection} --prefix none --format '{{p}} {{f}}'");
     let tree = crate::run::output(&tree).expect("cargo tree succeeds");
     tree.lines()
@@ -217,7 +217,7 @@ fn resolved(selection: &str) -> BTreeSet<String> {
 #[test]
 fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
     let edges = "--edges no-build,no-proc-macro";
-    let product = resolved(&format!("--workspace --exclude xtask {edges}"));
+    let product = resolved_features(&format!("--workspace --exclude xtask {edges}"));
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
     // These may be built twice, because no large crate depends on them.
     let may_differ = [
@@ -228,7 +228,7 @@ fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
         "tower-http ",
         "tracing-subscriber ",
     ];
-    let differing: Vec<String> = resolved(&format!("--manifest-path sim/Cargo.toml {edges}"))
+    let differing: Vec<String> = resolved_features(&format!("--manifest-path sim/Cargo.toml {edges}"))
         .difference(&product)
         .filter(|line| product.iter().any(|other| package(other) == package(line)))
         .filter(|line| !may_differ.iter().any(|name| line.starts_with(name)))
@@ -247,7 +247,7 @@ fn the_client_builds_without_server_dependencies() {
             .iter()
             .any(|name| line.starts_with(name))
     };
-    let heavy: Vec<String> = resolved("-p quorate-client --edges normal")
+    let heavy: Vec<String> = resolved_features("-p quorate-client --edges normal")
         .into_iter()
         .filter(is_heavy)
         .collect();
@@ -261,7 +261,7 @@ fn the_client_only_command_builds_without_the_server() {
             .iter()
             .any(|name| line.starts_with(name))
     };
-    let packages = resolved("-p quorate-cli --no-default-features --edges normal");
+    let packages = resolved_features("-p quorate-cli --no-default-features --edges normal");
     let server: Vec<String> = packages.into_iter().filter(is_server).collect();
     assert_none(
         &server,

@@ -7,7 +7,7 @@ use super::sources::{assert_none, sources};
 use crate::run::root;
 
 /// Maps each public RPC, named `Service.Method`, to its request type.
-fn offered() -> BTreeMap<String, String> {
+fn public_rpcs() -> BTreeMap<String, String> {
     let wire = fs::read_to_string(root().join("proto/descriptors.txt")).expect("the wire as text");
     let call = |line: &str| {
         let (asked, _) = line.strip_prefix("call quorate.v1.")?.split_once(" -> ")?;
@@ -26,7 +26,7 @@ fn every_rpc_has_a_client_method() {
         .filter(|source| source.path.starts_with("client/src/"))
         .map(|source| source.product().to_owned())
         .collect();
-    let missing: Vec<String> = offered()
+    let missing: Vec<String> = public_rpcs()
         .into_iter()
         .filter(|(_, request)| !client.contains(&format!("v1::{request} {{")))
         .map(|(call, _)| call)
@@ -40,7 +40,7 @@ fn every_rpc_has_a_client_method() {
 #[test]
 fn every_rpc_is_documented() {
     let page = fs::read_to_string(root().join("docs/protocol.md")).expect("the page");
-    let missing: Vec<String> = offered()
+    let missing: Vec<String> = public_rpcs()
         .into_keys()
         .filter(|call| !page.contains(call))
         .collect();

@@ -184,7 +184,7 @@ fn watch_channel_borrow_guards_are_not_held_across_other_calls() {
 }
 
 /// The location and name of every `buggify("…")` call in the product.
-fn sites() -> Vec<(String, String)> {
+fn buggify_sites() -> Vec<(String, String)> {
     let mut found = Vec::new();
     for source in sources()
         .iter()
@@ -221,7 +221,7 @@ fn site_prefix(path: &str) -> String {
 fn fault_injection_hook_names_are_unique_and_prefixed_with_their_crate_and_file() {
     let mut seen = BTreeSet::new();
     let mut broken = Vec::new();
-    for (path, site) in sites() {
+    for (path, site) in buggify_sites() {
         let what = site.strip_prefix(&site_prefix(&path)).unwrap_or_default();
         let formed = !what.is_empty() && what.chars().all(|c| c.is_ascii_lowercase() || c == '_');
         if !formed || !seen.insert(site.clone()) {

@@ -135,13 +135,13 @@ impl Driver {
                 Value::Null
             }
             "close" => self.close().await?,
-            "checkout" => self.keep(workflows::serve_checkout(&self.client, queue.name())),
-            "bank" => self.keep(workflows::serve_bank(&self.client, queue.name())),
+            "checkout" => self.store_worker(workflows::serve_checkout(&self.client, queue.name())),
+            "bank" => self.store_worker(workflows::serve_bank(&self.client, queue.name())),
             _ => workflows::run(&self.client, command).await?,
         })
     }
 
-    fn keep(&mut self, worker: Working) -> Value {
+    fn store_worker(&mut self, worker: Working) -> Value {
         self.worker = Some(worker);
         Value::Null
     }
