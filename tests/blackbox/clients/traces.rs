@@ -182,7 +182,7 @@ fn exported_spans_form_one_trace_tree() {
         .collect();
     assert_eq!(roots.len(), 1, "{spans:#?}");
     assert_eq!(roots[0].name, "request");
-    let mut paths: Vec<String> = spans.iter().map(|span| span_ancestry(span, &by_id)).collect();
+    let mut paths: Vec<String> = spans.iter().map(|span| ancestry(span, &by_id)).collect();
     paths.sort();
     let expected = [
         "request",
@@ -205,9 +205,9 @@ fn exported_spans_form_one_trace_tree() {
 }
 
 /// The names of a span's ancestors and of the span itself.
-fn span_ancestry(span: &Span, by_id: &BTreeMap<Vec<u8>, &Span>) -> String {
+fn ancestry(span: &Span, by_id: &BTreeMap<Vec<u8>, &Span>) -> String {
     match by_id.get(&span.parent_span_id) {
-        Some(above) => format!("{} > {}", span_ancestry(above, by_id), span.name),
+        Some(above) => format!("{} > {}", ancestry(above, by_id), span.name),
         None => span.name.clone(),
     }
 }
