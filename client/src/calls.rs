@@ -203,7 +203,11 @@ impl Caller {
         })
     }
 
-    fn call_any_node(&self, only: Option<Address>, call: Call) -> BoxFuture<'_, Result<Bytes, Error>> {
+    fn call_any_node(
+        &self,
+        only: Option<Address>,
+        call: Call,
+    ) -> BoxFuture<'_, Result<Bytes, Error>> {
         Box::pin(async move {
             self.router
                 .call_any(only, self.deadline(), |channel| call.send(channel))

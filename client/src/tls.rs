@@ -70,7 +70,10 @@ impl Tls {
     }
 
     /// Wraps a connector in TLS.
-    pub(crate) fn wrap_connector(self, over: Arc<dyn Connector>) -> Result<Arc<dyn Connector>, Error> {
+    pub(crate) fn wrap_connector(
+        self,
+        over: Arc<dyn Connector>,
+    ) -> Result<Arc<dyn Connector>, Error> {
         let handshaker = quorate_tls::Connector::to_servers(self.ca, self.identity);
         let handshaker = handshaker.map_err(|e| Error::Config(e.to_string()))?;
         Ok(Arc::new(Encrypted {

@@ -8,7 +8,9 @@ fn main() {
     let given = std::env::var("QUORATE_COMMIT")
         .ok()
         .filter(|commit| !commit.is_empty());
-    let commit = given.or_else(head_commit).unwrap_or_else(|| "unknown".into());
+    let commit = given
+        .or_else(head_commit)
+        .unwrap_or_else(|| "unknown".into());
     println!("cargo::rustc-env=QUORATE_BUILD_COMMIT={commit:.9}");
     println!(
         "cargo::rustc-env=QUORATE_BUILD_OPT_LEVEL={}",

@@ -125,7 +125,9 @@ async fn work_on(client: &Client, step: usize, broken: bool) {
     retry_until_ok(|| async {
         let worker = queue.worker().concurrency(2).prefetch(0);
         worker
-            .run_until(await_shop_closed(client), |job| handle_step(job, step, broken))
+            .run_until(await_shop_closed(client), |job| {
+                handle_step(job, step, broken)
+            })
             .await
     })
     .await;

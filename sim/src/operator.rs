@@ -257,7 +257,13 @@ impl Operator {
     pub(crate) fn reunite_queues(&self) {
         self.add_retried("realign the queues' partitions", async |context| {
             let queues = context.home_namespace_client().queues();
-            for details in context.home_namespace_client().partition(0).queues().list_details().await? {
+            for details in context
+                .home_namespace_client()
+                .partition(0)
+                .queues()
+                .list_details()
+                .await?
+            {
                 if details.partitions > 0 {
                     let done = queues
                         .repartition(&details.queue.name, details.partitions, 0, false)

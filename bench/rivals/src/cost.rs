@@ -35,7 +35,8 @@ impl Sample {
         let servers = self.servers - before.servers;
         let own = self.own - before.own;
         let others = self.machine - before.machine - servers - own;
-        let per_million = |used: f64| (messages > 0).then(|| round_to_hundredths(used * 1e6 / messages as f64));
+        let per_million =
+            |used: f64| (messages > 0).then(|| round_to_hundredths(used * 1e6 / messages as f64));
         json!({
             "server_seconds": round_to_hundredths(servers),
             "server_seconds_per_million": per_million(servers),

@@ -205,7 +205,10 @@ impl Subscription {
             auto_ack: self.auto_ack,
             max_lag: self.max_lag,
             on_lag: self.on_lag.map(Into::into),
-            filter: self.filter.map(|filter| filter.into_client_filter(data)).transpose()?,
+            filter: self
+                .filter
+                .map(|filter| filter.into_client_filter(data))
+                .transpose()?,
             forward: client::Forward {
                 exhausted,
                 parked,
@@ -232,7 +235,10 @@ impl Selector {
             from_position: self.from_position.0,
             to_position: self.to_position.0,
             key: self.key.map(|key| key.bytes(data)).transpose()?,
-            filter: self.filter.map(|filter| filter.into_client_filter(data)).transpose()?,
+            filter: self
+                .filter
+                .map(|filter| filter.into_client_filter(data))
+                .transpose()?,
         })
     }
 }

@@ -190,7 +190,8 @@ impl<C: Consumer> ConsumerTask<C> {
             }
             Err(error) => self.tally.failed("acknowledging", &error),
         }
-        self.tally.messages = after.unwrap_or_else(|| self.acknowledged_count()) - before.unwrap_or(0);
+        self.tally.messages =
+            after.unwrap_or_else(|| self.acknowledged_count()) - before.unwrap_or(0);
         if let Err(error) = self.consumer.finish().await {
             self.tally.failed("closing a consumer", &error);
         }

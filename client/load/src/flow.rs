@@ -189,7 +189,10 @@ impl Backlog {
     }
 }
 
-async fn connect_producers<B: Broker>(broker: &B, count: u32) -> Result<Vec<B::Producer>, B::Error> {
+async fn connect_producers<B: Broker>(
+    broker: &B,
+    count: u32,
+) -> Result<Vec<B::Producer>, B::Error> {
     let mut connected = Vec::new();
     for index in 0..count as usize {
         connected.push(broker.producer(index).await?);

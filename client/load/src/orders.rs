@@ -38,7 +38,8 @@ impl Orders {
     pub fn new(size: usize) -> Self {
         let tail_bytes = size.max(ORDER_BYTES_MIN) - HEAD_BYTES;
         let mut noise = Noise::default();
-        let tails = (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| random_tail(tail_bytes, &mut noise));
+        let tails =
+            (0..POOL_BYTES.div_ceil(tail_bytes)).map(|_| random_tail(tail_bytes, &mut noise));
         Self {
             tails: String::from_iter(tails).into_bytes(),
             tail_bytes,
@@ -180,7 +181,10 @@ mod tests {
     #[test]
     fn generated_order_is_valid_json_at_every_small_size() {
         for length in ORDER_BYTES_MIN - HEAD_BYTES..600 {
-            let text = format!(r#"{{"origin":"{}"#, random_tail(length, &mut Noise::default()));
+            let text = format!(
+                r#"{{"origin":"{}"#,
+                random_tail(length, &mut Noise::default())
+            );
             assert_eq!(text.len(), OPENING.len() + length);
             serde_json::from_str::<serde_json::Value>(&text).expect("it is JSON");
         }

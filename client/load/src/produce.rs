@@ -123,7 +123,8 @@ async fn await_confirmations<F, E>(
 {
     let mut now = Instant::now();
     for seq in 0_u64.. {
-        let Some((from, confirm)) = await_and_update_now(pin!(confirms.recv()), &mut now).await else {
+        let Some((from, confirm)) = await_and_update_now(pin!(confirms.recv()), &mut now).await
+        else {
             return;
         };
         let confirmed = await_and_update_now(confirm, &mut now).await;

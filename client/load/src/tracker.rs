@@ -108,7 +108,8 @@ impl Tracker {
     pub(crate) fn is_complete(&self) -> bool {
         self.producers.iter().all(|one| {
             let one = one.lock();
-            one.confirmed.count <= one.received.count && one.confirmed.count_missing_from(&one.received) == 0
+            one.confirmed.count <= one.received.count
+                && one.confirmed.count_missing_from(&one.received) == 0
         })
     }
 
@@ -200,7 +201,11 @@ mod tests {
     #[test]
     fn order_check_fails_if_a_later_position_has_an_earlier_sequence_number() {
         let mut seen = LastSeen::default();
-        assert!(seen.record_and_check_order(5, 0) && seen.record_and_check_order(7, 1) && seen.record_and_check_order(6, 0));
+        assert!(
+            seen.record_and_check_order(5, 0)
+                && seen.record_and_check_order(7, 1)
+                && seen.record_and_check_order(6, 0)
+        );
         assert!(!seen.record_and_check_order(8, 0));
     }
 

@@ -71,7 +71,10 @@ impl Call {
             left -= step;
             py.check_signals()?;
         }
-        slot.reply.get().map(|reply| reply_tuple(py, reply)).transpose()
+        slot.reply
+            .get()
+            .map(|reply| reply_tuple(py, reply))
+            .transpose()
     }
 
     fn cancel(&self) -> PyResult<()> {

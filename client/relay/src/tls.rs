@@ -101,7 +101,9 @@ impl ServerCertVerifier for Verifier {
                 self.algorithms.all,
             );
             // A self-signed certificate is usually marked as a CA. Its dates are checked first.
-            if !(self.trusted.contains(certificate) && verified.as_ref().is_err_and(is_ca_as_leaf_error)) {
+            if !(self.trusted.contains(certificate)
+                && verified.as_ref().is_err_and(is_ca_as_leaf_error))
+            {
                 verified?;
             }
         }

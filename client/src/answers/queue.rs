@@ -183,7 +183,10 @@ impl QueueInfo {
     }
 
     /// Converts a queue that the response must contain.
-    pub(crate) fn from_required_wire(wire: Option<v1::Queue>, applied_index: u64) -> Result<Self, Error> {
+    pub(crate) fn from_required_wire(
+        wire: Option<v1::Queue>,
+        applied_index: u64,
+    ) -> Result<Self, Error> {
         wire.map(|queue| Self::from_wire(queue, applied_index))
             .ok_or_else(|| Error::Protocol("the response is missing the queue".into()))
     }

@@ -406,7 +406,9 @@ impl Actor {
                 }
                 Err(error) => {
                     // The queue was partitioned, and this session belongs to partition 0.
-                    self.shared.signal.report_partition_count(error.partitions().ok_or(error)?);
+                    self.shared
+                        .signal
+                        .report_partition_count(error.partitions().ok_or(error)?);
                     self.opener.attach.namespace = bind(&self.opener.attach.namespace, 0);
                 }
             }
@@ -416,7 +418,8 @@ impl Actor {
     /// Closes the inbox and fails all outstanding requests.
     async fn end(&mut self, error: &Error, report: bool) {
         close_and_take(&mut self.inbox, &mut self.taken).await;
-        self.todo.queue_commands(&mut self.taken, &mut self.opener.attach);
+        self.todo
+            .queue_commands(&mut self.taken, &mut self.opener.attach);
         self.todo.settles.fail(error, &self.shared);
         self.todo.wake();
         if let Some(detaching) = self.todo.detaching.take() {

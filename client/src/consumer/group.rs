@@ -253,10 +253,11 @@ impl Group {
             .for_each(|session| session.task.abort());
         state.turns.set_partitions(count);
         for partition in kept..count {
-            let opener =
-                state
-                    .settings
-                    .opener(partition as u32, partitions, state.turns.base_credit(partition));
+            let opener = state.settings.opener(
+                partition as u32,
+                partitions,
+                state.turns.base_credit(partition),
+            );
             self.start(&mut state, opener, None);
         }
         self.credit_changed(&mut state);

@@ -236,7 +236,11 @@ impl Held {
         }
     }
 
-    fn settle_item(&self, how: SettleAction, reply: Option<oneshot::Sender<Result<(), Error>>>) -> Item {
+    fn settle_item(
+        &self,
+        how: SettleAction,
+        reply: Option<oneshot::Sender<Result<(), Error>>>,
+    ) -> Item {
         Item::new(self.position, self.token, how, self.common.timeout, reply)
     }
 

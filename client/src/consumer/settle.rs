@@ -179,7 +179,10 @@ impl Settles {
         let mut merged = 0;
         for item in &items {
             let full = ranges.len() == SETTLE_RANGES_MAX;
-            match ranges.last_mut().filter(|range| item.continues_range(range)) {
+            match ranges
+                .last_mut()
+                .filter(|range| item.continues_range(range))
+            {
                 Some(range) => range.count += 1,
                 None if full => break,
                 None => ranges.push(item.range()),

@@ -355,11 +355,13 @@ impl SessionBuffer {
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
-                all.iter().any(|one| revoked_tokens(one).contains(&delivery.token))
+                all.iter()
+                    .any(|one| revoked_tokens(one).contains(&delivery.token))
             };
             let mut state = self.state.lock();
             state.ready.retain(|waiting| !gone(&waiting.delivery));
-            all.iter().for_each(|one| state.mark_lost(revoked_tokens(one)));
+            all.iter()
+                .for_each(|one| state.mark_lost(revoked_tokens(one)));
         }
     }
 

@@ -532,5 +532,8 @@ async fn auto_acked_messages_have_no_lease_expiry() {
 
 #[test]
 fn key_is_decoded_from_a_delivery() {
-    assert_eq!(Key::decode(keyed_delivery(1, "a").message).unwrap().key, key("a"));
+    assert_eq!(
+        Key::decode(keyed_delivery(1, "a").message).unwrap().key,
+        key("a")
+    );
 }

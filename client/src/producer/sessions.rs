@@ -133,7 +133,8 @@ impl Sessions {
             });
         }
         let is_keyless = partition.is_none();
-        let partition = partition.unwrap_or_else(|| table.next_keyless_partition(self.settings.limits, now));
+        let partition =
+            partition.unwrap_or_else(|| table.next_keyless_partition(self.settings.limits, now));
         // The server validates a partition beyond the known count, since the queue may have gained
         // partitions.
         let entry = if partition < table.partitions {

@@ -206,7 +206,9 @@ impl ShardRouter {
             }
         };
         let attempt = |channel, link| attempt(channel, link).inspect_err(note);
-        let result = self.call_with_retries(deadline, attempt_timeout, attempt).await;
+        let result = self
+            .call_with_retries(deadline, attempt_timeout, attempt)
+            .await;
         let transit = transit.into_inner();
         // An in-transit error proves the commit, so it takes precedence over the errors of later
         // retries.

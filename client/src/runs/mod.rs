@@ -168,7 +168,11 @@ pub(crate) async fn locate(
 }
 
 /// The client of the partition that has a run. It searches only if that is not certain.
-pub(crate) async fn run_partition_core(core: &Core, workflow: &str, run: &RunId) -> Result<Core, Error> {
+pub(crate) async fn run_partition_core(
+    core: &Core,
+    workflow: &str,
+    run: &RunId,
+) -> Result<Core, Error> {
     let partitions = core.counts().get(&core.calls, workflow).await?;
     let partition = match run.certain_partition(partitions) {
         Some(_) if partitions == 0 && !run.id.is_empty() => None,

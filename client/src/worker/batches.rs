@@ -322,7 +322,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 Err(panic) => resume_unwind(panic),
             }
         };
-        let work = AssertUnwindSafe(timeout::run_with_timeout(self.rules.timeout, work)).catch_unwind();
+        let work =
+            AssertUnwindSafe(timeout::run_with_timeout(self.rules.timeout, work)).catch_unwind();
         let kept = batch
             .iter()
             .map(|delivery| Box::pin(delivery.while_held(pending::<()>())));

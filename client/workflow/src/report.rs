@@ -37,7 +37,9 @@ pub async fn report(job: Job<String>) -> Result<Transaction, Failure> {
     let client = job.client();
     let seen = client.kv().get(KEY).await?;
     let last = seen.as_ref().map(KvEntry::json::<Report>).transpose()?;
-    let from = last.map_or(Start::Earliest, |last| Start::Time(from_unix_ms(last.until_ms)));
+    let from = last.map_or(Start::Earliest, |last| {
+        Start::Time(from_unix_ms(last.until_ms))
+    });
     let events = replay(&client, &job.value, from, from_unix_ms(until_ms)).await?;
     let count = |status| events.iter().filter(|event| event.status == status).count();
     let report = Report {

@@ -37,7 +37,10 @@ async fn wake_and_record_order(around_wakes: fn(&mut dyn FnMut())) -> Vec<&'stat
 
 #[tokio::test]
 async fn task_woken_by_a_chained_task_runs_next() {
-    assert_eq!(wake_and_record_order(|wake| wake()).await, ["chained", "ordinary"]);
+    assert_eq!(
+        wake_and_record_order(|wake| wake()).await,
+        ["chained", "ordinary"]
+    );
     let after_blocking = wake_and_record_order(|wake| {
         drop(blocking());
         wake();

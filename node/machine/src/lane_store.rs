@@ -100,7 +100,10 @@ impl LaneStore {
         for (id, old, new) in changes {
             let has_singles = old.is_some() && self.has_unpaged_lanes(rows.uncounted(), id.sub)?;
             let page = self.load_page(rows.uncounted(), id)?;
-            let is_single = has_singles && lane_page::split_at_hash(&page.stored, id.lane)?.lane.is_none();
+            let is_single = has_singles
+                && lane_page::split_at_hash(&page.stored, id.lane)?
+                    .lane
+                    .is_none();
             if version < PAGED_LANES && (is_single || old.is_none()) {
                 rows.change(&key::lane(id.sub, id.lane), old, new)?;
                 continue;

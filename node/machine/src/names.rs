@@ -38,7 +38,10 @@ impl<'a> Name<'a> {
             return Ok(Self(name));
         }
         let rule = "characters from a-z A-Z 0-9 . _ - and start with a letter or a digit";
-        let problem = format!("{} must be 1 to {NAME_BYTES_MAX} {rule}", quote_truncated(name));
+        let problem = format!(
+            "{} must be 1 to {NAME_BYTES_MAX} {rule}",
+            quote_truncated(name)
+        );
         Err(Refusal::Invalid {
             field,
             problem: problem.into(),
@@ -77,7 +80,10 @@ impl<'a> Name<'a> {
             return Ok(Self(name));
         }
         let rule = "bytes, without control characters or a space at either end, and not ., .. or $exchanges";
-        let problem = format!("{} must be 1 to {QUEUE_NAME_BYTES_MAX} {rule}", quote_truncated(name));
+        let problem = format!(
+            "{} must be 1 to {QUEUE_NAME_BYTES_MAX} {rule}",
+            quote_truncated(name)
+        );
         Err(Refusal::Invalid {
             field,
             problem: problem.into(),
@@ -107,7 +113,10 @@ impl<'a> UserName<'a> {
             return Ok(Self(name));
         }
         let rule = "printable ASCII characters, without a space at either end";
-        let problem = format!("{} must be 1 to {USER_NAME_BYTES_MAX} {rule}", quote_truncated(name));
+        let problem = format!(
+            "{} must be 1 to {USER_NAME_BYTES_MAX} {rule}",
+            quote_truncated(name)
+        );
         Err(Refusal::Invalid {
             field: "name",
             problem: problem.into(),
@@ -217,7 +226,10 @@ mod tests {
     fn long_names_are_truncated_for_display() {
         assert_eq!(quote_truncated("a b"), "\"a b\"");
         let long = "ü".repeat(20_000);
-        assert!(quote_truncated(&long).len() < 120 && quote_truncated(&long).ends_with("of 40000 bytes"));
+        assert!(
+            quote_truncated(&long).len() < 120
+                && quote_truncated(&long).ends_with("of 40000 bytes")
+        );
         let Err(refusal) = Name::of("queue", &long) else {
             panic!("it is no name")
         };

@@ -71,7 +71,8 @@ pub(crate) fn find<S: Store>(
         .as_ref()
         .is_some_and(|row| row.paged);
     if !is_paged
-        || planted(Bug::RegroupedStepRepeated) && !tx.receipts.0.get(&producer).is_some_and(has_new_receipts)
+        || planted(Bug::RegroupedStepRepeated)
+            && !tx.receipts.0.get(&producer).is_some_and(has_new_receipts)
     {
         return Ok(None);
     }

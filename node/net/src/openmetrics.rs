@@ -57,7 +57,9 @@ impl Collector for Gathered {
                     .collect();
                 match labels.is_empty() {
                     true => encode_value(&mut metric, *kind, &sample.value)?,
-                    false => encode_value(&mut metric.encode_family(&labels)?, *kind, &sample.value)?,
+                    false => {
+                        encode_value(&mut metric.encode_family(&labels)?, *kind, &sample.value)?
+                    }
                 }
             }
         }

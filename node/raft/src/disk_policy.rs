@@ -256,7 +256,8 @@ mod tests {
 
     #[test]
     fn free_space_level_depends_on_the_ratio_of_free_to_reserved_bytes() {
-        let levels = [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| report_with_free(free).level());
+        let levels =
+            [0, 99, 100, 124, 125, 149, 150, 9000].map(|free| report_with_free(free).level());
         use Level::{Fair, Low, Roomy, Short};
         assert_eq!(levels, [Short, Short, Low, Low, Fair, Fair, Roomy, Roomy]);
         assert_eq!(
@@ -412,7 +413,10 @@ mod tests {
             [3],
             "not before it has clearly more"
         );
-        assert_eq!(spared(&[room, room, Some(report_with_free(100))], &[3]), NOBODY);
+        assert_eq!(
+            spared(&[room, room, Some(report_with_free(100))], &[3]),
+            NOBODY
+        );
         assert_eq!(
             spared(&[less, room, room], &[]),
             NOBODY,
@@ -427,17 +431,30 @@ mod tests {
         let less = Some(report_with_free(49));
         let hung = Some(stalled_report(500));
         assert_eq!(
-            spared(&[room, Some(report_with_free(20)), Some(report_with_free(10))], &[]),
+            spared(
+                &[room, Some(report_with_free(20)), Some(report_with_free(10))],
+                &[]
+            ),
             [3],
             "the fullest"
         );
         assert_eq!(
-            spared(&[room, Some(report_with_free(20)), Some(report_with_free(10))], &[2]),
+            spared(
+                &[room, Some(report_with_free(20)), Some(report_with_free(10))],
+                &[2]
+            ),
             [2],
             "who is spared already"
         );
         assert_eq!(
-            spared(&[room, Some(report_with_free(20)), Some(report_with_free(TOO_LITTLE))], &[2]),
+            spared(
+                &[
+                    room,
+                    Some(report_with_free(20)),
+                    Some(report_with_free(TOO_LITTLE))
+                ],
+                &[2]
+            ),
             [3],
             "who cannot catch up"
         );
@@ -461,7 +478,13 @@ mod tests {
 
     #[test]
     fn replication_to_a_nearly_full_learner_can_always_pause() {
-        let reports = [(1, report_with_free(500)), (2, report_with_free(500)), (3, report_with_free(9)), (4, report_with_free(9))].into();
+        let reports = [
+            (1, report_with_free(500)),
+            (2, report_with_free(500)),
+            (3, report_with_free(9)),
+            (4, report_with_free(9)),
+        ]
+        .into();
         let sets = [[1, 2, 3].into()];
         let voters = Voters {
             sets: &sets,
@@ -492,30 +515,95 @@ mod tests {
     fn leadership_moves_to_a_node_with_a_clearly_healthier_disk() {
         let up = [1000, 1000, 1000];
         assert_eq!(
-            successor(&[report_with_free(500), report_with_free(900), report_with_free(900)], &up),
+            successor(
+                &[
+                    report_with_free(500),
+                    report_with_free(900),
+                    report_with_free(900)
+                ],
+                &up
+            ),
             None,
             "nobody is in need"
         );
-        assert_eq!(successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &up), Some(2));
-        assert_eq!(successor(&[report_with_free(110), report_with_free(140), report_with_free(500)], &up), Some(3));
         assert_eq!(
-            successor(&[report_with_free(110), report_with_free(140), report_with_free(110)], &up),
+            successor(
+                &[
+                    report_with_free(110),
+                    report_with_free(500),
+                    report_with_free(500)
+                ],
+                &up
+            ),
+            Some(2)
+        );
+        assert_eq!(
+            successor(
+                &[
+                    report_with_free(110),
+                    report_with_free(140),
+                    report_with_free(500)
+                ],
+                &up
+            ),
+            Some(3)
+        );
+        assert_eq!(
+            successor(
+                &[
+                    report_with_free(110),
+                    report_with_free(140),
+                    report_with_free(110)
+                ],
+                &up
+            ),
             None,
             "not better by two levels"
         );
-        assert_eq!(successor(&[report_with_free(9), report_with_free(140), report_with_free(9)], &up), Some(2));
         assert_eq!(
-            successor(&[report_with_free(9), report_with_free(9), report_with_free(9)], &up),
+            successor(
+                &[
+                    report_with_free(9),
+                    report_with_free(140),
+                    report_with_free(9)
+                ],
+                &up
+            ),
+            Some(2)
+        );
+        assert_eq!(
+            successor(
+                &[
+                    report_with_free(9),
+                    report_with_free(9),
+                    report_with_free(9)
+                ],
+                &up
+            ),
             None,
             "all are full: nobody hands over"
         );
         assert_eq!(
-            successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &[1000, 700, 999]),
+            successor(
+                &[
+                    report_with_free(110),
+                    report_with_free(500),
+                    report_with_free(500)
+                ],
+                &[1000, 700, 999]
+            ),
             Some(3),
             "2 lags"
         );
         assert_eq!(
-            successor(&[report_with_free(110), report_with_free(500), report_with_free(500)], &[1000, 1, 1]),
+            successor(
+                &[
+                    report_with_free(110),
+                    report_with_free(500),
+                    report_with_free(500)
+                ],
+                &[1000, 1, 1]
+            ),
             None
         );
     }
@@ -524,19 +612,60 @@ mod tests {
     fn stalled_leader_picks_a_successor_that_is_not_stalled() {
         let up = [1000, 1000, 1000];
         assert_eq!(
-            successor(&[stalled_report(500), report_with_free(500), report_with_free(500)], &up),
+            successor(
+                &[
+                    stalled_report(500),
+                    report_with_free(500),
+                    report_with_free(500)
+                ],
+                &up
+            ),
             Some(2)
         );
         assert_eq!(
-            successor(&[stalled_report(500), stalled_report(500), report_with_free(110)], &up),
+            successor(
+                &[
+                    stalled_report(500),
+                    stalled_report(500),
+                    report_with_free(110)
+                ],
+                &up
+            ),
             Some(3)
         );
-        assert_eq!(successor(&[stalled_report(500), stalled_report(500), report_with_free(9)], &up), None);
         assert_eq!(
-            successor(&[stalled_report(500), stalled_report(500), stalled_report(500)], &up),
+            successor(
+                &[
+                    stalled_report(500),
+                    stalled_report(500),
+                    report_with_free(9)
+                ],
+                &up
+            ),
             None
         );
-        assert_eq!(successor(&[report_with_free(9), stalled_report(500), report_with_free(9)], &up), None);
+        assert_eq!(
+            successor(
+                &[
+                    stalled_report(500),
+                    stalled_report(500),
+                    stalled_report(500)
+                ],
+                &up
+            ),
+            None
+        );
+        assert_eq!(
+            successor(
+                &[
+                    report_with_free(9),
+                    stalled_report(500),
+                    report_with_free(9)
+                ],
+                &up
+            ),
+            None
+        );
     }
 
     #[test]
@@ -566,7 +695,10 @@ mod tests {
             None,
             "it has room for what waits"
         );
-        assert_eq!(successor(Some(soon), [report_with_free(500), report_with_free(500)]), Some(2));
+        assert_eq!(
+            successor(Some(soon), [report_with_free(500), report_with_free(500)]),
+            Some(2)
+        );
         assert_eq!(
             successor(Some(soon), [waits(soon), waits(soon / 2)]),
             Some(3)
@@ -576,7 +708,10 @@ mod tests {
             None,
             "all disks are slow"
         );
-        assert_eq!(successor(Some(soon), [report_with_free(9), report_with_free(9)]), None);
+        assert_eq!(
+            successor(Some(soon), [report_with_free(9), report_with_free(9)]),
+            None
+        );
     }
 
     #[test]
@@ -587,7 +722,10 @@ mod tests {
             ..report_with_free(free)
         };
         assert_eq!(
-            successor(&[drained(500), report_with_free(110), report_with_free(500)], &up),
+            successor(
+                &[drained(500), report_with_free(110), report_with_free(500)],
+                &up
+            ),
             Some(3),
             "the best of the others"
         );
@@ -610,12 +748,18 @@ mod tests {
             None
         );
         assert_eq!(
-            successor(&[report_with_free(9), drained(500), report_with_free(9)], &up),
+            successor(
+                &[report_with_free(9), drained(500), report_with_free(9)],
+                &up
+            ),
             Some(2),
             "rather than nobody"
         );
         assert_eq!(
-            successor(&[stalled_report(500), drained(500), report_with_free(110)], &up),
+            successor(
+                &[stalled_report(500), drained(500), report_with_free(110)],
+                &up
+            ),
             Some(3)
         );
     }

@@ -82,8 +82,9 @@ impl Joiner {
                 match self.request_join(&addr).await {
                     Ok(answer) if answer.node_id != 0 => {
                         let cluster_id = answer.cluster_id.as_ref().try_into();
-                        let bad =
-                            |_| self.refusal_error("the returned cluster id is not 16 bytes".into());
+                        let bad = |_| {
+                            self.refusal_error("the returned cluster id is not 16 bytes".into())
+                        };
                         let cluster_id = cluster_id.map_err(bad)?;
                         let wire::JoinResponse {
                             node_id, joined_at, ..

@@ -88,7 +88,10 @@ impl LogStore {
         Ok(last)
     }
 
-    fn decode_records(&self, read: Result<Vec<Record>, quorate_storage::Error>) -> io::Result<Vec<Entry>> {
+    fn decode_records(
+        &self,
+        read: Result<Vec<Record>, quorate_storage::Error>,
+    ) -> io::Result<Vec<Entry>> {
         let entry = |record: Record| {
             let index = record.id.index;
             entry_from_record(record).map_err(|why| self.gate.unreadable_entry(index, why))

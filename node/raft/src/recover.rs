@@ -74,7 +74,8 @@ pub async fn go_on_alone(log: &Log, state: &State, survivor: Survivor) -> Result
         entry(2, Payload::Normal(Commands(batch.encode()))),
     ];
     // `wait_durable` reports any write error.
-    log.append(records, Box::new(|_| {})).map_err(stopped_error)?;
+    log.append(records, Box::new(|_| {}))
+        .map_err(stopped_error)?;
     log.wait_durable(index + 2).await.map_err(stopped_error)
 }
 

@@ -27,7 +27,10 @@ use crate::replica::Replica;
 use crate::reports::report_to_wire;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot};
-use convert::{append_response_to_wire, append_request_from_wire, incomplete, new_node_from_wire, vote_request_from_wire, vote_response_to_wire};
+use convert::{
+    append_request_from_wire, append_response_to_wire, incomplete, new_node_from_wire,
+    vote_request_from_wire, vote_response_to_wire,
+};
 use seats::{PeerApiState, Seat};
 
 pub use port::Port;
@@ -229,7 +232,10 @@ impl Peer for PeerApi {
             .vote(vote_request_from_wire(request, Some(own))?)
             .await
             .map_err(replica_stopped_status)?;
-        Ok(Response::new(vote_response_to_wire(answer, replica.wall_ms())))
+        Ok(Response::new(vote_response_to_wire(
+            answer,
+            replica.wall_ms(),
+        )))
     }
 
     async fn pre_vote(
@@ -243,7 +249,10 @@ impl Peer for PeerApi {
             .pre_vote(vote_request_from_wire(request, None)?)
             .await
             .map_err(replica_stopped_status)?;
-        Ok(Response::new(vote_response_to_wire(answer, replica.wall_ms())))
+        Ok(Response::new(vote_response_to_wire(
+            answer,
+            replica.wall_ms(),
+        )))
     }
 
     type AppendStream = replicate::Answers;
@@ -336,7 +345,11 @@ impl Peer for PeerApi {
             request.to,
             request.last.map(log_id_from_wire),
         );
-        match raft.handle_transfer_leader(request).await.map_err(replica_stopped_status)? {
+        match raft
+            .handle_transfer_leader(request)
+            .await
+            .map_err(replica_stopped_status)?
+        {
             Ok(()) => Ok(Response::new(wire::TransferLeaderResponse {})),
             Err(refused) => Err(Status::failed_precondition(refused.to_string())),
         }

@@ -126,7 +126,11 @@ impl StateMachine {
         Ok(outcome.replies)
     }
 
-    fn apply_non_command_entry(&self, id: &LogId, membership: Option<bytes::Bytes>) -> io::Result<()> {
+    fn apply_non_command_entry(
+        &self,
+        id: &LogId,
+        membership: Option<bytes::Bytes>,
+    ) -> io::Result<()> {
         let writer = self.state.write();
         self.gate
             .check_storage_result(writer.commit(log_id_to_store(id), membership))?;

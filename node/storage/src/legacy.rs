@@ -162,7 +162,10 @@ impl LegacyNode {
     }
 
     fn parse_record(&self, index: u64, verify: bool) -> Result<(LogId, Kind, &[u8]), Error> {
-        let bad = |what: &str| self.log.corruption_error(format!("log entry {index} {what}"));
+        let bad = |what: &str| {
+            self.log
+                .corruption_error(format!("log entry {index} {what}"))
+        };
         let key = [&[0; 4][..], &index.to_be_bytes()].concat();
         let value = self
             .log

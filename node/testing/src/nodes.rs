@@ -315,7 +315,8 @@ impl Nodes {
     /// Ends all leases as if their time had run out. Moves the clock by the shortest possible
     /// lease.
     pub async fn expire_leases(&self) -> io::Result<()> {
-        self.on_each_shard(|shard| self.expire_leases_in_shard(shard)).await
+        self.on_each_shard(|shard| self.expire_leases_in_shard(shard))
+            .await
     }
 
     async fn expire_leases_in_shard(&self, shard: Shard) -> Option<()> {

@@ -341,7 +341,8 @@ impl LogEffects {
                             let there = stored.and_then(|queue| queue.find(position));
                             // If the same entry deleted the queue, there is nothing to compare
                             // with.
-                            let is_there = there.is_none_or(|row| is_same_message(row, &bytes, duplicate));
+                            let is_there =
+                                there.is_none_or(|row| is_same_message(row, &bytes, duplicate));
                             Stored {
                                 position,
                                 duplicate,

@@ -99,11 +99,19 @@ mod tests {
     #[test]
     fn detects_skipped_or_duplicated_messages_in_a_queue_copy() {
         assert_eq!(
-            [count_violations(&[]), count_violations(&["1", "2"]), count_violations(&["1", "2", "3"])],
+            [
+                count_violations(&[]),
+                count_violations(&["1", "2"]),
+                count_violations(&["1", "2", "3"])
+            ],
             [0; 3]
         );
         assert_eq!(
-            [count_violations(&["1", "1"]), count_violations(&["2"]), count_violations(&["1", "3"])],
+            [
+                count_violations(&["1", "1"]),
+                count_violations(&["2"]),
+                count_violations(&["1", "3"])
+            ],
             [1; 3]
         );
         assert_eq!(count_violations(&["1", "2", "3", "3"]), 1);

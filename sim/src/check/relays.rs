@@ -313,15 +313,35 @@ mod tests {
 
     #[test]
     fn detects_a_relayed_message_that_is_lost_repeated_or_changed() {
-        assert_eq!(follow(vec![trimmed_movement(), taken_movement("a"), sent_movement()]).1, 0);
+        assert_eq!(
+            follow(vec![
+                trimmed_movement(),
+                taken_movement("a"),
+                sent_movement()
+            ])
+            .1,
+            0
+        );
         assert_eq!(follow(vec![sent_movement(), trimmed_movement()]).1, 1);
-        assert_eq!(follow(vec![sent_movement(), taken_movement("a"), taken_movement("a")]).1, 1);
+        assert_eq!(
+            follow(vec![
+                sent_movement(),
+                taken_movement("a"),
+                taken_movement("a")
+            ])
+            .1,
+            1
+        );
         assert_eq!(follow(vec![sent_movement(), taken_movement("b")]).1, 1);
     }
 
     #[test]
     fn detects_a_backup_that_cuts_through_a_relay() {
-        let (relays, _) = follow(vec![sent_movement(), taken_movement("a"), trimmed_movement()]);
+        let (relays, _) = follow(vec![
+            sent_movement(),
+            taken_movement("a"),
+            trimmed_movement(),
+        ]);
         let is_torn = |source, target| relays.torn_by(&[(2, source), (1, target)].into()).is_some();
         assert_eq!(
             [

@@ -299,7 +299,10 @@ mod tests {
         };
         assert_eq!(less_in(1), [BACK]);
         assert_eq!(less_in(2), Vec::<&str>::new());
-        let lower = Observation { term: 3, ..valid_observation() };
+        let lower = Observation {
+            term: 3,
+            ..valid_observation()
+        };
         assert_eq!(
             failed_checks(|watch, report| watch.observe(0, lower, AT, report)),
             [BACK]
@@ -308,7 +311,9 @@ mod tests {
 
     #[test]
     fn detects_a_lower_node_id_taking_over_leadership_in_the_same_term() {
-        let leader = valid_observation().leader.expect("the fixture has a leader");
+        let leader = valid_observation()
+            .leader
+            .expect("the fixture has a leader");
         let higher = Observation {
             leader: Some(leader + 1),
             ..valid_observation()

@@ -69,7 +69,11 @@ impl Walk<'_> {
 
     /// The directory's entries after the crash. Unsynced changes are all kept or all lost, because
     /// a journal preserves their order.
-    fn surviving_entries(&mut self, dir: Inode, now: BTreeMap<OsString, Inode>) -> BTreeMap<OsString, Inode> {
+    fn surviving_entries(
+        &mut self,
+        dir: Inode,
+        now: BTreeMap<OsString, Inode>,
+    ) -> BTreeMap<OsString, Inode> {
         let synced = self.medium.names.get(&dir).cloned().unwrap_or_default();
         let keep = match self.loss {
             _ if synced == now => true,

@@ -269,7 +269,9 @@ impl Medium {
                 self.withheld = None;
                 vec![Change::Put(offset, bytes.to_vec())]
             }
-            (true, true) if bytes.starts_with(BATCH) => self.withhold_log_batch(&stat, bytes, offset),
+            (true, true) if bytes.starts_with(BATCH) => {
+                self.withhold_log_batch(&stat, bytes, offset)
+            }
             (true, false) => self.corrupt_write(&stat, bytes, offset),
             _ => vec![Change::Put(offset, bytes.to_vec())],
         };

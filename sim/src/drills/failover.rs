@@ -20,11 +20,14 @@ const PRODUCER_PAUSE_MAX: Duration = ms(3000);
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in NODES {
-        let (_, receipt) = measure_failover(stage, |stage, node| stage.world.crash(node, Loss::Nothing))?;
+        let (_, receipt) =
+            measure_failover(stage, |stage, node| stage.world.crash(node, Loss::Nothing))?;
         check_within(FAST_FAILOVER_MAX, receipt, "a receipt after a crash")?;
-        let (election, _) = measure_failover(stage, |stage, node| stage.world.crash(node, Loss::Unsynced))?;
+        let (election, _) =
+            measure_failover(stage, |stage, node| stage.world.crash(node, Loss::Unsynced))?;
         check_within(ELECTION_MAX, election, "an election after a power failure")?;
-        let (_, receipt) = measure_failover(stage, |stage, node| stage.world.nodes[node].ask_to_stop())?;
+        let (_, receipt) =
+            measure_failover(stage, |stage, node| stage.world.nodes[node].ask_to_stop())?;
         check_within(FAST_FAILOVER_MAX, receipt, "a receipt after a planned stop")?;
     }
     producer_after_silence(stage)
@@ -78,7 +81,10 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
 }
 
 /// Removes the leader. Returns the time until the next leader, and until the next receipt.
-fn measure_failover(stage: &mut Stage, remove: impl Fn(&mut Stage, usize)) -> Outcome<(Duration, Duration)> {
+fn measure_failover(
+    stage: &mut Stage,
+    remove: impl Fn(&mut Stage, usize),
+) -> Outcome<(Duration, Duration)> {
     stage.heal()?;
     let old = stage.leader()?;
     let began = stage.world.elapsed();

@@ -89,9 +89,13 @@ impl OrderLedger {
 
     /// Returns whether all orders are settled. If so, checks that the archive has the latest ones.
     pub async fn balance(self: Rc<Self>, client: Client) -> Result<bool, Error> {
-        let (settled, _) = self.read_checked_count(&client, "settled", &self.settled).await?;
+        let (settled, _) = self
+            .read_checked_count(&client, "settled", &self.settled)
+            .await?;
         let archive = bodies(&client, "archive").await?;
-        let (published, _) = self.read_checked_count(&client, "published", &self.published).await?;
+        let (published, _) = self
+            .read_checked_count(&client, "published", &self.published)
+            .await?;
         let last = (published.saturating_sub(ARCHIVED) + 1..=published).map(body);
         self.ensure(settled < published || last.eq(archive), || {
             "the archive lacks orders".into()
@@ -100,7 +104,9 @@ impl OrderLedger {
     }
 
     async fn publish(&self, client: &Client) -> Result<(), Error> {
-        let (last, seen) = self.read_checked_count(client, "published", &self.published).await?;
+        let (last, seen) = self
+            .read_checked_count(client, "published", &self.published)
+            .await?;
         let counted = client
             .transaction()
             .require_unchanged("published", seen.as_ref())
@@ -129,7 +135,9 @@ impl OrderLedger {
             .session_timeout(Duration::from_secs(2));
         let mut consumer = consumer.attach().await?;
         while let Some(Ok(order)) = consumer.next().await {
-            let (last, seen) = self.read_checked_count(client, "settled", &self.settled).await?;
+            let (last, seen) = self
+                .read_checked_count(client, "settled", &self.settled)
+                .await?;
             let counted = client
                 .transaction()
                 .require_unchanged("settled", seen.as_ref());

@@ -74,7 +74,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     stage.operator_call("fill the quota", set_up)?;
     for number in 0..SIGNALS {
         stage.operator_call("signal", move |client| async move {
-            let all = relaying_transaction(&client).signal_run(&workflow(&client), "a", "go", &number);
+            let all =
+                relaying_transaction(&client).signal_run(&workflow(&client), "a", "go", &number);
             all.commit().await
         })?;
         if number % 16 == 15 {

@@ -180,7 +180,9 @@ pub(super) fn fault(
             node: *rng.pick(damageable),
         },
         Kind::CrashInstalling => crash_installing(rng, nodes, target),
-        Kind::Depose => Fault::Depose { loss: draw_crash_loss(rng) },
+        Kind::Depose => Fault::Depose {
+            loss: draw_crash_loss(rng),
+        },
         Kind::PauseClient => Fault::PauseClient { nth: rng.below(64) },
         Kind::ChangeAddress => Fault::Move {
             whom: rng.percent(50).then(|| whom(rng, nodes)),

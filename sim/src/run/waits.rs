@@ -96,7 +96,9 @@ impl Run {
                 .into_iter()
                 .take(1);
             stuck
-                .map(|outbox| run.liveness_violation("in-transit", format!("{outbox:?} is never relayed")))
+                .map(|outbox| {
+                    run.liveness_violation("in-transit", format!("{outbox:?} is never relayed"))
+                })
                 .collect()
         })
     }

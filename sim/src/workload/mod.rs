@@ -187,7 +187,10 @@ impl Workload {
                 return;
             }
         }
-        host.next = host.plan.lives_ms.map(|bounds| host.random_time_after(now, bounds));
+        host.next = host
+            .plan
+            .lives_ms
+            .map(|bounds| host.random_time_after(now, bounds));
         self.launch(world, id);
     }
 

@@ -10,7 +10,10 @@ use crate::harness::{Cluster, runtime, s};
 
 /// Attaches a consumer and returns it with its first delivery. Keeping the consumer makes it a slow
 /// worker instead of a dead one.
-async fn attach_and_receive(client: &Client, subscription: &str) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
+async fn attach_and_receive(
+    client: &Client,
+    subscription: &str,
+) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
     // Otherwise the consumer may reattach to the recreated subscription, and hold the message for a
     // whole lease.
     let consumer = client
@@ -89,7 +92,9 @@ fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_reject
         assert_eq!(new.position, old.position);
         assert!(new.token > old.token, "{} after {}", new.token, old.token);
         assert!(is_stale(commit_result(&client, &old).await, old.position));
-        commit_result(&client, &new).await.expect("its lease is current");
+        commit_result(&client, &new)
+            .await
+            .expect("its lease is current");
         let put = client
             .kv()
             .get("by")
@@ -125,7 +130,9 @@ fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
             .put("by", "a guess");
         assert!(is_stale(guess.commit().await, new.position));
         assert_eq!(cluster.stat("pay", "length"), 1);
-        commit_result(&client, &new).await.expect("its lease is current");
+        commit_result(&client, &new)
+            .await
+            .expect("its lease is current");
     });
     assert_eq!(
         (cluster.stat("pay", "length"), cluster.stat("out", "length")),

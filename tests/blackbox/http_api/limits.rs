@@ -92,7 +92,9 @@ fn unfinished_chunked_uploads_leave_enough_memory_for_a_large_publish() {
     let head =
         format!("{PUBLISH} HTTP/1.1\r\nhost: localhost\r\ntransfer-encoding: chunked\r\n\r\n");
     let begun = format!("{head}{:x}\r\n{}\r\n", 90_000, "x".repeat(90_000));
-    let uploads: Vec<TcpStream> = (0..12).map(|_| connect_and_send(&cluster.nodes()[0], &begun)).collect();
+    let uploads: Vec<TcpStream> = (0..12)
+        .map(|_| connect_and_send(&cluster.nodes()[0], &begun))
+        .collect();
     api.ok(PUBLISH, vec![b'x'; 9 << 20]);
     for mut upload in &uploads {
         upload.write_all(b"0\r\n\r\n").expect("it reads");
@@ -233,7 +235,10 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
     let (cluster, api) = single_node(&[], r#"{"auto_ack":true}"#);
     let receive = || {
         api.ok(PUBLISH, vec![1; 6_500_000]);
-        connect_and_send(&cluster.nodes()[0], &request_head("POST /v1/queues/q/receive", 0))
+        connect_and_send(
+            &cluster.nodes()[0],
+            &request_head("POST /v1/queues/q/receive", 0),
+        )
     };
     let unread = receive();
     assert_eq!(status_line(&unread), "HTTP/1.1 200");

@@ -105,7 +105,11 @@ fn a_follower_forwards_unless_the_client_asks_for_a_redirect() {
     cluster.quorate(&["kv", "put", "k", "v"]).ok();
     let leader = &cluster.nodes()[cluster.leader()];
     let follower = &cluster.nodes()[cluster.follower()];
-    assert_eq!(forwarded_call_count(follower), 0, "the Rust client goes to the leader");
+    assert_eq!(
+        forwarded_call_count(follower),
+        0,
+        "the Rust client goes to the leader"
+    );
     runtime().block_on(async {
         let kv = KvClient::connect(endpoint(follower))
             .await

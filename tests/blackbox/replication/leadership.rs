@@ -19,7 +19,9 @@ fn failing_readiness_checks(cluster: &Cluster, index: usize) -> Vec<String> {
 
 fn until_ready(cluster: &Cluster, index: usize) {
     until("the node to be ready", s(20), || {
-        failing_readiness_checks(cluster, index).is_empty().then_some(())
+        failing_readiness_checks(cluster, index)
+            .is_empty()
+            .then_some(())
     });
 }
 

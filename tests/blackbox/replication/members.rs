@@ -74,7 +74,9 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     std::fs::remove_dir_all(&cluster.nodes()[back].data_dir).expect("the directory is emptied");
     cluster.restart(back);
     until("a new id for an old name", s(30), || {
-        member_ids(&cluster).contains(&(gone.clone(), 5)).then_some(())
+        member_ids(&cluster)
+            .contains(&(gone.clone(), 5))
+            .then_some(())
     });
     cluster.converge();
     let received = cluster

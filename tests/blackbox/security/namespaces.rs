@@ -308,7 +308,8 @@ fn explain_shows_the_names_of_fan_ins_only_to_those_who_may_read_messages() {
             ("pia", Permission::Publish, false),
             ("pete", Permission::Peek, true),
         ] {
-            let user = create_user_client(&cluster, &admin, name, Grant::queue("q", [permission])).await;
+            let user =
+                create_user_client(&cluster, &admin, name, Grant::queue("q", [permission])).await;
             let found = user
                 .subscriptions("q")
                 .explain("default")

@@ -28,7 +28,10 @@ fn assert_balanced(cluster: &Cluster) {
                 .iter()
                 .all(|one| counts.iter().all(|other| one.abs_diff(*other) <= 1))
         };
-        replica_and_leader_counts(cluster).iter().all(is_even).then_some(())
+        replica_and_leader_counts(cluster)
+            .iter()
+            .all(is_even)
+            .then_some(())
     });
 }
 

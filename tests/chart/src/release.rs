@@ -42,9 +42,9 @@ impl Release {
     /// Adds values in the syntax of `helm --set`, such as `replicaCount=5`.
     #[must_use]
     pub fn set(self, values: &[&str]) -> Self {
-        values
-            .iter()
-            .fold(self, |release, value| release.with_arguments(&["--set", value]))
+        values.iter().fold(self, |release, value| {
+            release.with_arguments(&["--set", value])
+        })
     }
 
     /// Sets the Kubernetes version, such as `1.33`.

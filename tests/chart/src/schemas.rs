@@ -129,7 +129,9 @@ impl Check<'_> {
                 (None, Some(Value::Bool(false))) => {
                     errors.push(format!("{at}: there is no such field"))
                 }
-                (None, Some(others @ Value::Object(_))) => self.validate_value(others, field, &at, errors),
+                (None, Some(others @ Value::Object(_))) => {
+                    self.validate_value(others, field, &at, errors)
+                }
                 (None, _) => {}
             }
         }

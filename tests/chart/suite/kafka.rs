@@ -80,7 +80,10 @@ fn external_listener_advertises_the_node_port_of_the_pod() {
         settings(&objects)["kafka-auto-create"].as_str(),
         Some("false")
     );
-    assert_eq!(advertised_addresses(&objects), format!("{INTERNAL},192.0.2.7:30941"));
+    assert_eq!(
+        advertised_addresses(&objects),
+        format!("{INTERNAL},192.0.2.7:30941")
+    );
     let service = find(&objects, "Service", "rel-quorate-1");
     assert_eq!(service.text("/spec/ports/1/targetPort"), "kafka-external");
     assert_eq!(service.number("/spec/ports/1/nodePort"), 30941);

@@ -111,7 +111,9 @@ fn pod_names_are_added_to_the_certificate_in_blocks_of_64() {
 
 #[test]
 fn tenth_pod_advertises_the_node_port_of_its_own_service() {
-    let objects = release_with_three_voters(10).set(&["external.type=NodePort"]).objects();
+    let objects = release_with_three_voters(10)
+        .set(&["external.type=NodePort"])
+        .objects();
     let port = find(&objects, "Service", "rel-quorate-9").number("/spec/ports/0/nodePort");
     let variables = Pod::of(only(&objects, "StatefulSet"), 9).variables("10.0.0.2");
     assert_eq!(
@@ -192,6 +194,10 @@ fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     ] {
         assert_eq!(upgrade(from, to), Ok(()), "from {from} to {to}");
     }
-    try_upgrade(&release_with_three_voters(6), "rel-quorate", &json!({ "replicas": 0 }))
-        .expect("a stopped cluster starts");
+    try_upgrade(
+        &release_with_three_voters(6),
+        "rel-quorate",
+        &json!({ "replicas": 0 }),
+    )
+    .expect("a stopped cluster starts");
 }

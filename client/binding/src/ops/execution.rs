@@ -129,7 +129,9 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
                 out,
             ));
         }
-        Request::Step(name, step) => execution.issue(&name, step.into_action(data)?).map(Into::into),
+        Request::Step(name, step) => execution
+            .issue(&name, step.into_action(data)?)
+            .map(Into::into),
         Request::Sleep(time) => execution.issue("", Action::Sleep(time.0)).map(Into::into),
         Request::SleepUntil(until_ms) => execution
             .issue("", Action::SleepUntil(until_ms))

@@ -100,7 +100,9 @@ pub(super) async fn run(
             let (run, event, value) = signal.into_parts(&data)?;
             workflow.signal(run, event, &value).await?.into()
         }
-        Action::Cancel { run, force: false } => workflow.cancel(run.into_run_id(&data)?).await?.into(),
+        Action::Cancel { run, force: false } => {
+            workflow.cancel(run.into_run_id(&data)?).await?.into()
+        }
         Action::Cancel { run, .. } => workflow.force_cancel(run.into_run_id(&data)?).await?.into(),
         Action::Resume {
             run,
@@ -110,7 +112,9 @@ pub(super) async fn run(
             .resume_ignoring_arguments(run.into_run_id(&data)?)
             .await?
             .into(),
-        Action::Show(run) => run_details_json(&workflow.show(run.into_run_id(&data)?).await?, &mut out),
+        Action::Show(run) => {
+            run_details_json(&workflow.show(run.into_run_id(&data)?).await?, &mut out)
+        }
         Action::Result { run, timeout_ms } => {
             out = workflow
                 .wait(run.into_run_id(&data)?, timeout_ms.0)
@@ -128,7 +132,11 @@ pub(super) async fn run(
                 .map(|name| name.parse::<RunState>().map_err(Error::Config))
                 .transpose()?;
             let page = workflow.list(state, &after, limit).await?;
-            let runs: Value = page.runs.iter().map(|run| run_info_json(run, &mut out)).collect();
+            let runs: Value = page
+                .runs
+                .iter()
+                .map(|run| run_info_json(run, &mut out))
+                .collect();
             let counts = page
                 .counts
                 .iter()
@@ -180,7 +188,11 @@ fn run_details_json(found: &RunDetails, data: &mut Vec<u8>) -> Value {
     all["result"] = json!(found.result.as_ref().map(|json| Blob::span(json, data)));
     all["stack"] = json!(found.stack);
     all["behind"] = json!(found.behind);
-    all["timeline"] = found.timeline.iter().map(|one| timeline_entry_json(one, data)).collect();
+    all["timeline"] = found
+        .timeline
+        .iter()
+        .map(|one| timeline_entry_json(one, data))
+        .collect();
     all
 }
 

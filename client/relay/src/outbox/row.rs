@@ -185,7 +185,10 @@ impl Row {
             id: self.message_id.clone(),
             key: self.key.clone().into(),
             subject: self.subject.clone(),
-            headers: self.headers.as_deref().map_or(Ok(Vec::new()), parse_headers)?,
+            headers: self
+                .headers
+                .as_deref()
+                .map_or(Ok(Vec::new()), parse_headers)?,
             deliver_at: due.map(|due| UNIX_EPOCH + due),
             priority,
             ..Meta::default()

@@ -179,7 +179,8 @@ impl Table<'_> {
             (&serials as _, Type::INT8_ARRAY),
             (&times as _, Type::FLOAT8_ARRAY),
         ];
-        if !rows.is_empty() && self.delete_unlocked(&serials, IS_SAME, &parameters).await? < rows.len()
+        if !rows.is_empty()
+            && self.delete_unlocked(&serials, IS_SAME, &parameters).await? < rows.len()
         {
             let note = format!(
                 "INSERT INTO quorate_outbox_locked SELECT serial, created_at FROM quorate_outbox

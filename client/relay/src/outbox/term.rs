@@ -164,7 +164,9 @@ impl<'a> Term<'a> {
                 (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
                     self.fail(&mut batch, row, &error).await;
                 }
-                (Err(Error::Cluster(error)), _) if is_refusal(&error) => batch.requeue_and_halve(rows),
+                (Err(Error::Cluster(error)), _) if is_refusal(&error) => {
+                    batch.requeue_and_halve(rows)
+                }
                 (Err(error), _) => return Err(error),
             }
         }

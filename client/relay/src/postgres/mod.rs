@@ -78,7 +78,8 @@ impl Connection {
 
     /// Runs several statements in one transaction.
     pub(crate) async fn script(&self, statements: &str) -> Result<(), Error> {
-        self.with_statement_timeout(self.client.batch_execute(statements)).await
+        self.with_statement_timeout(self.client.batch_execute(statements))
+            .await
     }
 
     /// Waits for a notification, unless one has arrived since the last call.

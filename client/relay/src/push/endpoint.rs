@@ -141,7 +141,10 @@ impl Endpoint {
 
     async fn read_reply(&self, mut response: Response) -> Reply {
         let status = response.status();
-        let retry_after = response.headers().get(RETRY_AFTER).and_then(parse_retry_after);
+        let retry_after = response
+            .headers()
+            .get(RETRY_AFTER)
+            .and_then(parse_retry_after);
         let mut body = BytesMut::new();
         while body.len() <= RESULT_BYTES_MAX {
             match response.chunk().await {

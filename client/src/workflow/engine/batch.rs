@@ -10,7 +10,7 @@ use quorate_terms::workflows::RECORD_ENTRIES_MAX;
 
 use super::host::{oversize_error, step_entry};
 use super::operation::{Call, Ending, OpId, StepResult};
-use super::state::{Replay, Stage, Step, bounded_error, new_entry, entry_size};
+use super::state::{Replay, Stage, Step, bounded_error, entry_size, new_entry};
 use crate::error::{Error, Reason, Unmet};
 use crate::transaction::Transaction;
 
@@ -163,7 +163,8 @@ impl Replay {
                 ..call.clone()
             };
             let mut address = v1::RunAddress::default();
-            if is_wanted && step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none() {
+            if is_wanted && step.is_ready(self.clock_ms) && self.queue_backpressure(step).is_none()
+            {
                 batch.bytes += call.message.value.len() as u64;
                 batch.push(JournalEntry {
                     id: call.message.meta.id.clone(),
@@ -215,7 +216,11 @@ impl Replay {
     /// If this run is ending and a step's signal was refused because its target run is gone,
     /// returns the target's id: that refusal would block this run's undo. An unknown run may be
     /// about to start, so it counts as gone only from the step's second attempt.
-    pub(super) fn ended_signal_target<'a>(&self, batch: &Batch, error: &'a Error) -> Option<&'a str> {
+    pub(super) fn ended_signal_target<'a>(
+        &self,
+        batch: &Batch,
+        error: &'a Error,
+    ) -> Option<&'a str> {
         let completion = self.completions.get(batch.completions.checked_sub(1)?)?;
         let is_gone = match error.reason()? {
             Reason::RunFinished => true,

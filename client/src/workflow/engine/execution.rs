@@ -389,7 +389,9 @@ impl Execution {
                     self.replay.lock().suspend()
                 }
             };
-            return Ok(self.stop(Some(self.settle_transaction(job, progress, settlement).into())));
+            return Ok(self.stop(Some(
+                self.settle_transaction(job, progress, settlement).into(),
+            )));
         }
     }
 
@@ -400,7 +402,12 @@ impl Execution {
     }
 
     /// The transaction that ends the lease. The worker commits it.
-    fn settle_transaction(&self, job: &Job<Bytes>, progress: &Progress, settlement: Settlement) -> Transaction {
+    fn settle_transaction(
+        &self,
+        job: &Job<Bytes>,
+        progress: &Progress,
+        settlement: Settlement,
+    ) -> Transaction {
         let Settlement {
             then,
             entries,

@@ -7,7 +7,7 @@ use quorate_terms::workflows::TEXT_BYTES_MAX;
 
 use super::batch::Batch;
 use super::operation::{Ending, Event, OpId};
-use super::state::{Replay, Stage, Step, Wait, bounded_error, new_entry, shorten, entry_size};
+use super::state::{Replay, Stage, Step, Wait, bounded_error, entry_size, new_entry, shorten};
 
 /// Maximum local steps of one run that have started but whose results are not recorded yet.
 const RUNNING_MAX: usize = 64;

@@ -10,7 +10,7 @@ use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX};
 
 use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
-use super::state::{Policy, Replay, Stage, Step, shorten, entry_size};
+use super::state::{Policy, Replay, Stage, Step, entry_size, shorten};
 
 const NULL: Bytes = Bytes::from_static(b"null");
 /// How much of a run's id is shown before an error, whose length is limited.

@@ -6,7 +6,7 @@ use quorate_simpoint::{Bug, planted};
 
 use super::operation::{Event, OpId, Resolution};
 use super::replay::json_resolution;
-use super::state::{Op, OpKind, Replay, Wait, new_entry, entry_size};
+use super::state::{Op, OpKind, Replay, Wait, entry_size, new_entry};
 
 impl Replay {
     pub(super) fn cancel_wait(&mut self) -> Option<Event> {

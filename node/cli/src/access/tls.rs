@@ -233,7 +233,12 @@ fn set_validity(params: &mut CertificateParams, days: u32) -> Result<(), Failure
 }
 
 /// Writes a certificate, and a key that only its owner can read. Never overwrites a file.
-fn write_certificate_and_key(dir: &Path, name: &str, key: &KeyPair, certificate: &str) -> Result<(), Failure> {
+fn write_certificate_and_key(
+    dir: &Path,
+    name: &str,
+    key: &KeyPair,
+    certificate: &str,
+) -> Result<(), Failure> {
     let new = |extension: &str, mode: u32, text: &str| {
         let path = dir.join(format!("{name}.{extension}"));
         let file = fs::OpenOptions::new()

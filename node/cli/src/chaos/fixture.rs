@@ -84,13 +84,18 @@ async fn serve(nodes: &Nodes) -> Result<(), Failure> {
         };
         let Ok(Some(line)) = line else { break };
         let line = String::from_utf8_lossy(&line);
-        let answer = run_control_command(nodes, line.trim_start_matches('\u{feff}'), &mut skips_time).await;
+        let answer =
+            run_control_command(nodes, line.trim_start_matches('\u{feff}'), &mut skips_time).await;
         print_json(&answer.unwrap_or_else(|error| json!({"error": error.to_string()})))?;
     }
     Ok(())
 }
 
-async fn run_control_command(nodes: &Nodes, line: &str, skips_time: &mut bool) -> io::Result<Value> {
+async fn run_control_command(
+    nodes: &Nodes,
+    line: &str,
+    skips_time: &mut bool,
+) -> io::Result<Value> {
     match Vec::from_iter(line.split_whitespace())[..] {
         ["leader"] => return Ok(json!({"node": Nodes::name(nodes.await_leader().await?)})),
         ["kill-leader"] => return Ok(json!({"node": Nodes::name(nodes.kill_leader().await?)})),

@@ -144,7 +144,11 @@ impl<'a> Report<'a> {
             );
         }
         let (events, omitted) = self.short_timeline();
-        let rows = Vec::from_iter(events.into_iter().map(|event| event_cells(event, &self.followed)));
+        let rows = Vec::from_iter(
+            events
+                .into_iter()
+                .map(|event| event_cells(event, &self.followed)),
+        );
         let width = rows
             .iter()
             .map(|[_, messages, _]| messages.chars().count())
@@ -236,7 +240,8 @@ impl<'a> Report<'a> {
             } else {
                 ""
             };
-            let [time, messages, what] = event_cells(event, &self.followed).map(|cell| escape_html(&cell));
+            let [time, messages, what] =
+                event_cells(event, &self.followed).map(|cell| escape_html(&cell));
             let content = escape_html(
                 &event
                     .messages

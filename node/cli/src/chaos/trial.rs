@@ -150,12 +150,15 @@ impl Run<'_> {
             match ended.await {
                 Ok(0) => {}
                 Ok(status) => {
-                    return Err(self.command_failure("setup", &format!("exited with status {status}")));
+                    return Err(
+                        self.command_failure("setup", &format!("exited with status {status}"))
+                    );
                 }
                 Err(_) => {
-                    return Err(
-                        self.command_failure("setup", &format!("ran for over {}", age(self.args.timeout)))
-                    );
+                    return Err(self.command_failure(
+                        "setup",
+                        &format!("ran for over {}", age(self.args.timeout)),
+                    ));
                 }
             }
             // Processes that the setup left running, such as a database, live until the run ends.
@@ -239,7 +242,9 @@ impl Run<'_> {
                 && exited.iter().filter(|it| **it == name).count() >= FAILED_STARTS_MAX
                 && !is_delivered()
             {
-                return Err(self.command_failure(&name, &format!("keeps exiting with status {status}")));
+                return Err(
+                    self.command_failure(&name, &format!("keeps exiting with status {status}"))
+                );
             }
             exited.push(name);
             is_any = true;

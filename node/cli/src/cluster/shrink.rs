@@ -123,8 +123,9 @@ mod tests {
 
     #[test]
     fn highest_numbered_members_are_removed_first() {
-        let of =
-            |names: &[&str], to| members_to_remove(names.iter().map(|name| (*name).to_owned()).collect(), to);
+        let of = |names: &[&str], to| {
+            members_to_remove(names.iter().map(|name| (*name).to_owned()).collect(), to)
+        };
         let names = ["q-0", "q-1", "q-2", "q-10", "q-9", "q-9", "n1", "q-x"];
         assert_eq!(of(&names, 3).expect("one set"), ["q-10", "q-9"]);
         assert_eq!(of(&["n1", "n2"], 1).expect("no set"), Vec::<String>::new());

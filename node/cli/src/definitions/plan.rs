@@ -101,7 +101,11 @@ pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, 
 }
 
 /// Fails before any change if a forward rule names a queue that will not exist.
-fn check_forward_targets(step: &Step, existing: &Document, wanted: &Document) -> Result<(), Failure> {
+fn check_forward_targets(
+    step: &Step,
+    existing: &Document,
+    wanted: &Document,
+) -> Result<(), Failure> {
     let (Action::CreateSubscription(new) | Action::UpdateSubscription(new)) = &step.action else {
         return Ok(());
     };
@@ -142,7 +146,10 @@ fn check_range(field: &str, value: Option<u32>, limit: u32) -> Result<(), Failur
     ))
 }
 
-fn check_namespace_partitions(existing: Option<&Namespace>, wanted: &Namespace) -> Result<(), Failure> {
+fn check_namespace_partitions(
+    existing: Option<&Namespace>,
+    wanted: &Namespace,
+) -> Result<(), Failure> {
     check_range("partitions", wanted.partitions, PARTITIONS_MAX)?;
     check_range("shards", wanted.shards, SHARDS_MAX)?;
     let is_in_shard_0 = |of: &Namespace| of.partitions.is_none() || of.starts_in_shard_0;
@@ -236,7 +243,11 @@ impl Plan {
             ..new.clone()
         };
         if existing.is_none() || old != between {
-            self.add(&[name], action(new.clone().into()), diff_lines(&old, &between));
+            self.add(
+                &[name],
+                action(new.clone().into()),
+                diff_lines(&old, &between),
+            );
         }
         if keys(&old) != keys(new) {
             self.add(
@@ -353,7 +364,11 @@ impl Plan {
             ));
         }
         if old != new {
-            self.add(&path, Action::ReplaceOptions(options), diff_lines(&old, &new));
+            self.add(
+                &path,
+                Action::ReplaceOptions(options),
+                diff_lines(&old, &new),
+            );
         }
         Ok(())
     }

@@ -114,7 +114,10 @@ pub(crate) fn any_shard_failure(client: &Client) -> Option<Failure> {
 }
 
 fn unavailable_failure(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Failure {
-    let failure = Failure::new(describe_outage(shard, layout, namespace), outage_hint(shard, layout));
+    let failure = Failure::new(
+        describe_outage(shard, layout, namespace),
+        outage_hint(shard, layout),
+    );
     Failure {
         code: 4,
         retry: true,

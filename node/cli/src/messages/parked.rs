@@ -240,7 +240,10 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let selector = args.which.selector()?;
             let client = args.watch.connect(&args.options).await?;
             let render = async |frame: &mut Frame| {
-                let parts = args.which.partitions_to_search(args.part, &client, &args.queue).await?;
+                let parts = args
+                    .which
+                    .partitions_to_search(args.part, &client, &args.queue)
+                    .await?;
                 peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
             };
             args.watch.show(&args.options, render).await
@@ -272,7 +275,10 @@ async fn move_messages(args: Move) -> Result<(), Failure> {
             action,
         ));
     }
-    let parts = args.which.partitions_to_search(args.part, &client, &args.queue).await?;
+    let parts = args
+        .which
+        .partitions_to_search(args.part, &client, &args.queue)
+        .await?;
     if args.dry_run {
         let found = peek::count_parked(&parts, &args.queue, &args.sub, &selector, true).await?;
         return print_dry_run("moved", found, args.options.output);
@@ -421,8 +427,14 @@ mod tests {
     #[test]
     fn parses_filter_conditions() {
         assert_eq!(parse_condition("key=a=b"), Ok(Condition::Key("a=b".into())));
-        assert_eq!(parse_condition("position=7"), Ok(Condition::Positions(7, 7)));
-        assert_eq!(parse_condition("position=7..9"), Ok(Condition::Positions(7, 9)));
+        assert_eq!(
+            parse_condition("position=7"),
+            Ok(Condition::Positions(7, 7))
+        );
+        assert_eq!(
+            parse_condition("position=7..9"),
+            Ok(Condition::Positions(7, 9))
+        );
         assert_eq!(
             parse_condition("header.tenant=x"),
             Ok(Condition::Header("tenant".into(), "x".into()))

@@ -264,7 +264,10 @@ mod tests {
         for wrong in ["orders:7", "orders", "orders:x:1", "7:12"] {
             assert!(wrong.parse::<Lease>().is_err(), "{wrong}");
         }
-        assert_eq!(parse_pair::<String>("k=a=b"), Ok(("k".into(), "a=b".into())));
+        assert_eq!(
+            parse_pair::<String>("k=a=b"),
+            Ok(("k".into(), "a=b".into()))
+        );
         assert!(parse_pair::<u64>("k=x").is_err() && parse_pair::<u64>("k").is_err());
     }
 }

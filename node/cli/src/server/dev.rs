@@ -198,7 +198,10 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         .iter_mut()
         .for_each(|config| fit_descriptors(config, args.nodes.into()));
     add_gateways(&args, &mut configs);
-    let secured = args.secure.then(|| prepare_tls_and_token(&dir, &parts)).transpose()?;
+    let secured = args
+        .secure
+        .then(|| prepare_tls_and_token(&dir, &parts))
+        .transpose()?;
     for config in &mut configs {
         secured
             .as_ref()

@@ -226,7 +226,8 @@ impl Settings {
         if let Some(value) = text("log-stall-after") {
             config.raft.log_stall_after = Duration::from_millis(millis("log-stall-after", value)?);
         }
-        config.raft.snapshot_bytes_per_second = parse_size("snapshot-rate", self.text("snapshot-rate"))?;
+        config.raft.snapshot_bytes_per_second =
+            parse_size("snapshot-rate", self.text("snapshot-rate"))?;
         config.compact_above_bytes = parse_size("compact-above", self.text("compact-above"))?;
         config.sharding = self.sharding()?;
         config.check()?;

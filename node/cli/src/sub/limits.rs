@@ -53,7 +53,9 @@ impl LimitFlags {
 
     /// Validates the limits, so that a subscription is not created without them.
     pub(crate) fn check(&self, order: DeliveryOrder) -> Result<(), Failure> {
-        let valid = self.with_overrides(SubscriptionOptions::default()).validate(order);
+        let valid = self
+            .with_overrides(SubscriptionOptions::default())
+            .validate(order);
         valid.map_err(|error| {
             Failure::usage(error.to_string().replace('_', "-"), "correct the options")
         })
@@ -102,7 +104,9 @@ impl LimitFlags {
         }
         let subs = client.subscriptions(queue);
         let before = subs.options().await?.remove(name).unwrap_or_default();
-        let set = subs.set_options(name, &self.with_overrides(before.clone())).await;
+        let set = subs
+            .set_options(name, &self.with_overrides(before.clone()))
+            .await;
         set.map_err(|error| {
             Failure::from(error).about(&format!("the limits of {queue}/{name} were not set"))
         })?;

@@ -223,8 +223,9 @@ pub fn reads(store: &impl Read, naive: &Naive) -> Same {
         )?;
         compare_traces(store, queue_name, queue)?;
         for (sub_name, sub) in &queue.subs {
-            let stat =
-                without_compressed_sizes(read::stat(store, namespace, name, sub_name).map_err(read_error)?);
+            let stat = without_compressed_sizes(
+                read::stat(store, namespace, name, sub_name).map_err(read_error)?,
+            );
             check_equal(
                 &format!("figures of {path}/{sub_name}"),
                 &stat,
@@ -643,7 +644,9 @@ fn compare_traces(
                 one.subscription == sub && (!sub.is_empty() || is_of_queue(one.kind))
             };
             let found = found.iter().filter(is_of);
-            let found: Vec<Event> = found.map(|one| view::normalize_event(position, one)).collect();
+            let found: Vec<Event> = found
+                .map(|one| view::normalize_event(position, one))
+                .collect();
             let all = expected
                 .iter()
                 .filter(|one| one.position == position && trace_bytes > 0);

@@ -190,7 +190,13 @@ impl Naive {
         CopyResult::Queued
     }
 
-    fn store_copy(&mut self, one: &Unsent, id: u64, name: &str, messages: &[Message]) -> CopyResult {
+    fn store_copy(
+        &mut self,
+        one: &Unsent,
+        id: u64,
+        name: &str,
+        messages: &[Message],
+    ) -> CopyResult {
         let namespace = parts(&one.to).0;
         if one.is_published() && self.has_too_many_pending(id) {
             return CopyResult::Blocked(Blocked::Full);

@@ -182,8 +182,13 @@ impl Naive {
                         .dead_letter
                         .clone()
                         .filter(|_| to.is_empty());
-                    let first_version_copy =
-                        build_forwarded_copy(message, forward_headers.clone(), &sub.names.0, to, true);
+                    let first_version_copy = build_forwarded_copy(
+                        message,
+                        forward_headers.clone(),
+                        &sub.names.0,
+                        to,
+                        true,
+                    );
                     let (copy, owners, subscription) = match dead_letter {
                         None => (
                             build_forwarded_copy(message, forward_headers, &sub.names.0, to, false),

@@ -56,7 +56,8 @@ impl Naive {
 
     pub(crate) fn has_too_many_pending(&self, queue: u64) -> bool {
         let (messages, bytes) = self.pending(queue);
-        messages - self.inbound_copy_count(queue) >= PENDING_COPIES_MAX || bytes >= PENDING_BYTES_MAX
+        messages - self.inbound_copy_count(queue) >= PENDING_COPIES_MAX
+            || bytes >= PENDING_BYTES_MAX
     }
 
     pub(crate) fn outbox_of(&self, new: &Unsent) -> Option<u64> {

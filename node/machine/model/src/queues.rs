@@ -114,8 +114,10 @@ impl Naive {
         let mut effects = Vec::new();
         let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
-        let settings =
-            fields::keeping_omitted(fields::resolve_queue_settings(&command.queue)?, &queue.settings);
+        let settings = fields::keeping_omitted(
+            fields::resolve_queue_settings(&command.queue)?,
+            &queue.settings,
+        );
         fields::check_revision(command.revision, queue.revision)?;
         let has_order = queue.subs.values().any(|sub| sub.order() != Order::None);
         if settings.priorities && has_order {

@@ -566,7 +566,10 @@ impl Sub {
         now_ms: u64,
         effects: &mut Vec<Effect>,
     ) {
-        if !self.end_lease(position, holder, now_ms, effects).revokes_later_leases() {
+        if !self
+            .end_lease(position, holder, now_ms, effects)
+            .revokes_later_leases()
+        {
             return;
         }
         let is_over =

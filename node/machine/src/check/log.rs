@@ -45,7 +45,9 @@ pub(super) fn check(
         sums = [sums[0] + kept, sums[1] + dirty, sums[2] + replaced];
         *counted.entry(info.transaction).or_default() += 1;
         let indexed = chunk.first..chunk.end().min(state.indexed_to);
-        for (position, hash, _) in compact::key_hashes(store, id, &chunk, indexed).map_err(failed)? {
+        for (position, hash, _) in
+            compact::key_hashes(store, id, &chunk, indexed).map_err(failed)?
+        {
             let place = key::log_latest(id, hash).to_vec();
             let is_sole =
                 info.is_removed(position - chunk.first) || latest.insert(place, position).is_none();

@@ -70,7 +70,8 @@ pub(super) fn check(
     let rows = scan(store, &key::of_queue(Table::Chunk, id))?;
     let bodies = scan(store, &key::of_queue(Table::Body, id))?.len();
     // A deleted chunk's body remains while its messages are waiting to be forwarded.
-    let left = scan(store, &key::garbage_bodies(id))?.len() + super::outbox::count_orphan_bodies(store, id)?;
+    let left = scan(store, &key::garbage_bodies(id))?.len()
+        + super::outbox::count_orphan_bodies(store, id)?;
     ensure(bodies == rows.len() + left, || {
         format!(
             "{id:?} has {} message blocks and {left} bodies of deleted message blocks, but {bodies} bodies",

@@ -80,7 +80,10 @@ pub(super) fn check_tenants(
             .map_err(failed)?
             .filter(|_| !is_limited);
         let is_next = sub.is_rethrottling
-            || tenant.next == first.as_ref().map_or(&[][..], |(row, _)| key::delivery_order_suffix(row));
+            || tenant.next
+                == first
+                    .as_ref()
+                    .map_or(&[][..], |(row, _)| key::delivery_order_suffix(row));
         ensure(
             counted.remove(&number) == Some((tenant.leased, tenant.throttled)) && is_next,
             || format!("{id:?}: {tenant:?} does not match the messages of tenant {number}"),

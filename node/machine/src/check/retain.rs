@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::view::{View, ensure, failed, scan};
 use crate::store::Read;
-use crate::subs::retain::{is_outside_limits, decode_positions, age_limit_time_ms};
+use crate::subs::retain::{age_limit_time_ms, decode_positions, is_outside_limits};
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::row::{self, Queue};
 use crate::tables::{QueueId, Table, key};
@@ -44,9 +44,10 @@ fn check_retention_start(
     ensure(bounds.until_done || bounds.has_bounds(), || {
         format!("{id:?} has no retention policy")
     })?;
-    ensure(bounds.has_age_size_or_count_limit() || queue.kept_from == 0, || {
-        format!("{id:?} has a retention start position but no retention limit")
-    })?;
+    ensure(
+        bounds.has_age_size_or_count_limit() || queue.kept_from == 0,
+        || format!("{id:?} has a retention start position but no retention limit"),
+    )?;
     let ends = [queue.kept_from, queue.passed_to, queue.next_position];
     ensure(ends.is_sorted(), || {
         format!("{id:?}: retention positions and the queue's end are out of order: {ends:?}")
@@ -84,14 +85,15 @@ fn check_retention_start(
         })?;
         // Include the current time, since a chunk before `kept_from` may have expired by age.
         let now_ms = crate::read::now_ms(store).map_err(failed)?;
-        ensure(!passed || is_outside_limits(queue, chunk, None, now_ms), || {
-            what("was expired by retention too early")
-        })?;
+        ensure(
+            !passed || is_outside_limits(queue, chunk, None, now_ms),
+            || what("was expired by retention too early"),
+        )?;
         let recheck_ms = size.map_or(0, |_| {
             now_ms.saturating_add(crate::limits::RETAIN_RECHECK_MS)
         });
-        let has_timer =
-            (1..=age_limit_time_ms(queue, chunk, None).max(recheck_ms)).contains(&queue.retain_due_ms);
+        let has_timer = (1..=age_limit_time_ms(queue, chunk, None).max(recheck_ms))
+            .contains(&queue.retain_due_ms);
         ensure(passed || bounds.for_ms == 0 || has_timer, || {
             what("has a missing or late retention timer")
         })?;
@@ -157,7 +159,8 @@ fn check_latest_index(
         *counts.entry(*first).or_default() += 1;
     }
     for (key, list) in scan(store, &key::garbage_chunks(id))? {
-        for position in decode_positions(&list).filter(|_| key::queue_of_superseded(&key).is_some()) {
+        for position in decode_positions(&list).filter(|_| key::queue_of_superseded(&key).is_some())
+        {
             if let Some(chunk) = chunk::at(store, id, position).map_err(failed)? {
                 *counts.entry(chunk.first).or_default() += 1;
             }

@@ -74,7 +74,10 @@ impl QueueSettings {
 
 /// Returns `given` if it differs from `existing`, and otherwise `existing`. Absent and zero both
 /// mean the default, so they count as equal.
-fn given_if_changed<T: Copy + Default + PartialEq>(given: Option<T>, existing: Option<T>) -> Option<T> {
+fn given_if_changed<T: Copy + Default + PartialEq>(
+    given: Option<T>,
+    existing: Option<T>,
+) -> Option<T> {
     given
         .filter(|given| *given != existing.unwrap_or_default())
         .or(existing)

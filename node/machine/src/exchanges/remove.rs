@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{counts, find, binding_limit, rows_under};
+use super::{binding_limit, counts, find, rows_under};
 use crate::limits::{BINDINGS_MAX, TARGET_BINDINGS_MAX};
 use crate::names::Name;
 use crate::store::{Read, Store, StoreError};

@@ -78,7 +78,11 @@ pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), Stor
     let Some(settings) = log.compaction else {
         return Ok(());
     };
-    for step in [rewrite_sparse_chunk, purge_next_tombstones, index_next_messages] {
+    for step in [
+        rewrite_sparse_chunk,
+        purge_next_tombstones,
+        index_next_messages,
+    ] {
         match step(tx, id, settings)? {
             // The same tick continues after other due work, if its budget allows.
             Progress::Made => return schedule(tx, id, tx.now_ms),
@@ -359,7 +363,11 @@ pub(crate) fn key_hashes(
 }
 
 /// Marks messages as removed.
-fn mark_removed<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, positions: &[u64]) -> Result<(), StoreError> {
+fn mark_removed<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    positions: &[u64],
+) -> Result<(), StoreError> {
     let mut by_chunk = BTreeMap::<u64, (Chunk, Vec<u64>)>::new();
     for position in positions.iter().copied() {
         let known = by_chunk

@@ -89,7 +89,8 @@ pub(super) fn write<S: Store>(
                 check_growth(tx.namespace(namespace)?, &counts)?;
                 // A reopened fan-in is charged like a new key, because its final message may exceed
                 // the quota.
-                let reopens = |old: &&Value| tx.version >= JOINS && joins::reopens_fan_in(put, &old.value);
+                let reopens =
+                    |old: &&Value| tx.version >= JOINS && joins::reopens_fan_in(put, &old.value);
                 let before = old
                     .as_ref()
                     .filter(|old| !reopens(old))

@@ -214,7 +214,11 @@ fn affordable_end<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result
 
 /// Like [`affordable_end`], for expiring leases, each of which may revoke the other leases of its
 /// key.
-fn affordable_lease_end<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
+fn affordable_lease_end<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<u64, StoreError> {
     let of_key = u64::from(tx.sub(sub)?.settings.per_key_inflight.max(1));
     let to = affordable_end(tx, sub, run)?;
     Ok(run.first + (to - run.first).div_ceil(of_key))

@@ -82,7 +82,11 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     let found = joins::read(store, id, KvKey::of(&join.key)?)?;
     let is_new_key = matches!(found, Found::Nothing);
     let record = match found {
-        Found::Record(record) if join.removes && !(join.keeps_open && record.survives_deletion()) => None,
+        Found::Record(record)
+            if join.removes && !(join.keeps_open && record.survives_deletion()) =>
+        {
+            None
+        }
         found => found.into_matching_record(join)?,
     };
     if is_new_key {

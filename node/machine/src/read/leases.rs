@@ -59,7 +59,8 @@ pub fn lease_part(
         }
         if from < to {
             let body = chunk::body(store, id, &chunk)?;
-            for (position, message) in (from..to).zip(chunk.detached_messages(store, &body, from, to)?)
+            for (position, message) in
+                (from..to).zip(chunk.detached_messages(store, &body, from, to)?)
             {
                 let token = lease
                     .first_token

@@ -54,7 +54,8 @@ pub(super) fn obstacles(
         let Some((first, _)) = store.first(&from, &all.end())? else {
             break;
         };
-        let number = key::last_u64(&first[..first.len() - key::delivery_order_suffix(&first).len()])?;
+        let number =
+            key::last_u64(&first[..first.len() - key::delivery_order_suffix(&first).len()])?;
         let Tenant { throttled, .. } =
             row::get(store, &key::tenant(id, number))?.unwrap_or_default();
         add(

@@ -168,7 +168,8 @@ fn read_queue_info(
     };
     let partitions = row.partitions();
     let is_log = row.log.is_some();
-    let stat = stat.filter(|_| lookup::require_partition((id, partitions), namespace, name).is_ok());
+    let stat =
+        stat.filter(|_| lookup::require_partition((id, partitions), namespace, name).is_ok());
     let Queue {
         created_at_ms,
         settings: queue,

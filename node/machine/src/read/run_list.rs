@@ -6,7 +6,7 @@ use quorate_terms::workflows::{Cursor, Page, RunState};
 
 use super::error::ReadError;
 use super::peek::{State, peek_range};
-use super::runs::{Found, RunInfo, to_run_info, find_workflow};
+use super::runs::{Found, RunInfo, find_workflow, to_run_info};
 use crate::message::Message;
 use crate::store::{Read, StoreError};
 use crate::tables::key::Fields;

@@ -76,7 +76,9 @@ pub fn status(
         ),
     )?;
     let now_ms = time::now_ms(store)?;
-    Ok(kept.filter(|kept| kept.expires_ms > now_ms).map(status_from_row))
+    Ok(kept
+        .filter(|kept| kept.expires_ms > now_ms)
+        .map(status_from_row))
 }
 
 fn status_from_row(kept: row::Status) -> Status {

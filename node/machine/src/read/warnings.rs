@@ -187,7 +187,11 @@ fn has_forward_path(
     Ok(false)
 }
 
-fn find_queue(store: &impl Read, namespace: u32, name: &str) -> Result<Option<QueueId>, StoreError> {
+fn find_queue(
+    store: &impl Read,
+    namespace: u32,
+    name: &str,
+) -> Result<Option<QueueId>, StoreError> {
     lookup::find_queue(store, namespace, Name::stored(name)?)
 }
 

@@ -168,7 +168,12 @@ fn assign_round_robin<S: Store>(
             return Ok(true);
         }
         let preferred = if sub.ranked {
-            Some(highest_priority_waiting(tx, id, sub.last_served, set_aside)?)
+            Some(highest_priority_waiting(
+                tx,
+                id,
+                sub.last_served,
+                set_aside,
+            )?)
         } else {
             None
         };
@@ -495,7 +500,8 @@ fn lease_ready<S: Store>(
     limit: u64,
     budget: &mut Allowance,
 ) -> Result<Run, StoreError> {
-    let end = run.first + count_within_byte_credit(tx, id, consumer, run.first, run.count.min(limit))?;
+    let end =
+        run.first + count_within_byte_credit(tx, id, consumer, run.first, run.count.min(limit))?;
     let part = runs::take(tx, id, run, run.first, end)?;
     lease(tx, id, consumer, part, budget)
 }

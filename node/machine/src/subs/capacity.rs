@@ -72,7 +72,9 @@ fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result
     }
     let row = tx.queue(queue)?;
     if !row.settings.retain.has_bounds() && row.log.is_none() && !row.subs.is_empty() {
-        return Ok(backlog_sizes(tx, queue)?.iter().any(|size| size.bytes > bytes_max));
+        return Ok(backlog_sizes(tx, queue)?
+            .iter()
+            .any(|size| size.bytes > bytes_max));
     }
     let Some(oldest) = chunk::from(&tx.rows, queue, 0)? else {
         return Ok(false);
@@ -104,7 +106,9 @@ pub(crate) fn admits_oversized<S: Store>(
 ) -> Result<bool, StoreError> {
     Ok(is_oversized(tx, queue, lengths)
         && (tx.queue(queue)?.settings.on_full() == OnFull::DropOldest
-            || backlog_sizes(tx, queue)?.iter().all(|size| size.messages == 0)))
+            || backlog_sizes(tx, queue)?
+                .iter()
+                .all(|size| size.messages == 0)))
 }
 
 /// The limit checks of [`check_capacity`], on rows that are already loaded. The refusal names the

@@ -108,7 +108,11 @@ pub(crate) fn is_needed<S: Store>(
 }
 
 /// Whether the subscription has unfinished messages in the chunk. False if it was deleted.
-fn is_needed_by<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, chunk: &Chunk) -> Result<bool, StoreError> {
+fn is_needed_by<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    chunk: &Chunk,
+) -> Result<bool, StoreError> {
     let Some(row) = *tx.find_sub(sub)? else {
         return Ok(false);
     };
@@ -157,7 +161,8 @@ pub(crate) fn remove_timers_and_counts<S: Store>(
         tx.rows
             .delete(&key::deadline_expiry(time_ms, queue, first))?;
     }
-    let omitted = shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted_bytes().into());
+    let omitted =
+        shared::link_of(tx, queue, chunk.first)?.map_or(0, |link| link.omitted_bytes().into());
     let counts = tx.namespace(queue.namespace)?;
     counts.bytes = (counts.bytes + omitted).saturating_sub(chunk.bytes(chunk.first, chunk.end()));
     ready_limit::remove_sizes(tx, queue, chunk.first)

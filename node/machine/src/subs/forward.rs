@@ -31,7 +31,11 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 
 /// Refuses rules that name a missing queue, which is usually a mistake. The queue may still be
 /// deleted later. Only partition 0 has all queues, so the others skip the check.
-pub(crate) fn check_targets_exist<S: Store>(tx: &Tx<'_, S>, namespace: u32, rules: &Forward) -> Result<(), Stop> {
+pub(crate) fn check_targets_exist<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    rules: &Forward,
+) -> Result<(), Stop> {
     for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
         if tx
             .rows

@@ -341,7 +341,11 @@ fn update_next_index<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), Sto
     let holder = lane.holder;
     let old = lane.next;
     let open = lane.queued > 0 && !lane.parked && (1..limit).contains(&lane.leased.len());
-    let next = match if open { first_queued(&tx.rows, id)? } else { None } {
+    let next = match if open {
+        first_queued(&tx.rows, id)?
+    } else {
+        None
+    } {
         Some(low) if waiting_run(&tx.rows, id.sub, low)?.is_some() => low,
         _ => 0,
     };

@@ -290,7 +290,8 @@ fn trim<S: Store>(
 /// If the subscription is over its limit, returns the run to drop from first and the minimum number
 /// of messages to drop.
 fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
-    let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest) else {
+    let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest)
+    else {
         return Ok(None);
     };
     let (length, bytes) = ready_totals(tx, id)?;

@@ -213,7 +213,11 @@ pub(crate) fn complete_leased<S: Store>(
 }
 
 /// Removes leased messages that are about to complete from their lanes, and advances those lanes.
-fn remove_from_lanes<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, part: &Run) -> Result<(), StoreError> {
+fn remove_from_lanes<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    part: &Run,
+) -> Result<(), StoreError> {
     if !tx.sub(sub)?.is_keyed() {
         return Ok(());
     }

@@ -202,7 +202,11 @@ fn place_scanned<S: Store>(
 }
 
 /// Moves the part of the tail below `to` into a ready run, so that the tail starts at `to`.
-pub(crate) fn move_tail_to_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId, to: u64) -> Result<(), StoreError> {
+pub(crate) fn move_tail_to_run<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    to: u64,
+) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
     let first = sub.cursor;
     if first >= to {

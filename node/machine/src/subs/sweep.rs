@@ -136,7 +136,9 @@ pub(crate) fn handle_age_timer<S: Store>(
     found.retain_due_ms = 0;
     let from = found.kept_from;
     let to = match chunk::from(&tx.rows, queue, from)? {
-        Some(chunk) if is_chunk_outside_limits(tx, queue, &chunk, time_ms)? => evict_part(tx, queue, &chunk)?,
+        Some(chunk) if is_chunk_outside_limits(tx, queue, &chunk, time_ms)? => {
+            evict_part(tx, queue, &chunk)?
+        }
         _ => from,
     };
     set_age_timer(tx, queue)?;
@@ -274,7 +276,9 @@ pub(crate) fn sweep<S: Store>(
         *at = Some(key::chunk(queue, from.max(chunk.first)));
         let next = key::chunk(queue, chunk.end());
         let retain = tx.queue(queue)?.settings.retain;
-        if retain.has_age_size_or_count_limit() && is_chunk_outside_limits(tx, queue, &chunk, now_ms)? {
+        if retain.has_age_size_or_count_limit()
+            && is_chunk_outside_limits(tx, queue, &chunk, now_ms)?
+        {
             if !evict_whole(tx, queue, &chunk, until)? {
                 return Ok(false);
             }
@@ -305,7 +309,11 @@ pub(crate) fn sweep<S: Store>(
 
 /// Evicts the oldest chunks that are outside the limits at `time_ms`. Returns false if more may
 /// remain.
-fn evict_oldest<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, time_ms: u64) -> Result<bool, StoreError> {
+fn evict_oldest<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    time_ms: u64,
+) -> Result<bool, StoreError> {
     let until = tx.until(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;

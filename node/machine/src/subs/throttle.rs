@@ -9,7 +9,7 @@
 use bytes::Bytes;
 use prost::Message as _;
 
-use super::assign::{Allowance, IDLE_SEARCH_MAX, lease, next_waiting, highest_priority_waiting};
+use super::assign::{Allowance, IDLE_SEARCH_MAX, highest_priority_waiting, lease, next_waiting};
 use super::limits;
 use super::runs::{self, Run, State};
 use crate::command::SubOptions;
@@ -120,7 +120,9 @@ pub(crate) fn next_ready_run(
         None
     };
     let both = first_in(Table::ReadyRun)?.into_iter().chain(unthrottled);
-    match both.min_by(|one, other| key::delivery_order_suffix(one).cmp(key::delivery_order_suffix(other))) {
+    match both
+        .min_by(|one, other| key::delivery_order_suffix(one).cmp(key::delivery_order_suffix(other)))
+    {
         // In order `total`, the ready index also lists retrying and blocked runs.
         Some(row) => {
             Ok(Some(load_run(rows, id, key::last_u64(&row)?)?)

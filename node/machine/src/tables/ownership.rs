@@ -32,8 +32,12 @@ pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner,
     match table.map_err(|_| unknown_owner_error(key))? {
         T::Meta | T::NamespaceTombstone | T::Act => Ok(RowOwner::Shard),
         T::User | T::Caller | T::Heir | T::Placement => Ok(RowOwner::Shard),
-        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => namespace_at(key, 1),
-        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => namespace_at(key, 1),
+        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => {
+            namespace_at(key, 1)
+        }
+        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => {
+            namespace_at(key, 1)
+        }
         T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => namespace_at(key, 1),
         T::MessageId | T::Latest | T::LatestIn | T::Trace => namespace_at(key, 1),
         T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => namespace_at(key, 1),
@@ -41,7 +45,9 @@ pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner,
         T::Run | T::ReadyRun | T::ParkedRun => namespace_at(key, 1),
         T::Lane | T::Queued | T::Next | T::ParkedLane => namespace_at(key, 1),
         T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => namespace_at(key, 1),
-        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => namespace_at(key, 1),
+        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => {
+            namespace_at(key, 1)
+        }
         T::Transit | T::TransitOrder | T::Tagged | T::Onward => namespace_at(key, 1),
         T::Relayed | T::Passed | T::Avoided => namespace_at(key, 1),
         T::Journal | T::JournalEntry | T::ReturnAddress => namespace_at(key, 1),
@@ -62,9 +68,16 @@ pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner,
 fn timer_owner(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
     /// Where the fields after the time and the kind begin.
     const FIELDS: usize = 10;
-    match key::deadline(key)?.1.ok_or_else(|| unknown_owner_error(key))? {
-        Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => namespace_at(key, FIELDS),
-        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => namespace_at(key, FIELDS),
+    match key::deadline(key)?
+        .1
+        .ok_or_else(|| unknown_owner_error(key))?
+    {
+        Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => {
+            namespace_at(key, FIELDS)
+        }
+        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => {
+            namespace_at(key, FIELDS)
+        }
         Due::Status | Due::Refill => namespace_at(key, FIELDS + 1),
         Due::Outbox => namespace_at(&key::of_deadline_outbox(key)?.1, 1),
         Due::IdleProducer => producer_owner(store, key, FIELDS),

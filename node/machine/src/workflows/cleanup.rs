@@ -113,7 +113,10 @@ fn clean_journal<S: Store>(
 
 /// The queue that gets a workflow's unread signals, and whether the owner of that forward rule
 /// still has permission.
-fn unread_signal_target<S: Store>(tx: &Tx<'_, S>, queue: QueueId) -> Result<Option<(String, bool)>, StoreError> {
+fn unread_signal_target<S: Store>(
+    tx: &Tx<'_, S>,
+    queue: QueueId,
+) -> Result<Option<(String, bool)>, StoreError> {
     let rule: Forwarding = row::get(&tx.rows, &key::forward(sub_of(queue)))?.unwrap_or_default();
     let to = rule.rules.dropped;
     if to.is_empty() {

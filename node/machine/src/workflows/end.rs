@@ -98,7 +98,10 @@ pub(crate) fn index_row(id: RunId, header: &Journal) -> Key {
 }
 
 /// The time and position of the run that finished first.
-pub(crate) fn oldest_finished(rows: &impl Read, queue: QueueId) -> Result<Option<(u64, u64)>, StoreError> {
+pub(crate) fn oldest_finished(
+    rows: &impl Read,
+    queue: QueueId,
+) -> Result<Option<(u64, u64)>, StoreError> {
     let mut found = None;
     for ending in RunState::ALL.into_iter().filter(|it| it.is_finished()) {
         let all = key::finished_runs(queue, ending.section());

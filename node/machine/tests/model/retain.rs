@@ -48,7 +48,11 @@ pub fn created() -> impl Strategy<Value = RetainChoice> {
 
 /// Retention settings for an update. Some are invalid, or try to change `latest_per_key`.
 pub fn updated() -> impl Strategy<Value = RetainChoice> {
-    let one = (retention_limits(), any::<bool>(), prop::bool::weighted(0.25));
+    let one = (
+        retention_limits(),
+        any::<bool>(),
+        prop::bool::weighted(0.25),
+    );
     let one = one.prop_map(|(retain, until_done, latest_per_key)| Retain {
         until_done,
         latest_per_key,

@@ -37,8 +37,9 @@ fn order_message(number: usize) -> Message {
 }
 
 fn order_batch(queue: &str, numbers: std::ops::Range<usize>) -> PublishTo {
-    let (lengths, messages) =
-        Publish::pack(&Vec::from_iter(numbers.map(|at| order_message(at).encode_to_vec())));
+    let (lengths, messages) = Publish::pack(&Vec::from_iter(
+        numbers.map(|at| order_message(at).encode_to_vec()),
+    ));
     PublishTo {
         queue: queue.into(),
         lengths,
@@ -125,7 +126,10 @@ fn queue_stores_batches_with_its_configured_compression_codec() {
         let mut store = set_up([create_with_codec("q", setting)]);
         let batch = order_batch("q", 0..100);
         run(&mut store, [publish(batch.clone()).into()]);
-        assert_eq!(peek_all(&store, "q"), Vec::from_iter((0..100).map(order_message)));
+        assert_eq!(
+            peek_all(&store, "q"),
+            Vec::from_iter((0..100).map(order_message))
+        );
         let stat = read::stat(&store, "", "q", "").expect("it exists");
         assert_eq!(stat.bytes, batch.messages.len() as u64);
         assert_eq!(
@@ -318,7 +322,10 @@ fn routed_batch_is_compressed_only_if_all_target_queues_use_the_same_codec() {
         Vec::from_iter(bodies(&store).iter().map(|(_, body)| is_compressed(body))),
         [true, false, false]
     );
-    assert_eq!(peek_all(&store, "a"), Vec::from_iter((0..18).map(order_message)));
+    assert_eq!(
+        peek_all(&store, "a"),
+        Vec::from_iter((0..18).map(order_message))
+    );
 }
 
 #[test]
@@ -386,7 +393,10 @@ fn golden_compressed_entry_still_yields_its_messages() {
     let stored = unhex(golden("v6.compressed", &(hex(&written) + "\n")).trim());
     apply(&mut store, &stored).expect("memory works");
     for queue in ["lz4", "zstd"] {
-        assert_eq!(peek_all(&store, queue), Vec::from_iter((0..5).map(order_message)));
+        assert_eq!(
+            peek_all(&store, queue),
+            Vec::from_iter((0..5).map(order_message))
+        );
     }
     let chunks = store.rows().filter(|(key, _)| key[0] == Table::Chunk as u8);
     let rows: String = chunks

@@ -93,7 +93,10 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         acked_seq: 1,
         ..publish("jobs", session, 3, &["c"])
     };
-    assert_eq!(world.run(Op::Publish(acks)), expected_publish_reply(&[(3, 1)], 0));
+    assert_eq!(
+        world.run(Op::Publish(acks)),
+        expected_publish_reply(&[(3, 1)], 0)
+    );
     let forgotten = Err(Refusal::ReceiptForgotten { given: 1, acked: 1 });
     assert_eq!(send(&mut world, session, 1, &["a", "b"]), forgotten);
     assert_eq!(
@@ -120,7 +123,10 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
 #[test]
 fn reopening_a_session_fences_the_old_producer() {
     let (mut world, old) = world();
-    assert_eq!(send(&mut world, old, 1, &["a"]), expected_publish_reply(&[(1, 1)], 0));
+    assert_eq!(
+        send(&mut world, old, 1, &["a"]),
+        expected_publish_reply(&[(1, 1)], 0)
+    );
     let opened = world.open("billing");
     assert_eq!(
         (opened.producer, opened.epoch, opened.last_seq),
@@ -292,5 +298,8 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         acked_seq: 1,
         ..publish("jobs", session, seq, &["one more"])
     };
-    assert_eq!(world.run(Op::Publish(acks)), expected_publish_reply(&[(seq, 1)], 0));
+    assert_eq!(
+        world.run(Op::Publish(acks)),
+        expected_publish_reply(&[(seq, 1)], 0)
+    );
 }

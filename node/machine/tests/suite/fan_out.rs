@@ -170,7 +170,10 @@ fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() 
         Err(Refusal::CopiesPending { .. })
     ));
     world.advance(OUTBOX_RETRY_MS_MAX).tick();
-    assert_eq!((queue_length(world, "q0"), queue_length(world, "z")), (4, 3));
+    assert_eq!(
+        (queue_length(world, "q0"), queue_length(world, "z")),
+        (4, 3)
+    );
     check::check(&world.store).expect("the state is sound");
 }
 

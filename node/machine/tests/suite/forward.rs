@@ -228,14 +228,20 @@ fn format_5_drops_and_counts_a_forwarded_message_that_the_target_queue_rejects()
     world.publish(&["a", "b"]);
     world.advance(60).tick();
     assert_eq!(
-        (forward_counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        (
+            forward_counts(&world, "jobs"),
+            stat(&world, "jobs").counts.expired
+        ),
         ((1, 1), 2)
     );
     world.delete("dead").expect("it is there");
     world.publish(&["c"]);
     world.advance(60).tick();
     assert_eq!(
-        (forward_counts(&world, "jobs"), stat(&world, "jobs").counts.expired),
+        (
+            forward_counts(&world, "jobs"),
+            stat(&world, "jobs").counts.expired
+        ),
         ((1, 2), 3)
     );
     let why = |position| {
@@ -299,7 +305,10 @@ fn forwarding_does_not_loop() {
     for _ in 0..5 {
         world.advance(60).tick();
     }
-    assert_eq!([forward_counts(&world, "a"), forward_counts(&world, "b")], [(1, 0), (0, 1)]);
+    assert_eq!(
+        [forward_counts(&world, "a"), forward_counts(&world, "b")],
+        [(1, 0), (0, 1)]
+    );
 }
 
 #[test]
@@ -338,12 +347,18 @@ fn a_refused_transaction_forwards_nothing() {
         .run(transact(&["b", "c"]))
         .expect_err("it does not fit");
     assert_eq!(
-        (peek_all(&world, "dead").len(), forward_counts(&world, "jobs")),
+        (
+            peek_all(&world, "dead").len(),
+            forward_counts(&world, "jobs")
+        ),
         (0, (0, 0))
     );
     world.run(transact(&["b"])).expect("it fits");
     assert_eq!(
-        (peek_all(&world, "dead").len(), forward_counts(&world, "jobs")),
+        (
+            peek_all(&world, "dead").len(),
+            forward_counts(&world, "jobs")
+        ),
         (1, (1, 0))
     );
 }

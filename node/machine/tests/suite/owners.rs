@@ -236,7 +236,8 @@ fn a_forward_rule_works_only_while_its_owner_may_read_and_publish() {
         let [peek, consume] = [Permission::Peek, Permission::Consume].map(|one| grant(one, "sec*"));
         let write = grant(Permission::Publish, "mine");
         both.set_grants(Some(Vec::new()));
-        both.run(Op::CreateQueue(plain_queue("mine"))).expect("a queue");
+        both.run(Op::CreateQueue(plain_queue("mine")))
+            .expect("a queue");
         both.as_ben(Op::CreateQueue(single_message_queue("secret", "mine")));
         both.run(publish("secret", &[])).expect("the first");
         let all = Some(vec![peek.clone(), write.clone()]);
@@ -285,7 +286,8 @@ fn subject_route_works_only_while_its_owner_may_consume_the_subject() {
 fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format_2() {
     for version in [1, 2] {
         let mut both = Both::new(version);
-        both.run(Op::CreateQueue(plain_queue("dead"))).expect("a queue");
+        both.run(Op::CreateQueue(plain_queue("dead")))
+            .expect("a queue");
         both.run(Op::CreateQueue(single_message_queue("work", "dead")))
             .expect("a queue");
         for headers in [
@@ -310,8 +312,10 @@ fn client_supplied_forwarding_headers_do_not_trigger_loop_detection_since_format
 #[test]
 fn cycle_of_forwarding_rules_raises_a_warning_and_does_not_loop() {
     let mut both = Both::new(2);
-    both.run(Op::CreateQueue(single_message_queue("a", ""))).expect("a queue");
-    both.run(Op::CreateQueue(single_message_queue("b", "a"))).expect("a queue");
+    both.run(Op::CreateQueue(single_message_queue("a", "")))
+        .expect("a queue");
+    both.run(Op::CreateQueue(single_message_queue("b", "a")))
+        .expect("a queue");
     assert_eq!(both.warnings("b"), []);
     both.run(Op::UpdateSub(UpdateSub {
         queue: "a".into(),
@@ -366,7 +370,8 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
     let mut both = Both::new(5);
     let allowed = vec![grant(Permission::Consume, "amq.*")];
     both.set_grants(Some(allowed.clone()));
-    both.run(Op::CreateQueue(plain_queue("mine"))).expect("a queue");
+    both.run(Op::CreateQueue(plain_queue("mine")))
+        .expect("a queue");
     both.as_ben(crate::exchanges::bind("amq.topic", "mine", "#"));
     for (grants, stored) in [
         (Some(allowed.clone()), 1),
@@ -385,7 +390,8 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
 fn a_finished_run_is_kept_until_its_unread_signals_can_be_forwarded() {
     let mut both = Both::new(7);
     both.set_grants(Some(Vec::new()));
-    both.run(Op::CreateQueue(plain_queue("unread"))).expect("a queue");
+    both.run(Op::CreateQueue(plain_queue("unread")))
+        .expect("a queue");
     both.as_ben(Op::CreateQueue(CreateQueue {
         queue: QueueSettings {
             workflow: Some(true),

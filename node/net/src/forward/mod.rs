@@ -119,8 +119,11 @@ impl Forwarder {
         let Some(connection) = connection.cloned() else {
             return Forwarded::Kept(request);
         };
-        let link =
-            tokio::time::timeout(CONNECT_TIMEOUT, self.link_to_leader(&connection, shard, only_to)).await;
+        let link = tokio::time::timeout(
+            CONNECT_TIMEOUT,
+            self.link_to_leader(&connection, shard, only_to),
+        )
+        .await;
         let Ok(Some(link)) = link else {
             return Forwarded::Kept(request);
         };

@@ -126,7 +126,11 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
         assert_eq!(ready_frame_sizes(other).await, [99]);
     }
     let mut third = budgeted_body(vec![[message(10), half().concat()].concat()], &budgets);
-    assert_eq!(ready_frame_sizes(&mut third).await, [15], "the complete one goes on");
+    assert_eq!(
+        ready_frame_sizes(&mut third).await,
+        [15],
+        "the complete one goes on"
+    );
     let mut short = budgeted_body(vec![message(SHORT_BYTES_MAX)[..99].to_vec()], &budgets);
     assert_eq!(ready_frame_sizes(&mut short).await, [99]);
     let mut smaller = budgeted_body(vec![message(LONG / 16)[..99].to_vec()], &budgets);
@@ -138,7 +142,12 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     drop(smaller);
     assert_eq!(ready_frame_sizes(&mut stranger).await, [99]);
     drop(others);
-    assert_eq!(next_frame_size(&mut third).await.expect("its turn has come"), 99);
+    assert_eq!(
+        next_frame_size(&mut third)
+            .await
+            .expect("its turn has come"),
+        99
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -177,7 +186,11 @@ async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
     let mut next = body_on_connection(half(), &budgets, one);
     assert!(ready_frame_sizes(&mut next).await.is_empty());
     drop(first);
-    assert_eq!(ready_frame_sizes(&mut next).await, [99], "its turn has come");
+    assert_eq!(
+        ready_frame_sizes(&mut next).await,
+        [99],
+        "its turn has come"
+    );
 }
 
 #[tokio::test(start_paused = true)]

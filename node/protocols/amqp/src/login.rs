@@ -74,7 +74,10 @@ impl Logins {
         &self,
         credentials: &Credentials,
     ) -> Result<(Client, Option<String>)> {
-        let client = self.builder(credentials).build().map_err(|_| login_refused())?;
+        let client = self
+            .builder(credentials)
+            .build()
+            .map_err(|_| login_refused())?;
         match client.users().who_am_i().await {
             Ok(me) => Ok((client, me.map(|(user, _)| user.name))),
             Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(login_refused()),

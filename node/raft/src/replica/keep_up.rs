@@ -59,7 +59,11 @@ impl Replica {
     /// Runs the requested work until the replica stops.
     pub(super) async fn run_maintenance(self) {
         let mut last = self.0.upkeep.subscribe();
-        while last.wait_for(|last| running_job(last).is_some()).await.is_ok() {
+        while last
+            .wait_for(|last| running_job(last).is_some())
+            .await
+            .is_ok()
+        {
             let now = last.borrow().clone();
             let Some(upkeep) = running_job(&now) else {
                 continue;

@@ -7,7 +7,7 @@ use quorate_proto::peer::v1 as wire;
 use quorate_simpoint::buggify;
 use tonic::{Code, Status};
 
-use super::convert::{append_response_to_wire, append_request_from_wire};
+use super::convert::{append_request_from_wire, append_response_to_wire};
 use super::in_batches::InBatches;
 use super::low_disk_pause::LowDiskPause;
 use super::{PeerApi, replica_stopped_status};
@@ -78,7 +78,9 @@ impl PeerApi {
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.answered();
-            answer.map(append_response_to_wire).map_err(replica_stopped_status)
+            answer
+                .map(append_response_to_wire)
+                .map_err(replica_stopped_status)
         });
         Ok(answers.take_until(replica.shut_down()).boxed())
     }

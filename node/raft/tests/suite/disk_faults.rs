@@ -187,7 +187,10 @@ async fn new_data_is_rejected_before_a_majority_of_disks_is_full() {
     }
     nodes[lead].serves().await; // proposals still commit, because settles free space
     followers[0].disk.has(ROOMY);
-    until("it is taken again", || write_refusal(&nodes[lead]).is_none()).await;
+    until("it is taken again", || {
+        write_refusal(&nodes[lead]).is_none()
+    })
+    .await;
     assert!(nodes[lead].leads(), "nobody was better off");
 }
 

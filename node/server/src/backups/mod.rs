@@ -83,7 +83,10 @@ impl Schedule {
             Vec::new()
         });
         let now_ms = shard.time.now_ms();
-        let last_ms = names.iter().filter_map(|name| parse_backup_time(name, &prefix)).max();
+        let last_ms = names
+            .iter()
+            .filter_map(|name| parse_backup_time(name, &prefix))
+            .max();
         if let Some(last_ms) = last_ms.filter(|_| !planted(Bug::LastBackupIgnored)) {
             service.meters().set_backup(last_ms);
             let left = self

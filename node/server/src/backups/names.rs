@@ -30,7 +30,11 @@ pub(super) fn parse_backup_time(name: &str, prefix: &str) -> Option<u64> {
 
 /// The names to delete once a newer backup exists: the oldest ones, and partial files left by
 /// crashes.
-pub(super) fn names_to_delete<'a>(names: &'a [String], prefix: &str, keep: usize) -> Vec<&'a String> {
+pub(super) fn names_to_delete<'a>(
+    names: &'a [String],
+    prefix: &str,
+    keep: usize,
+) -> Vec<&'a String> {
     let mut whole: Vec<_> = names
         .iter()
         .filter_map(|name| Some((parse_backup_time(name, prefix)?, name)))
@@ -73,7 +77,10 @@ mod tests {
             format!("{}.x{PARTIAL}", backup_name(4_000, "a-")),
         ];
         assert_eq!(parse_backup_time(&names[0], "a-"), Some(3_500));
-        assert_eq!(names_to_delete(&names, "a-", 1), [&names[1], &names[0], &names[4]]);
+        assert_eq!(
+            names_to_delete(&names, "a-", 1),
+            [&names[1], &names[0], &names[4]]
+        );
         assert_eq!(names_to_delete(&names, "a-", 2), [&names[1], &names[4]]);
         for keep in [0, 3, 9] {
             assert_eq!(names_to_delete(&names, "a-", keep), [&names[4]]);

@@ -338,8 +338,11 @@ impl Service {
     ) -> Result<bool, QueryError> {
         let is_own = matches!(context.principal(), Principal::User(me) if me.name == user);
         let need = if is_own { Need::Nothing } else { Need::Admin };
-        let somebody =
-            Principal::user(self.read_user(context, need, user).await?, Proof::Password, 0);
+        let somebody = Principal::user(
+            self.read_user(context, need, user).await?,
+            Proof::Password,
+            0,
+        );
         let subject = match resource {
             Resource::Queue => Subject::Queue(name),
             Resource::Subject => Subject::Subject(name),

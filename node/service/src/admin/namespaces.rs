@@ -128,7 +128,9 @@ impl Service {
         revision: u64,
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
-        let result = self.put_namespace(context, name, Some(quotas), revision).await;
+        let result = self
+            .put_namespace(context, name, Some(quotas), revision)
+            .await;
         // A revision conflict may come from an earlier attempt that stopped before it updated the
         // other partitions. In that case, finish the update.
         let is_conflict = matches!(
@@ -204,8 +206,11 @@ impl Service {
             .map(|partition| bind(name, partition))
             .collect();
         for some in hidden.chunks(CONCURRENCY_MAX) {
-            try_join_all(some.iter().map(|name| self.put_namespace(context, name, quotas, 0)))
-                .await?;
+            try_join_all(
+                some.iter()
+                    .map(|name| self.put_namespace(context, name, quotas, 0)),
+            )
+            .await?;
         }
         Ok(())
     }

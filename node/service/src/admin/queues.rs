@@ -173,7 +173,9 @@ impl Service {
         };
         let ((warnings, mut sources), _) = self.query(context, [Need::Any(name)], lookup).await?;
         sources.retain(|source| context.permit(Need::Any(source)).is_ok());
-        let warnings = warnings.iter().map(|warning| describe_warning(name, warning));
+        let warnings = warnings
+            .iter()
+            .map(|warning| describe_warning(name, warning));
         Ok((
             warnings
                 .chain(self.transit_warnings(context, name)?)

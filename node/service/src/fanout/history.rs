@@ -38,7 +38,9 @@ impl<E: AskError> Question<(), Vec<Point>, E> {
         };
         let mut answers = self.ask_each(1..partitions, ());
         while let Some((_, answer)) = answers.next().await {
-            let others = IfUnavailable::Skip.skip_or_fail(answer)?.unwrap_or_default();
+            let others = IfUnavailable::Skip
+                .skip_or_fail(answer)?
+                .unwrap_or_default();
             for point in &mut points {
                 add_nearest(point, &others, distance_max_ms);
             }

@@ -257,11 +257,12 @@ impl<E> Session<E> {
                 };
                 let began = (self.shard.time.now_ms(), Instant::now());
                 let (queue, subscription) = &self.source;
-                let traced =
-                    self.service
-                        .0
-                        .tracer
-                        .find_settling(&self.context, queue, subscription, &ranges);
+                let traced = self.service.0.tracer.find_settling(
+                    &self.context,
+                    queue,
+                    subscription,
+                    &ranges,
+                );
                 let mut pending = Vec::new();
                 for part in split(ranges)? {
                     let reasons = self.service.reason_set(&self.shard, part.iter());
@@ -464,10 +465,12 @@ impl<E> Session<E> {
                         &given.message,
                     )
                 });
-                self.service
-                    .0
-                    .tracer
-                    .report_delivered(&self.context, &self.source, !auto_ack, given);
+                self.service.0.tracer.report_delivered(
+                    &self.context,
+                    &self.source,
+                    !auto_ack,
+                    given,
+                );
                 self.send_with(permit, Event::Deliveries { deliveries, now_ms })
                     .await?;
             }
@@ -543,7 +546,10 @@ impl<E> Session<E> {
                 for part in pending {
                     settled.append(reply::<Settle>(&self.shard, part.answer().await)?);
                 }
-                self.service.0.tracer.report_settled(&self.context, traced, since);
+                self.service
+                    .0
+                    .tracer
+                    .report_settled(&self.context, traced, since);
                 revoked.add(&settled.revoked);
                 (
                     Event::Settled {

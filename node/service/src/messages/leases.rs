@@ -62,7 +62,10 @@ impl Service {
             Some(holders) => holders,
             None => self.query(context, [need], lookup).await?.0,
         };
-        let traced = self.0.tracer.find_settling(context, source.0, source.1, &leases);
+        let traced = self
+            .0
+            .tracer
+            .find_settling(context, source.0, source.1, &leases);
         let mut by_holder: BTreeMap<u64, Vec<Range>> = BTreeMap::new();
         for (holder, lease) in holders.iter().zip(&leases) {
             holder.inspect(|holder| by_holder.entry(*holder).or_default().push(lease.clone()));
@@ -84,7 +87,8 @@ impl Service {
             }
         }
         self.0.tracer.report_settled(context, traced, since);
-        self.end_finished_sessions(context, answers.keys().copied()).await;
+        self.end_finished_sessions(context, answers.keys().copied())
+            .await;
         let result = |(holder, lease): (&Option<u64>, &Range)| {
             let settled = holder
                 .and_then(|holder| answers.get(&holder))

@@ -81,7 +81,9 @@ impl Service {
                 .max(peeked.failures.last().map_or(0, |it| it.time_ms));
             found.by_reason.len() < GROUPS_MAX
         };
-        let next = self.scan(context, &only_parked(search), PAGE_MAX, count).await?;
+        let next = self
+            .scan(context, &only_parked(search), PAGE_MAX, count)
+            .await?;
         Ok(Groups { next, ..found })
     }
 
@@ -108,7 +110,9 @@ impl Service {
             found += u64::from(takes_keys || !peeked.with_key);
             true
         };
-        let next = self.scan(context, &only_parked(search), PAGE_MAX, count).await?;
+        let next = self
+            .scan(context, &only_parked(search), PAGE_MAX, count)
+            .await?;
         Ok((found, next))
     }
 

@@ -256,7 +256,10 @@ impl Session {
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
-        let command = match self.build_command(batch).and_then(|op| check(&self.context, op)) {
+        let command = match self
+            .build_command(batch)
+            .and_then(|op| check(&self.context, op))
+        {
             Ok(command) => command,
             Err(e) => return BatchOutcome::Refused(e),
         };

@@ -24,7 +24,7 @@ use crate::budgets::send_budget::Permit;
 use crate::error::{CommandError, Unavailable};
 use crate::shards::Shard;
 use crate::shards::delivery::{Notification, one_shot};
-use crate::{Context, Service, checked_count, check, memory_cost, or_default};
+use crate::{Context, Service, check, checked_count, memory_cost, or_default};
 
 /// The maximum number of messages per call, chosen so that they fit in one settle.
 pub const COUNT_MAX: u32 = SETTLE_MESSAGES_MAX as u32;

@@ -218,7 +218,9 @@ impl Service {
         };
         let mut from = search.selector.from_position.max(search.resume);
         for _ in 0..PAGES_MAX {
-            let (page, next) = self.read_search_page(context, search, from, page_size).await?;
+            let (page, next) = self
+                .read_search_page(context, search, from, page_size)
+                .await?;
             let mut page = page.into_iter().take_while(|one| one.position <= last);
             let next = if next > last { 0 } else { next };
             while let Some(peeked) = page.next() {

@@ -20,7 +20,7 @@ use tokio::time::Instant;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::{Context, Service, checked_count, check, or_default};
+use super::{Context, Service, check, checked_count, or_default};
 use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};

@@ -109,7 +109,10 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     let mut nothing = log.bytes.clone();
     let end = nothing.len() - BLOCK as usize;
     nothing[..end].fill(0);
-    assert!(matches!(log.reopen_with(&nothing), Err(Error::Amnesia { .. })));
+    assert!(matches!(
+        log.reopen_with(&nothing),
+        Err(Error::Amnesia { .. })
+    ));
 }
 
 /// The search for later batches skips holes in the file.

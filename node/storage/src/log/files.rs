@@ -125,7 +125,8 @@ impl Files {
         }
         while self.usable_free_segments(bytes).next().is_none() {
             match self.create_segment(bytes.max(self.multi_batch_segment_len(bytes))) {
-                Err(Failure::Full | Failure::DiskFull) if self.remove_undersized_segment(bytes)? => {}
+                Err(Failure::Full | Failure::DiskFull)
+                    if self.remove_undersized_segment(bytes)? => {}
                 made => made?,
             }
         }
@@ -165,7 +166,9 @@ impl Files {
     /// number.
     fn erase_torn(&mut self) -> Result<(), Failure> {
         if let Some((segment, at)) = self.torn.as_ref().filter(|_| !planted(Bug::TornBatchStays)) {
-            segment.erase(*at).map_err(|e| classify_write_error(segment, &e))?;
+            segment
+                .erase(*at)
+                .map_err(|e| classify_write_error(segment, &e))?;
         }
         self.torn = None;
         Ok(())
@@ -331,7 +334,9 @@ fn erase_first_batch(segment: &Segment) -> Result<(), Failure> {
     if segment.read(0, 4).map_err(Failure::Fatal)? == [0; 4] || planted(Bug::FormerUseStays) {
         return Ok(());
     }
-    segment.erase(0).map_err(|e| classify_write_error(segment, &e))
+    segment
+        .erase(0)
+        .map_err(|e| classify_write_error(segment, &e))
 }
 
 fn classify_write_error(segment: &Segment, error: &std::io::Error) -> Failure {

@@ -27,7 +27,8 @@ pub(crate) fn records(
     max_bytes: u64,
 ) -> Result<Vec<Record>, Error> {
     for _ in 0..ATTEMPTS {
-        let Plan { stored, recent } = plan_read(&core.memory.read(), core.shard, from, to, max_bytes)?;
+        let Plan { stored, recent } =
+            plan_read(&core.memory.read(), core.shard, from, to, max_bytes)?;
         if let Some(mut records) = read_from_disk(core, from, &stored)? {
             records.extend(recent);
             return Ok(records);

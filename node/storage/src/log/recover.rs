@@ -309,7 +309,10 @@ impl<'a> Scan<'a> {
             .zip(self.ends.last())
             .map(|(segment, end)| (segment, *end));
         let mut others: Vec<_> = self.dropped.iter().chain(free).collect();
-        if self.dropped.is_none() && self.last_segment_has_final_summary()? && !planted(Bug::ContinuationIgnored) {
+        if self.dropped.is_none()
+            && self.last_segment_has_final_summary()?
+            && !planted(Bug::ContinuationIgnored)
+        {
             // If the disk lost the next segment's first writes, that segment looks like an older
             // one.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));

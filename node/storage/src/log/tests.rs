@@ -216,7 +216,10 @@ fn append_callbacks_run_in_order_and_only_once_the_write_is_durable() {
         log.clone().close().await;
         let expected: Vec<_> = (0..60).collect();
         assert_eq!(*order.lock(), expected);
-        assert_eq!(log.append(vec![record(1, 60, 1)], expect_success()), Err(Error::Closed));
+        assert_eq!(
+            log.append(vec![record(1, 60, 1)], expect_success()),
+            Err(Error::Closed)
+        );
         assert_eq!(log.wait_durable(99).await, Err(Error::Closed));
     });
 }
@@ -230,14 +233,18 @@ fn append_with_an_index_gap_is_rejected_without_effect() {
             .unwrap();
         assert_eq!(log.first(), 4);
         let gap = vec![record(1, 6, 10), record(1, 8, 10)];
-        assert!(matches!(log.append(gap, expect_success()), Err(Error::Misuse { .. })));
+        assert!(matches!(
+            log.append(gap, expect_success()),
+            Err(Error::Misuse { .. })
+        ));
         assert!(matches!(
             log.append(vec![record(1, 5, 10)], expect_success()),
             Err(Error::Misuse { .. })
         ));
         assert!(matches!(log.purge(id(9, 5)), Err(Error::Misuse { .. })));
         assert_eq!(log.last(), Some(id(1, 5)));
-        log.append(vec![record(1, 6, 10)], expect_success()).unwrap();
+        log.append(vec![record(1, 6, 10)], expect_success())
+            .unwrap();
         log.wait_durable(6).await.unwrap();
         log.close().await;
     });
@@ -259,7 +266,8 @@ fn size_based_purge_retains_the_requested_bytes_rounded_up_to_whole_entries() {
         )
         .unwrap();
         for index in 0..100 {
-            log.append(vec![record(1, index, 1000)], expect_success()).unwrap();
+            log.append(vec![record(1, index, 1000)], expect_success())
+                .unwrap();
             log.wait_durable(index).await.unwrap();
         }
         while log.queued_bytes() > 0 {
@@ -312,7 +320,8 @@ fn purged_segments_are_reused_and_surplus_ones_deleted() {
         let log = Log::open(&dir, 0, small_log_options(1 << 30, fatal), &runner(true)).unwrap();
         let mut most = 0;
         for index in 0..3000 {
-            log.append(vec![record(1, index, 10_000)], expect_success()).unwrap();
+            log.append(vec![record(1, index, 10_000)], expect_success())
+                .unwrap();
             if index % 50 == 49 {
                 log.wait_durable(index).await.unwrap();
                 assert_eq!(log.read(index - 40, index - 38, ALL).unwrap().len(), 2);
@@ -350,7 +359,13 @@ fn full_log_blocks_until_space_is_freed() {
         let tmp = tempfile::tempdir().unwrap();
         let (fatal, count) = counting_on_fatal();
         let runner: Arc<dyn DiskRunner> = Arc::new(Quick);
-        let log = Log::open(&member(tmp.path()), 0, small_log_options(1 << 20, fatal), &runner).unwrap();
+        let log = Log::open(
+            &member(tmp.path()),
+            0,
+            small_log_options(1 << 20, fatal),
+            &runner,
+        )
+        .unwrap();
         let done = Arc::new(AtomicUsize::new(0));
         for index in 0..300 {
             let done = Arc::clone(&done);
@@ -386,7 +401,8 @@ fn all_operations_fail_after_a_fatal_error() {
             ..LogOptions::default()
         };
         let log = Log::open(&member(tmp.path()), 0, options, &runner(true)).unwrap();
-        log.append(vec![record(1, 0, 10)], expect_success()).unwrap();
+        log.append(vec![record(1, 0, 10)], expect_success())
+            .unwrap();
         log.wait_durable(0).await.unwrap();
         // Bypass the API's checks, so that the writer itself detects the index gap.
         #[expect(clippy::disallowed_methods, reason = "one call, one answer")]

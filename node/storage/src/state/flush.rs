@@ -56,7 +56,9 @@ pub(crate) async fn run(
                     let _ = done.send(result); // the caller may no longer be waiting
                 }
             }
-            Job::BringIn { upto, done } => drop(done.send(flusher.try_move_bodies_from_log(upto).await)),
+            Job::BringIn { upto, done } => {
+                drop(done.send(flusher.try_move_bodies_from_log(upto).await))
+            }
             Job::Begin {
                 number,
                 bytes,

@@ -188,7 +188,11 @@ fn value(key: &[u8], len: u32) -> [u8; 12] {
     value
 }
 
-fn parse_reference<'a>(map: &Map, key: &'a [u8], stored: &[u8]) -> Result<(u64, &'a [u8], u32), Error> {
+fn parse_reference<'a>(
+    map: &Map,
+    key: &'a [u8],
+    stored: &[u8],
+) -> Result<(u64, &'a [u8], u32), Error> {
     let parts = key.split_first_chunk().zip(stored.first_chunk());
     match parts {
         Some(((index, row), len)) if stored == value(key, u32::from_le_bytes(*len)) => {

@@ -104,7 +104,9 @@ pub(crate) fn get(overlays: &[&Overlay], disk: &Disk, key: &[u8]) -> Result<Opti
         .rows
         .get(disk.view()?.txn(), key)
         .map_err(|e| disk.read_error(&e))?;
-    stored.map(|stored| disk.decode_value(key, stored)).transpose()
+    stored
+        .map(|stored| disk.decode_value(key, stored))
+        .transpose()
 }
 
 /// The first key on the disk from `key` on.

@@ -146,7 +146,11 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
 
 /// Handles one message, which meets `conflicts` different conflicts. Returns its last token and
 /// attempt.
-async fn handle_with_conflicts(client: &Client, worker: Worker<u32, Json>, conflicts: u32) -> (u64, u32) {
+async fn handle_with_conflicts(
+    client: &Client,
+    worker: Worker<u32, Json>,
+    conflicts: u32,
+) -> (u64, u32) {
     let (sender, mut jobs) = mpsc::channel(1);
     let runs = AtomicU32::new(0);
     let _worker = worker.start(move |job: Job<u32>| {

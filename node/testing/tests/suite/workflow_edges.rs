@@ -255,7 +255,11 @@ async fn a_change_that_would_mix_up_results_or_undos_is_a_mismatch() -> Result<(
         ("keys", 0),
     ] {
         suspend(&versioned_workflow(&client, name, 0)).await?;
-        assert_eq!(versioned_workflow(&client, name, 0).check().await?, [], "{name}");
+        assert_eq!(
+            versioned_workflow(&client, name, 0).check().await?,
+            [],
+            "{name}"
+        );
         assert_eq!(
             versioned_workflow(&client, name, 1).check().await?.len(),
             mismatches,

@@ -149,7 +149,12 @@ mod tests {
     #[test]
     fn detects_a_repeated_or_decreasing_message_position() {
         for second in [1, 2] {
-            assert_eq!(history_with_confirmed_copies(&[("q", 2), ("q", second)]).found(check).len(), 1);
+            assert_eq!(
+                history_with_confirmed_copies(&[("q", 2), ("q", second)])
+                    .found(check)
+                    .len(),
+                1
+            );
         }
     }
 }

@@ -81,12 +81,16 @@ fn evidence_not_applied(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -
         }
         _ => {}
     }
-    evidence_not_acknowledged(transaction, known).or_else(|| evidence_not_published(transaction, known))
+    evidence_not_acknowledged(transaction, known)
+        .or_else(|| evidence_not_published(transaction, known))
 }
 
 /// Describes a message that the transaction should have acknowledged, but that was leased again or
 /// acknowledged by another call.
-fn evidence_not_acknowledged(transaction: &Transaction<'_>, known: &Queues<'_, '_>) -> Option<String> {
+fn evidence_not_acknowledged(
+    transaction: &Transaction<'_>,
+    known: &Queues<'_, '_>,
+) -> Option<String> {
     for ack in transaction.acks {
         let Some((queue, _)) = known.get(ack.queue.as_str()) else {
             continue;
@@ -199,7 +203,10 @@ mod tests {
             story.empty(3);
             assert_eq!(story.found(check), Vec::<String>::new());
         }
-        for answer in [Answer::Refused("PRECONDITION_FAILED".into()), unknown_answer()] {
+        for answer in [
+            Answer::Refused("PRECONDITION_FAILED".into()),
+            unknown_answer(),
+        ] {
             let mut story = history_with_transaction(answer);
             story.delivered(6, 1, 2, 2, 7);
             story.acked(6, 1, 2);

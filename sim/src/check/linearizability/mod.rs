@@ -143,7 +143,13 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Checks a read whose response includes the index at which it was served.
-    fn check_read_index(&mut self, op: &Op<'a>, index: u64, at: Duration, answer: &'a Answer) -> Option<u64> {
+    fn check_read_index(
+        &mut self,
+        op: &Op<'a>,
+        index: u64,
+        at: Duration,
+        answer: &'a Answer,
+    ) -> Option<u64> {
         self.checked.reads += 1;
         let floor = self.floor(op);
         if index < floor {

@@ -40,7 +40,9 @@ impl<'a> Witness<'a, '_> {
                     })
                     .collect()
             }
-            (Call::Transact { number, .. }, _) => return self.transaction_candidates(*number, answer),
+            (Call::Transact { number, .. }, _) => {
+                return self.transaction_candidates(*number, answer);
+            }
             (
                 Call::Settle {
                     queue,

@@ -59,7 +59,11 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome {
                 routing_key: None,
             });
             topology
-                .declare_queue(SOURCE, length_limited_settings(1, OnFull::DropOldest), options)
+                .declare_queue(
+                    SOURCE,
+                    length_limited_settings(1, OnFull::DropOldest),
+                    options,
+                )
                 .await?;
             for queue in [EVEN, ODD, WATCHER] {
                 topology

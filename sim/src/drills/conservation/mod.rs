@@ -189,7 +189,11 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     }
     for queue in TARGETS {
         topology
-            .declare_queue(queue, length_limited_settings(2, OnFull::Reject), QueueOptions::default())
+            .declare_queue(
+                queue,
+                length_limited_settings(2, OnFull::Reject),
+                QueueOptions::default(),
+            )
             .await?;
     }
     for queue in FAN_OUT {
@@ -204,7 +208,11 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
         routing_key: None,
     });
     topology
-        .declare_queue(WITH_EXCHANGE, length_limited_settings(1, OnFull::DropOldest), options)
+        .declare_queue(
+            WITH_EXCHANGE,
+            length_limited_settings(1, OnFull::DropOldest),
+            options,
+        )
         .await?;
     let forward = Forward {
         dropped: Some(FORWARDED.into()),

@@ -99,7 +99,9 @@ mod tests {
     fn ring_partition_gives_each_node_a_different_majority() {
         for nodes in [5, 7] {
             let cuts = ring(nodes);
-            let seen: Vec<_> = (0..nodes).map(|a| reachable_from(nodes, &cuts, a)).collect();
+            let seen: Vec<_> = (0..nodes)
+                .map(|a| reachable_from(nodes, &cuts, a))
+                .collect();
             assert!(seen.iter().all(|s| s.len() > nodes / 2), "{seen:?}");
             assert!(
                 (0..nodes).all(|a| (0..a).all(|b| seen[a] != seen[b])),

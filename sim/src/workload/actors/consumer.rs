@@ -34,7 +34,12 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
 }
 
 /// Attaches a consumer. If the queue is missing, creates it for the next attempt.
-async fn attach_consumer(cx: &Cx, queue: &QueuePlan, plan: &ConsumerPlan, rng: &mut Rng) -> Option<Consumer> {
+async fn attach_consumer(
+    cx: &Cx,
+    queue: &QueuePlan,
+    plan: &ConsumerPlan,
+    rng: &mut Rng,
+) -> Option<Consumer> {
     let timeout_ms = if rng.percent(2) {
         1
     } else {

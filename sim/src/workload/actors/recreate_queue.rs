@@ -125,7 +125,13 @@ async fn open(cx: &Cx, queue: &str) -> Option<Open> {
 }
 
 /// Takes a few messages, and settles some of them.
-async fn consume_some(cx: &Cx, rng: &mut Rng, queue: &'static str, keep: usize, own: &mut Sessions) {
+async fn consume_some(
+    cx: &Cx,
+    rng: &mut Rng,
+    queue: &'static str,
+    keep: usize,
+    own: &mut Sessions,
+) {
     if own.consumer.is_none() {
         match attach::call(cx, queue, CREDIT, SESSION_TIMEOUT_MS).await {
             Ok(consumer) => own.consumer = Some((queue, consumer)),

@@ -324,7 +324,13 @@ impl Pages {
         }
     }
 
-    fn record_violation(&mut self, promise: &'static str, check: &'static str, number: usize, what: String) {
+    fn record_violation(
+        &mut self,
+        promise: &'static str,
+        check: &'static str,
+        number: usize,
+        what: String,
+    ) {
         if !self.items[number].is_void && self.violations.iter().all(|known| known.check != check) {
             self.violations
                 .push(self.violation(Sort::Safety, promise, check, number, &what));

@@ -209,7 +209,9 @@ fn rpcs(proto: &str) -> Vec<String> {
     let lines = proto
         .lines()
         .filter_map(|line| line.trim().strip_prefix("rpc "));
-    lines.map(|line| format!("rpc {}", first_word(line))).collect()
+    lines
+        .map(|line| format!("rpc {}", first_word(line)))
+        .collect()
 }
 
 /// The variants of one of the state machine's enums, which must be written one per line.
@@ -229,11 +231,14 @@ fn all_rpcs_and_commands() -> BTreeSet<String> {
     let protos = names_in("../proto/proto/quorate/v1", "proto");
     let mut offered = BTreeSet::new();
     for proto in protos {
-        let text = std::fs::read_to_string(path_in_crate(&format!("../proto/proto/quorate/v1/{proto}.proto")));
+        let text = std::fs::read_to_string(path_in_crate(&format!(
+            "../proto/proto/quorate/v1/{proto}.proto"
+        )));
         offered.extend(rpcs(&text.unwrap()));
     }
-    let machine =
-        |file| std::fs::read_to_string(path_in_crate("../node/machine/src/command").join(file)).unwrap();
+    let machine = |file| {
+        std::fs::read_to_string(path_in_crate("../node/machine/src/command").join(file)).unwrap()
+    };
     offered.extend(Op::ALL.iter().map(|(_, name)| format!("Op::{name}")));
     offered.extend(variants(&machine("consumer.rs"), "Outcome"));
     offered

@@ -177,7 +177,9 @@ impl Ledger {
     /// Records that an execution of the run's code begins.
     pub(super) fn executes(&mut self, run: usize, identity: String) {
         match self.runs[run].identity.replace(identity.clone()) {
-            Some(known) if known != identity => self.record_violation("run-once", run, "runs twice"),
+            Some(known) if known != identity => {
+                self.record_violation("run-once", run, "runs twice")
+            }
             Some(_) => {}
             None => self.check_order(run),
         }

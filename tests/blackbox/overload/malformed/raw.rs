@@ -48,7 +48,12 @@ fn frames(random: &mut SmallRng) -> Vec<u8> {
                 stream,
                 &headers("/quorate.v1.Queues/List", &[]),
             ),
-            1 => frame(DATA, random.random_range(0..2), stream, &random_bytes(64, random)),
+            1 => frame(
+                DATA,
+                random.random_range(0..2),
+                stream,
+                &random_bytes(64, random),
+            ),
             // A burst of unsolicited acks: the node must not react to each one separately.
             2 => frame(PING, ACK, 0, &[7; 8]).repeat(*one_of(&[1, 300], random)),
             _ => frame(

@@ -3,9 +3,9 @@
 #![no_main]
 
 use bytes::Bytes;
+use quorate_kafka::decode_only;
 use quorate_kafka::limits::DECOMPRESSED_BYTES_MAX;
 use quorate_kafka::wire::encode::Writer;
-use quorate_kafka::decode_only;
 use quorate_kafka::wire::{decode, produce};
 
 /// An accepted batch has to survive being fetched and produced again.

@@ -168,11 +168,12 @@ fn simulator_uses_the_same_dependency_versions_as_the_product() {
             .as_table()
             .expect("a table"),
     );
-    let broken: Vec<String> = version_requirements(sim["dependencies"].as_table().expect("a table"))
-        .into_iter()
-        .filter(|(name, version)| named.get(name).is_some_and(|other| other != version))
-        .map(|(name, version)| format!("{name} {version}"))
-        .collect();
+    let broken: Vec<String> =
+        version_requirements(sim["dependencies"].as_table().expect("a table"))
+            .into_iter()
+            .filter(|(name, version)| named.get(name).is_some_and(|other| other != version))
+            .map(|(name, version)| format!("{name} {version}"))
+            .collect();
     assert_none(
         &broken,
         "sim/Cargo.toml asks for another version than the root's [workspace.dependencies]",
@@ -228,12 +229,13 @@ fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
         "tower-http ",
         "tracing-subscriber ",
     ];
-    let differing: Vec<String> = resolved_features(&format!("--manifest-path sim/Cargo.toml {edges}"))
-        .difference(&product)
-        .filter(|line| product.iter().any(|other| package(other) == package(line)))
-        .filter(|line| !may_differ.iter().any(|name| line.starts_with(name)))
-        .cloned()
-        .collect();
+    let differing: Vec<String> =
+        resolved_features(&format!("--manifest-path sim/Cargo.toml {edges}"))
+            .difference(&product)
+            .filter(|line| product.iter().any(|other| package(other) == package(line)))
+            .filter(|line| !may_differ.iter().any(|name| line.starts_with(name)))
+            .cloned()
+            .collect();
     assert_none(
         &differing,
         "these and their dependents are built twice: enable the same features in both",

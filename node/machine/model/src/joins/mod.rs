@@ -178,8 +178,8 @@ impl Naive {
     /// The message to publish for an event's waiter that has no timer. `None` if its queue was
     /// purged or deleted.
     fn untimed_waiter_message(&self, home: &Home, then: &Value) -> Option<Message> {
-        let is_current =
-            then["epoch"].is_null() || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
+        let is_current = then["epoch"].is_null()
+            || then["epoch"] == self.queue_epoch(home, text(&then["queue"]));
         is_current.then(|| {
             with_header(
                 decode(record::bytes(&then["message"])),
@@ -317,7 +317,10 @@ impl Naive {
             let body = json!({ "children": record.body, "timeout": timeout });
             return Ok((Record::new("timed_fan_in", body), JoinOutcome::Kept));
         }
-        let mut done = record.children().map(record::done_flags).unwrap_or_default();
+        let mut done = record
+            .children()
+            .map(record::done_flags)
+            .unwrap_or_default();
         let was_done = std::mem::replace(&mut done[join.index as usize], true);
         let is_open = done.contains(&false);
         let children = record::children(&done, &join.queue);

@@ -115,7 +115,10 @@ pub(super) fn render_json(value: &Value) -> String {
                 .filter_map(|name| Some(format!("\"{name}\":{}", render_json(fields.get(*name)?))));
             format!("{{{}}}", Vec::from_iter(each).join(","))
         }
-        Value::Array(items) => format!("[{}]", Vec::from_iter(items.iter().map(render_json)).join(",")),
+        Value::Array(items) => format!(
+            "[{}]",
+            Vec::from_iter(items.iter().map(render_json)).join(",")
+        ),
         other => other.to_string(),
     }
 }

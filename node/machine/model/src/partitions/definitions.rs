@@ -173,7 +173,11 @@ impl Naive {
         })
     }
 
-    fn set_partition_count(&mut self, command: &PartitionQueue, before: u32) -> Result<(), Refusal> {
+    fn set_partition_count(
+        &mut self,
+        command: &PartitionQueue,
+        before: u32,
+    ) -> Result<(), Refusal> {
         let CreateQueue {
             namespace, name, ..
         } = &command.create;

@@ -85,7 +85,9 @@ impl Call {
             Some(EventKind::Acknowledged) if self.outcome.entry.kind != 0 => {
                 return self.outcome.clone();
             }
-            Some(EventKind::Acknowledged) => return reported_outcome(&self.outcome, Ok(Bytes::new())),
+            Some(EventKind::Acknowledged) => {
+                return reported_outcome(&self.outcome, Ok(Bytes::new()));
+            }
             Some(EventKind::Cancelled) => "was cancelled",
             Some(EventKind::Expired) => "expired",
             Some(EventKind::Discarded) => "was discarded",
@@ -186,8 +188,11 @@ impl Naive {
             .filter(|it| it.kind() == AddressKind::Step)
         {
             let namespace = self.space(&here).map_or(0, |space| space.id);
-            self.outcomes
-                .push(missing_outcome(outcome_of(step, parcel.way.source, namespace)));
+            self.outcomes.push(missing_outcome(outcome_of(
+                step,
+                parcel.way.source,
+                namespace,
+            )));
         }
     }
 

@@ -92,7 +92,11 @@ impl Naive {
             }
             (None, AddressKind::Signal) => {
                 let argument = address.run.clone();
-                queue.keep_orphan_signal(partition(namespace), Entry { argument, ..signal }, now_ms)?;
+                queue.keep_orphan_signal(
+                    partition(namespace),
+                    Entry { argument, ..signal },
+                    now_ms,
+                )?;
                 true
             }
             (None, _) => false,
@@ -151,7 +155,10 @@ impl Naive {
     ) -> Result<bool, Refusal> {
         let now_ms = self.now_ms;
         let kind = address.kind();
-        let (queue, sub) = self.whole_queue(namespace, workflow)?.default_sub_mut().ids();
+        let (queue, sub) = self
+            .whole_queue(namespace, workflow)?
+            .default_sub_mut()
+            .ids();
         let parent = self
             .call_at(queue, sub, position)
             .map(|call| call.outcome.caller.clone());
@@ -245,7 +252,12 @@ impl Queue {
     }
 
     /// Keeps a relayed signal for an unknown run, in a failed run at position 0.
-    fn keep_orphan_signal(&mut self, partition: u32, signal: Entry, now_ms: u64) -> Result<(), Refusal> {
+    fn keep_orphan_signal(
+        &mut self,
+        partition: u32,
+        signal: Entry,
+        now_ms: u64,
+    ) -> Result<(), Refusal> {
         match self.runs.get_mut(&0) {
             Some(run) if run.retention == Retention::Expiring => return Err(Refusal::Postponed),
             Some(run) if run.retention == Retention::Kept => {

@@ -38,7 +38,11 @@ fn settings(order: Order) -> Settings {
     }
 }
 
-fn settings_with_max_attempts(order: Order, max_attempts: u32, on_exhausted: OnExhausted) -> Settings {
+fn settings_with_max_attempts(
+    order: Order,
+    max_attempts: u32,
+    on_exhausted: OnExhausted,
+) -> Settings {
     Settings {
         max_attempts,
         on_exhausted: on_exhausted.into(),

@@ -109,7 +109,11 @@ fn dead_lettering_or_discarding_a_message_does_not_revoke_leases_of_later_messag
         (world.states("default"), world.revoked()),
         ("p1".into(), vec![])
     );
-    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Discard));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Total,
+        1,
+        OnExhausted::Discard,
+    ));
     world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 2);

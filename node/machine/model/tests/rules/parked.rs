@@ -11,7 +11,11 @@ fn park_key_settings(max_attempts: u32) -> Settings {
 
 #[test]
 fn message_that_fails_its_last_attempt_is_dead_lettered_with_its_failure_reasons() {
-    let mut world = World::new(settings_with_max_attempts(Order::None, 2, OnExhausted::Park));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::None,
+        2,
+        OnExhausted::Park,
+    ));
     world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Retry, 1, 1)], "no luck");
@@ -233,7 +237,11 @@ fn delayed_messages_and_retries_of_a_dead_lettered_key_are_dead_lettered_when_du
 #[test]
 fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discarded() {
     for (action, states) in [(Action::Redrive, "1111"), (Action::Discard, "1.11")] {
-        let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+        let mut world = World::new(settings_with_max_attempts(
+            Order::Total,
+            1,
+            OnExhausted::Block,
+        ));
         world.publish(&keyed_messages("---"));
         let one = world.attach("", 1, 9);
         world.settle_one(one, To::Retry, 2);
@@ -250,7 +258,11 @@ fn blocking_dead_letter_holds_back_later_messages_until_it_is_redriven_or_discar
 
 #[test]
 fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages() {
-    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Total,
+        1,
+        OnExhausted::Block,
+    ));
     world.publish(&keyed_messages("---"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 2);

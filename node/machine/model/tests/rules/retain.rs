@@ -85,7 +85,10 @@ fn retention_period_of_a_work_queue_drops_only_acked_messages() {
     );
     world.settle_one(one, To::Ack, 2);
     assert_eq!(
-        (stored_positions(&world), world.stat("default").counts.dropped),
+        (
+            stored_positions(&world),
+            world.stat("default").counts.dropped
+        ),
         (vec![], 0)
     );
 }
@@ -134,7 +137,11 @@ fn strictest_retention_limit_applies() {
     assert_eq!(stored_positions(&world), [2], "one is too old");
     world.publish(&keyed_messages("--"));
     world.publish(&keyed_messages("-"));
-    assert_eq!(stored_positions(&world), [3, 4, 5], "the other has enough after it");
+    assert_eq!(
+        stored_positions(&world),
+        [3, 4, 5],
+        "the other has enough after it"
+    );
 }
 
 #[test]

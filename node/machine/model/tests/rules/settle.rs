@@ -47,7 +47,11 @@ fn acks_are_applied_before_retries_and_dead_lettering_in_the_same_request() {
 
 #[test]
 fn messages_retried_together_each_use_their_own_attempt_count() {
-    let mut world = World::new(settings_with_max_attempts(Order::Total, 2, OnExhausted::Park));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Total,
+        2,
+        OnExhausted::Park,
+    ));
     world.publish(&keyed_messages("-"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Retry, 1);

@@ -327,7 +327,11 @@ fn unspecified_subscription_settings_get_their_defaults() {
 
 #[test]
 fn purge_keeps_leased_messages() {
-    let mut world = World::new(settings_with_max_attempts(Order::Key, 1, OnExhausted::ParkKey));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Key,
+        1,
+        OnExhausted::ParkKey,
+    ));
     world.publish(&keyed_messages("abaa"));
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);

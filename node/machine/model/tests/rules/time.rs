@@ -37,7 +37,12 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
         delay_ms: 120,
         ..Message::default()
     };
-    world.publish(&[message_with_ttl(0), message_with_ttl(50), late, message_with_ttl(9000)]);
+    world.publish(&[
+        message_with_ttl(0),
+        message_with_ttl(50),
+        late,
+        message_with_ttl(9000),
+    ]);
     let one = world.attach("", 1, 2);
     assert_eq!(world.states("default"), "11dr");
     world.settle_one(one, To::Retry, 1);
@@ -63,7 +68,11 @@ fn message_past_its_ttl_is_not_removed_until_its_lease_ends() {
 #[test]
 fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages() {
     let mut world = World::new(settings(Order::Total));
-    world.publish(&[message_with_ttl(50), message_with_ttl(50), message_with_ttl(0)]);
+    world.publish(&[
+        message_with_ttl(50),
+        message_with_ttl(50),
+        message_with_ttl(0),
+    ]);
     let one = world.attach("", 1, 9);
     world.tick_after(60);
     world.settle_one(one, To::Retry, 1);
@@ -88,7 +97,11 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages(
 
 #[test]
 fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
-    let mut world = World::new(settings_with_max_attempts(Order::None, 1, OnExhausted::Park));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::None,
+        1,
+        OnExhausted::Park,
+    ));
     world.publish(&[message_with_ttl(50)]);
     let one = world.attach("", 1, 9);
     world.settle_one(one, To::Park, 1);
@@ -108,7 +121,11 @@ fn redriven_dead_letter_is_no_longer_subject_to_its_ttl() {
 #[test]
 fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
     for (wait_ms, states) in [(60, "1r"), (40, "1.")] {
-        let mut world = World::new(settings_with_max_attempts(Order::Key, 1, OnExhausted::ParkKey));
+        let mut world = World::new(settings_with_max_attempts(
+            Order::Key,
+            1,
+            OnExhausted::ParkKey,
+        ));
         let message = Message {
             key: "a".into(),
             ..message_with_ttl(50)
@@ -126,7 +143,11 @@ fn message_dead_lettered_only_because_of_its_key_does_not_expire() {
 
 #[test]
 fn failed_message_past_its_ttl_expires_instead_of_blocking_the_queue() {
-    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Total,
+        1,
+        OnExhausted::Block,
+    ));
     world.publish(&[message_with_ttl(50), message_with_ttl(0)]);
     let one = world.attach("", 1, 9);
     world.now_ms += 50;
@@ -234,7 +255,11 @@ fn lease_expiry_revokes_the_leases_of_later_messages_with_the_same_key() {
 
 #[test]
 fn lease_expiry_on_the_last_attempt_blocks_later_messages() {
-    let mut world = World::new(settings_with_max_attempts(Order::Total, 1, OnExhausted::Block));
+    let mut world = World::new(settings_with_max_attempts(
+        Order::Total,
+        1,
+        OnExhausted::Block,
+    ));
     world.attach("", 1, 2);
     world.publish(&keyed_messages("---"));
     world.tick_after(1000);

@@ -83,7 +83,10 @@ pub(in crate::ops) fn can_defer<S: Store>(
         };
         rows += target.estimate_rows(*messages);
         bytes += messages.size();
-        if !matches!(split::choose_partitions(tx, *queue, *messages, false), Ok(None)) {
+        if !matches!(
+            split::choose_partitions(tx, *queue, *messages, false),
+            Ok(None)
+        ) {
             return Ok(false);
         }
     }

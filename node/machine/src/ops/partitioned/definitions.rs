@@ -90,7 +90,9 @@ pub(crate) fn set_partitions<S: Store>(
         ..before
     });
     let place = key::queue_name(id.namespace, Name::queue("name", name)?);
-    Ok(tx.rows.put(&place, row::encode_queue_name_row(id.queue, count))?)
+    Ok(tx
+        .rows
+        .put(&place, row::encode_queue_name_row(id.queue, count))?)
 }
 
 /// Records the number of the definition that this partition has applied, unless the definition

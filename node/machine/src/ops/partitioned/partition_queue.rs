@@ -198,7 +198,11 @@ fn start_of(op: &Op) -> Result<Start, Refusal> {
 }
 
 /// Refuses settings and consumers that cannot work across partitions.
-fn check_partitionable<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, definition: &Definition) -> Result<(), Stop> {
+fn check_partitionable<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+    definition: &Definition,
+) -> Result<(), Stop> {
     for sub in &definition.subs {
         if sub.settings.order() == Order::Total {
             return Err(unsupported(

@@ -15,7 +15,11 @@ const EXAMINED: usize = 4;
 
 /// The next relay number expected from the command's outbox. This partition has received all lower
 /// ones.
-pub(crate) fn next_expected(rows: &impl Read, namespace: u32, command: &Relay) -> Result<u64, StoreError> {
+pub(crate) fn next_expected(
+    rows: &impl Read,
+    namespace: u32,
+    command: &Relay,
+) -> Result<u64, StoreError> {
     let marker = read_marker(
         rows,
         &key::passed(namespace, command.source, &command.queue),

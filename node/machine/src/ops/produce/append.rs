@@ -134,7 +134,13 @@ fn admit<S: Store>(
     } else {
         fresh(&lengths).into()
     };
-    check_capacity(tx, queue, &lengths, messages.omitted_bytes(), messages.is_copy)?;
+    check_capacity(
+        tx,
+        queue,
+        &lengths,
+        messages.omitted_bytes(),
+        messages.is_copy,
+    )?;
     if !lengths.is_empty() && !admits_oversized(tx, queue, &lengths)? {
         ready_limit::check_capacity(tx, queue, || fresh(&messages.body_sizes()))?;
     }

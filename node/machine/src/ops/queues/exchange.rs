@@ -239,7 +239,11 @@ fn unlabelled_twin<S: Store>(
 
 /// Counts a new exchange or binding of this encoded size against the byte quota. Returns the bytes
 /// charged.
-fn charge_topology_bytes<S: Store>(tx: &mut Tx<'_, S>, namespace: u32, encoded: usize) -> Result<u64, Stop> {
+fn charge_topology_bytes<S: Store>(
+    tx: &mut Tx<'_, S>,
+    namespace: u32,
+    encoded: usize,
+) -> Result<u64, Stop> {
     if tx.version < OUTBOXES {
         return Ok(0);
     }

@@ -144,7 +144,10 @@ pub(crate) fn configure<S: Store>(
 
 /// Makes the offsets of a repaired partition skip ahead as its positions do, because consumer
 /// groups still hold the old offsets.
-pub(crate) fn skip_lost_offsets<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
+pub(crate) fn skip_lost_offsets<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: QueueId,
+) -> Result<(), StoreError> {
     log::state(tx, id)?.base = tx.queue(id)?.next_position;
     if tx.version >= JOINS {
         tx.queue(id)?.may_replace_lost = crate::read::loss_time_ms(tx.next_position(id)?).is_some();

@@ -304,7 +304,12 @@ fn queues_since_rejection<'a>(deaths: &[Death<'a>]) -> impl Iterator<Item = &'a 
         .map(|death| death.queue)
 }
 
-fn copy_with_death_headers(message: &Message, to: &DeadLetter, routing_key: &str, deaths: &[Death<'_>]) -> Message {
+fn copy_with_death_headers(
+    message: &Message,
+    to: &DeadLetter,
+    routing_key: &str,
+    deaths: &[Death<'_>],
+) -> Message {
     let header = |name: &str, value: &[u8]| Header {
         name: name.into(),
         value: Bytes::copy_from_slice(value),

@@ -115,7 +115,9 @@ pub(crate) fn resume<S: Store>(
                 // Set this copy aside, because dead letters with other routing keys may reach the
                 // same queue through working bindings.
                 return Ok(match of.class {
-                    None => Sent::Aside(Blocked::NotPermitted, classes::class_by_routing_keys(copy)),
+                    None => {
+                        Sent::Aside(Blocked::NotPermitted, classes::class_by_routing_keys(copy))
+                    }
                     Some(_) => Sent::Blocked(Blocked::NotPermitted),
                 });
             }

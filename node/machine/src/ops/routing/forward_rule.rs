@@ -86,7 +86,12 @@ fn append<S: Store>(
 
 /// Builds the copy for another queue: due immediately, with its origin in headers. Refuses a
 /// message that has already passed through the target queue, or through too many queues.
-fn build_copy(of: &Unsent, position: u64, message: Message, version: u32) -> Result<Message, Refusal> {
+fn build_copy(
+    of: &Unsent,
+    position: u64,
+    message: Message,
+    version: u32,
+) -> Result<Message, Refusal> {
     let name_of = |what: &str| format!("{FORWARD_HEADER_PREFIX}{what}");
     let through = message
         .headers

@@ -92,7 +92,11 @@ struct Lease {
 
 /// Checks that the record carries the run's current lease token. Unless the record reports a failed
 /// attempt, also resets the run's counts of failures and consumer deaths.
-fn check_lease_and_reset<S: Store>(tx: &mut Tx<'_, S>, id: RunId, record: &Record) -> Result<Lease, Stop> {
+fn check_lease_and_reset<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: RunId,
+    record: &Record,
+) -> Result<Lease, Stop> {
     let sub = sub_of(id.queue);
     let position = id.position;
     let run = runs::at(&tx.rows, sub, position)?.ok_or(Refusal::StaleLease)?;

@@ -12,7 +12,8 @@ use quorate_machine::read;
 use quorate_machine::reply::{Appended, Reply};
 
 use super::{
-    LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted_settings, decode, mark, subscribe, trim, update,
+    LAG_MS, LOG, PARTITION, Record, TOMBSTONE_MS, compacted_settings, decode, mark, subscribe,
+    trim, update,
 };
 use crate::common::World;
 
@@ -258,7 +259,9 @@ impl Model {
                 fences,
             } => self.toggle_transaction(world, producer, commits, fences),
             Step::Trim(more) => {
-                self.start = (self.start + more).min(self.last_stable_offset()).max(self.start);
+                self.start = (self.start + more)
+                    .min(self.last_stable_offset())
+                    .max(self.start);
                 world.ok(trim(self.start));
             }
             Step::Purge => {
@@ -271,7 +274,10 @@ impl Model {
                         .into(),
                     )
                     .is_ok();
-                assert_eq!(is_purged, self.last_stable_offset() == self.log.len() as u64);
+                assert_eq!(
+                    is_purged,
+                    self.last_stable_offset() == self.log.len() as u64
+                );
                 if is_purged {
                     self.start = self.last_stable_offset();
                     self.subscribed = self.subscribed.take().map(|_| (Vec::new(), self.start));

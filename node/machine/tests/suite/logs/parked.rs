@@ -285,7 +285,10 @@ fn copies_at_the_quota_may_use_what_compaction_will_free_in_later_batches_of_ver
         vec![large("busy")],
     ];
     let appends = batches.map(|batch| Op::from(append(&batch, None)));
-    for op in [create(compacted_settings()).into()].into_iter().chain(appends) {
+    for op in [create(compacted_settings()).into()]
+        .into_iter()
+        .chain(appends)
+    {
         let entry = Batch {
             format_version: OUTBOXES,
             ..Batch::new(world.clock_ms, vec![op.into()])

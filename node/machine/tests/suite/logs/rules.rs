@@ -9,7 +9,9 @@ use quorate_machine::read::{self, ReadError, Wanted};
 use quorate_machine::reply::{Appended, Refusal, Reply};
 use quorate_machine::tables::Table;
 
-use super::{LAG_MS, LOG, PARTITION, append, compacted_settings, create, mark, record, subscribe, trim};
+use super::{
+    LAG_MS, LOG, PARTITION, append, compacted_settings, create, mark, record, subscribe, trim,
+};
 use crate::common::World;
 
 fn offset(appended: Appended) -> u64 {

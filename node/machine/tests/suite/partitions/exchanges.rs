@@ -62,12 +62,27 @@ fn with_two_queues() -> Cluster {
 #[test]
 fn full_queue_bound_to_an_exchange_does_not_delay_messages_for_other_queues() {
     let cluster = &mut with_two_queues();
-    let first = [direct_exchange_message("small", "a"), direct_exchange_message("both", "b")];
+    let first = [
+        direct_exchange_message("small", "a"),
+        direct_exchange_message("both", "b"),
+    ];
     cluster.ok(
         1,
-        cluster.routed_transaction(1, &[&first, &[direct_exchange_message("large", "c"), direct_exchange_message("small", "d")]]),
+        cluster.routed_transaction(
+            1,
+            &[
+                &first,
+                &[
+                    direct_exchange_message("large", "c"),
+                    direct_exchange_message("small", "d"),
+                ],
+            ],
+        ),
     );
-    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("large", "e")]]));
+    cluster.ok(
+        1,
+        cluster.routed_transaction(1, &[&[direct_exchange_message("large", "e")]]),
+    );
     cluster.drain();
     assert_eq!(
         ["small", "large"].map(|queue| cluster.bodies(0, queue)),
@@ -87,7 +102,10 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
         1,
         &[
             &[direct_exchange_message("large", "a")],
-            &[direct_exchange_message("lost", "b"), direct_exchange_message("both", "c")],
+            &[
+                direct_exchange_message("lost", "b"),
+                direct_exchange_message("both", "c"),
+            ],
         ],
     );
     command
@@ -116,7 +134,10 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
 #[test]
 fn deleting_a_queue_drops_in_transit_messages_from_exchanges_but_keeps_direct_publishes() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]));
+    cluster.ok(
+        1,
+        cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]),
+    );
     cluster.ok(
         1,
         transact(&partition_namespace(1), "small", &messages_for(0, "b")),
@@ -144,7 +165,10 @@ fn message_routed_to_a_queue_without_priorities_loses_its_priority() {
         ),
     );
     cluster.drain();
-    assert_eq!(cluster.messages(0, "large"), [direct_exchange_message("large", "a")]);
+    assert_eq!(
+        cluster.messages(0, "large"),
+        [direct_exchange_message("large", "a")]
+    );
 }
 
 #[test]
@@ -211,7 +235,10 @@ fn large_body_fanned_out_across_partitions_arrives_intact_in_every_queue() {
 #[test]
 fn in_transit_message_from_an_exchange_does_not_enter_a_recreated_queue() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]));
+    cluster.ok(
+        1,
+        cluster.routed_transaction(1, &[&[direct_exchange_message("both", "a")]]),
+    );
     cluster.ok(0, delete("small"));
     cluster.define(plain("small"));
     assert_eq!(
@@ -251,7 +278,10 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
             partition: Some(1),
             ..direct_exchange_message("small", &large)
         };
-        cluster.ok(3, cluster.routed_transaction(3, &[&[message.clone(), message]]));
+        cluster.ok(
+            3,
+            cluster.routed_transaction(3, &[&[message.clone(), message]]),
+        );
         cluster.drain();
         // A rejecting queue accepts them one at a time, so that its limit still applies
         // backpressure.
@@ -327,7 +357,10 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
 #[test]
 fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded() {
     let cluster = &mut with_two_queues();
-    cluster.ok(1, cluster.routed_transaction(1, &[&[direct_exchange_message("large", "a")]]));
+    cluster.ok(
+        1,
+        cluster.routed_transaction(1, &[&[direct_exchange_message("large", "a")]]),
+    );
     let relay = Relay {
         namespace: "elsewhere@0".into(),
         ..cluster.relay_of(1, 0, Cargo::Unplaced)

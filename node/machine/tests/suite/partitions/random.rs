@@ -21,7 +21,8 @@ use quorate_terms::routing::EXCHANGES;
 
 use super::joins::{any_step, removal, steps};
 use super::{
-    Cluster, PARTITIONS, attach, batch, partition_namespace, partitioned, plain, publish, raise_partition_count,
+    Cluster, PARTITIONS, attach, batch, partition_namespace, partitioned, plain, publish,
+    raise_partition_count,
 };
 use crate::common::{holder, range};
 use crate::outbox::delete;

@@ -13,7 +13,9 @@ use quorate_machine::command::{
 use quorate_machine::message::Message;
 use quorate_machine::read;
 
-use super::{Cluster, messages_for, partition_namespace, partitioned, plain, publish, raise_partition_count};
+use super::{
+    Cluster, messages_for, partition_namespace, partitioned, plain, publish, raise_partition_count,
+};
 use crate::outbox::{delete, set_limit};
 
 /// The partitions outside partition 0's shard, which the restore does not affect.

@@ -13,7 +13,8 @@ use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Refusal, Reply};
 
 use super::{
-    Cluster, attach, messages_for, partition_namespace, partitioned, plain, publish, raise_partition_count,
+    Cluster, attach, messages_for, partition_namespace, partitioned, plain, publish,
+    raise_partition_count,
 };
 use crate::common::{Delivery, range};
 use crate::outbox::delete;
@@ -203,7 +204,9 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
             "queue",
         );
     }
-    (0..2).for_each(|at| cluster.assert_invalid(at, exclusive_attach(&partition_namespace(at)), "role"));
+    (0..2).for_each(|at| {
+        cluster.assert_invalid(at, exclusive_attach(&partition_namespace(at)), "role")
+    });
     for count in [0, 1, 1025] {
         cluster.assert_invalid(0, partitioned(plain("new"), count), "partitions");
     }

@@ -236,7 +236,10 @@ impl Channel {
             Get(get) => {
                 let is_sent = self
                     .consumers
-                    .get(self.topology.resolve_queue_name(get.queue.as_str())?, get.no_ack)
+                    .get(
+                        self.topology.resolve_queue_name(get.queue.as_str())?,
+                        get.no_ack,
+                    )
                     .await?;
                 Ok((!is_sent).then_some(method!(Basic, basic::GetEmpty {})))
             }

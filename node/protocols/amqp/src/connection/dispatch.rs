@@ -97,9 +97,9 @@ impl Dispatcher {
                     Box::pin(self.handle_connection_method(method, logins)).await?
                 }
                 (0, _) => Err(CHANNEL_ERROR.with("unexpected frame on channel 0"))?,
-                (id, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Open(_)), _)) => {
-                    self.open_channel(id).map_err(|why| why.caused_by((20, 10)))?
-                }
+                (id, Frame::Method(AMQPClass::Channel(channel::AMQPMethod::Open(_)), _)) => self
+                    .open_channel(id)
+                    .map_err(|why| why.caused_by((20, 10)))?,
                 (id, frame) => {
                     let memory = self.reserve_memory(&frame).await?;
                     if let Some((request, bytes)) = self.assemble(id, frame, memory)? {

@@ -276,7 +276,11 @@ impl Definitions {
             true => return Ok(Vec::new()),
             false if !vhost.has_current_format() => "format version 6",
             false => match vhost.store_policies(&[], &own).await {
-                Ok(()) => return reconcile::whole_vhost(vhost).await.map(|(_, refusals)| refusals),
+                Ok(()) => {
+                    return reconcile::whole_vhost(vhost)
+                        .await
+                        .map(|(_, refusals)| refusals);
+                }
                 Err(why) if why.code == ACCESS_REFUSED => "the admin permission",
                 Err(why) => return Err(vec![format!("policies of vhost '{}': {why}", vhost.name)]),
             },

@@ -137,7 +137,10 @@ impl QueueSpec {
             // Another client may have declared it first.
             return find()
                 .await?
-                .map(|queue| self.check_redeclaration(vhost, &queue.options).map(|()| queue))
+                .map(|queue| {
+                    self.check_redeclaration(vhost, &queue.options)
+                        .map(|()| queue)
+                })
                 .transpose();
         };
         self.check_redeclaration(vhost, &queue.options)?;
@@ -166,7 +169,10 @@ impl QueueSpec {
         }
         find()
             .await?
-            .map(|queue| self.check_redeclaration(vhost, &queue.options).map(|()| queue))
+            .map(|queue| {
+                self.check_redeclaration(vhost, &queue.options)
+                    .map(|()| queue)
+            })
             .transpose()
     }
 

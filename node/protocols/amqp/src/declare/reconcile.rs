@@ -190,7 +190,9 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
     {
         return Ok(false);
     }
-    new.alternate = effective_arguments(&new.labels).get(ALTERNATE).map(str::to_owned);
+    new.alternate = effective_arguments(&new.labels)
+        .get(ALTERNATE)
+        .map(str::to_owned);
     vhost
         .check(vhost.client.topology().replace_exchange(new).await)
         .map(|()| true)

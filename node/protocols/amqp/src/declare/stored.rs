@@ -11,7 +11,10 @@ use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 const ATTEMPTS_MAX: usize = 8;
 
 fn parse(entry: Option<&KvEntry>) -> Result<Vec<Policy>> {
-    entry.map_or_else(|| Ok(Vec::new()), |entry| entry.json().map_err(invalid_policies))
+    entry.map_or_else(
+        || Ok(Vec::new()),
+        |entry| entry.json().map_err(invalid_policies),
+    )
 }
 
 fn invalid_policies(why: impl std::fmt::Display) -> Exception {

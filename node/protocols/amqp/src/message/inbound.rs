@@ -87,7 +87,9 @@ impl Published {
         }
 
         let mut meta = self.routing_meta(&headers)?;
-        meta.ttl = given[Property::Expiration].map(parse_expiration).transpose()?;
+        meta.ttl = given[Property::Expiration]
+            .map(parse_expiration)
+            .transpose()?;
         meta.priority = given[Property::Priority].map_or(0, |level| priority(level[0]));
         let encoded = if stored == given {
             self.properties.clone()

@@ -85,7 +85,10 @@ fn encode_properties(delivery: &Delivery<Bytes>, with_lease: bool) -> Cow<'_, [u
     if with_lease {
         headers.insert("x-quorate-position".into(), long_value(delivery.position));
         headers.insert("x-quorate-token".into(), long_value(delivery.token));
-        headers.insert("x-quorate-attempt".into(), long_value(delivery.attempt.into()));
+        headers.insert(
+            "x-quorate-attempt".into(),
+            long_value(delivery.attempt.into()),
+        );
         if let Some(partition) = delivery.partition() {
             headers.insert("x-quorate-partition".into(), long_value(partition.into()));
         }

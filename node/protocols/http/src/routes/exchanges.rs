@@ -169,6 +169,8 @@ async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<
         expires_ms: unless_default(options.expires_ms),
         dead_letter_exchange,
         dead_letter_routing_key: key.flatten(),
-        bindings: read_bindings(&caller, Which::ToQueue(&queue)).await?.bindings,
+        bindings: read_bindings(&caller, Which::ToQueue(&queue))
+            .await?
+            .bindings,
     })
 }

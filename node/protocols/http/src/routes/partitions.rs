@@ -146,7 +146,9 @@ async fn add_partitions(
     Path(name): Path<String>,
     JsonBody(wanted): JsonBody<NewPartitions>,
 ) -> Result<Json<PartitionCount>> {
-    add_namespace_partitions(caller, name, wanted).await.map(Json)
+    add_namespace_partitions(caller, name, wanted)
+        .await
+        .map(Json)
 }
 
 async fn add_namespace_partitions(

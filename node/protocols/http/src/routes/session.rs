@@ -130,5 +130,8 @@ async fn log_out(caller: Caller, headers: HeaderMap) -> Result<impl IntoResponse
     {
         caller.service().revoke_own_token(&caller.context).await?;
     }
-    Ok((StatusCode::NO_CONTENT, set_cookie_header(&caller, &headers, "", 0)))
+    Ok((
+        StatusCode::NO_CONTENT,
+        set_cookie_header(&caller, &headers, "", 0),
+    ))
 }

@@ -216,10 +216,7 @@ async fn commit(
     };
     let (publish, first_indexes) = group_into_batches(publish)?;
     let transaction = Transaction {
-        require: require
-            .into_iter()
-            .map(to_require)
-            .collect::<Result<_>>()?,
+        require: require.into_iter().map(to_require).collect::<Result<_>>()?,
         settle: settle.into_iter().map(lease).collect::<Result<_>>()?,
         cancel: cancel.into_iter().map(cancelled).collect(),
         take_parked: take_parked.into_iter().map(taken).collect(),

@@ -137,9 +137,8 @@ impl Exchange {
         // librdkafka before 2.6.1 prepends its own nonce again.
         let has_nonce =
             find_attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
-        let is_bound =
-            find_attribute(unproven, "c") == Some(&self.binding)
-                && find_attribute(unproven, "m").is_none();
+        let is_bound = find_attribute(unproven, "c") == Some(&self.binding)
+            && find_attribute(unproven, "m").is_none();
         if !has_nonce || !is_bound || !bool::from(hash(bits, &client_key).ct_eq(&stored_key)) {
             return Err(wrong());
         }

@@ -167,7 +167,13 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             ..LedgerWrite::default()
         };
         held.place
-            .save(&gateway.service, context, &live.encode_for_storage(), 0, write)
+            .save(
+                &gateway.service,
+                context,
+                &live.encode_for_storage(),
+                0,
+                write,
+            )
             .await?;
     }
     live.answer_syncs();

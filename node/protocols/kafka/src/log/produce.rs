@@ -101,7 +101,9 @@ pub(crate) async fn start(
         for (name, pending) in topics {
             let mut partition_responses = Vec::new();
             for (index, stored) in pending {
-                let stored = stored.await.map_err(|fault| fault_for_version(version, fault));
+                let stored = stored
+                    .await
+                    .map_err(|fault| fault_for_version(version, fault));
                 has_failed |= stored.is_err();
                 partition_responses.push(partition_response(index, stored));
             }

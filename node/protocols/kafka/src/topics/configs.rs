@@ -265,10 +265,9 @@ async fn change_configs(
     changes: &[Change<'_>],
     only_validates: bool,
 ) -> Result<(), Fault> {
-    let changed =
-        |table, before: &[LogConfig]| {
-            apply_changes(table, if replaces { &[] } else { before }, changes)
-        };
+    let changed = |table, before: &[LogConfig]| {
+        apply_changes(table, if replaces { &[] } else { before }, changes)
+    };
     let alter = async {
         caller.spend_on_change(kind, name).await?;
         caller.spend(changes.len()).await?;

@@ -63,7 +63,9 @@ pub(super) async fn forget_refusal(caller: &Caller, context: &Context, topic: &s
 
 pub(super) async fn is_withheld(caller: &Caller, topic: &str) -> Result<bool, Fault> {
     let context = caller.admit_caught_up().await?;
-    let stored = caller.service().ledger_entry(&context, &refusal_key(topic))?;
+    let stored = caller
+        .service()
+        .ledger_entry(&context, &refusal_key(topic))?;
     let renew_before_ms = caller.service().time_ms(&context) + REFUSED_MS * 9 / 10;
     if stored
         .as_ref()

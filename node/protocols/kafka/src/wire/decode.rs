@@ -63,10 +63,9 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
     for nth in 0..head.count {
         let before = out.len();
         let record = rest.record_bytes().flatten();
-        let converted = record
-            .and_then(|it| {
-                convert_record(Reader(it), &head, nth, keeps_times, &mut batch, &mut out)
-            });
+        let converted = record.and_then(|it| {
+            convert_record(Reader(it), &head, nth, keeps_times, &mut batch, &mut out)
+        });
         converted.ok_or_else(|| invalid(format!("record {nth} is malformed")))??;
         if out.len() == before {
             out.extend_from_slice(EMPTY_MESSAGE);

@@ -68,7 +68,9 @@ impl Service {
                 .flatten()
                 .collect();
             if recorded.as_ref() != Some(&down) {
-                recorded = store_down_lists(served, remote, &down).await.then_some(down);
+                recorded = store_down_lists(served, remote, &down)
+                    .await
+                    .then_some(down);
             }
         }
     }

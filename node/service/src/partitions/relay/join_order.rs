@@ -58,7 +58,10 @@ impl Served {
         // Skip the parcels that partition 0 has already accepted: the step's message will queue
         // behind them there.
         let each = |outbox: &Outbound| {
-            let first = self.accepted_below(outbox).max(numbers.start).min(numbers.end);
+            let first = self
+                .accepted_below(outbox)
+                .max(numbers.start)
+                .min(numbers.end);
             read::parcel_numbers(&state, &outbox.key, first..numbers.end)
         };
         outboxes.iter().flat_map(each).flatten().collect()

@@ -232,7 +232,10 @@ impl Service {
         let answer = timeout(probe::TIMEOUT, self.deliver(command, Purpose::Probe)).await;
         let Ok(Ok(answer)) = answer else {
             let has_majority = timeout(probe::TIMEOUT, self.0.directory.has_majority(shard)).await;
-            return Err(served.relays.silent.record_failure(shard, has_majority == Ok(true)));
+            return Err(served
+                .relays
+                .silent
+                .record_failure(shard, has_majority == Ok(true)));
         };
         served.relays.silent.record_answer(shard);
         Ok(answer)

@@ -250,11 +250,9 @@ impl Packer {
             is_new = first.is_some();
             // A new cluster's version raise goes last, since no caller waits for its reply. It fits
             // in the space reserved for the entry's header.
-            commands.extend(
-                first.and_then(|to| {
-                    Measured::of(Op::RaiseVersion(self.initial_version_raise(to))).ok()
-                }),
-            );
+            commands.extend(first.and_then(|to| {
+                Measured::of(Op::RaiseVersion(self.initial_version_raise(to))).ok()
+            }));
             let version = first.unwrap_or_else(|| self.replica.written_version());
             let bytes: usize = commands.iter().map(Measured::bytes).sum();
             if version >= OUTBOXES {

@@ -65,8 +65,12 @@ async fn assert_arrive_in_order(client: &Client) {
 async fn step_in_transit_frees_its_handler_and_keeps_its_order() {
     let (_cluster, client) = start_with_full_target().await;
     let target = client.queue::<u32>("next");
-    let step =
-        |job: Job<u32>| std::future::ready(job.transaction().publish(&target, follow_up_message(job.value)));
+    let step = |job: Job<u32>| {
+        std::future::ready(
+            job.transaction()
+                .publish(&target, follow_up_message(job.value)),
+        )
+    };
     let is_done = until(async || length(&client, "q").await == 0);
     Box::pin(
         client
@@ -93,7 +97,10 @@ async fn explicit_commit_of_a_step_does_not_wait_for_a_full_partition() {
                 .ack(&delivery)
                 .put("done", "1");
             let done = step
-                .publish(&client.queue::<u32>("next"), follow_up_message(delivery.value))
+                .publish(
+                    &client.queue::<u32>("next"),
+                    follow_up_message(delivery.value),
+                )
                 .commit()
                 .await
                 .unwrap();

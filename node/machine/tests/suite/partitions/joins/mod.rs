@@ -299,7 +299,10 @@ fn incomplete_fan_in_times_out_once_and_later_children_are_late() {
         [0, 2].map(|index| cluster.step(0, child(index, 3, "jobs"))),
         [Late, Late]
     );
-    assert_eq!(cluster.ready_messages("parts"), ["1 t 1 of 3 done; missing: 0, 2"]);
+    assert_eq!(
+        cluster.ready_messages("parts"),
+        ["1 t 1 of 3 done; missing: 0, 2"]
+    );
     assert_eq!(cluster.ready_messages("jobs"), [""; 0]);
 }
 
@@ -360,7 +363,10 @@ fn waiter_times_out_in_its_own_partition_and_a_later_signal_is_late() {
         cluster.pass_time(TIMEOUT_MS);
         assert_eq!([0, 0].map(|at| cluster.step(at, signal("e"))), [Late, Late]);
         cluster.pass_time(TIMEOUT_MS);
-        assert_eq!(cluster.ready_messages("parts"), [format!("{target} w no event")]);
+        assert_eq!(
+            cluster.ready_messages("parts"),
+            [format!("{target} w no event")]
+        );
     }
 }
 
@@ -415,7 +421,10 @@ fn relayed_steps_for_a_full_or_missing_queue_wait_and_delay_no_others() {
         cluster.pass_time(TIMEOUT_MS);
         drop(cluster.run(0, delete("jobs")));
         cluster.define(plain("jobs"));
-        assert_eq!(cluster.ready_messages("jobs"), ["0 d -", "0 w 1", "0 w no event"]);
+        assert_eq!(
+            cluster.ready_messages("jobs"),
+            ["0 d -", "0 w 1", "0 w no event"]
+        );
     }
 }
 
@@ -524,7 +533,11 @@ fn records_that_an_older_client_left_in_another_partition_are_finished_there() {
             cluster.step(from, Join { home, ..join });
         }
         assert_eq!(
-            [cluster.ready_messages("parts"), cluster.ready_messages("jobs")].concat(),
+            [
+                cluster.ready_messages("parts"),
+                cluster.ready_messages("jobs")
+            ]
+            .concat(),
             ["3 w 1", "0 d -"]
         );
     }

@@ -9,7 +9,8 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 use super::super::{Cluster, partition_namespace, partitioned, publish, transact};
 use super::steps::beyond_the_quota;
 use super::{
-    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker, workflow,
+    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker,
+    workflow,
 };
 
 impl Cluster {
@@ -63,7 +64,10 @@ fn signal_overtakes_once_and_only_if_its_run_has_arrived() {
     assert_eq!(cluster.apply_overtaking_relay(&delayed), numbers);
     cluster.drain();
     assert_eq!(cluster.in_transit(), 0);
-    assert_eq!(cluster.journal_kinds("b"), [EntryKind::Started, EntryKind::Signal]);
+    assert_eq!(
+        cluster.journal_kinds("b"),
+        [EntryKind::Started, EntryKind::Signal]
+    );
     assert_eq!(cluster.apply_overtaking_relay(&delayed), numbers);
 }
 
@@ -106,7 +110,10 @@ fn child_overtakes_and_shares_a_sequence_only_with_starts_of_its_key() {
     assert_ne!(page[1].sequences, page[2].sequences);
     let mut overtaking = cluster.overtaking_relay(&outbox);
     overtaking.parcels.truncate(1);
-    assert_eq!(cluster.apply_overtaking_relay(&overtaking), [page[2].number]);
+    assert_eq!(
+        cluster.apply_overtaking_relay(&overtaking),
+        [page[2].number]
+    );
     assert_eq!(cluster.state("free"), RunState::Running);
 }
 

@@ -17,7 +17,8 @@ use quorate_terms::workflows::implicit_id;
 use super::super::{Cluster, PARTITIONS, partition_namespace, partitioned, plain, publish};
 use super::steps::ack_with_result;
 use super::{
-    address, entry, in_partition, input, record_transaction, with_message, with_step, worker, workflow,
+    address, entry, in_partition, input, record_transaction, with_message, with_step, worker,
+    workflow,
 };
 use crate::outbox::delete;
 
@@ -406,7 +407,12 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
                 text: "why".into(),
                 value: "1".into(),
             };
-            (at, sent.into_iter().fold(record_transaction(at, record), add).into())
+            (
+                at,
+                sent.into_iter()
+                    .fold(record_transaction(at, record), add)
+                    .into(),
+            )
         }
         Step::Settle(lease, outcome, report) => {
             let queues = if outcome == Outcome::Ack {

@@ -16,7 +16,9 @@ use quorate_machine::tables::Table;
 use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partitioned, plain, publish, raise_partition_count};
-use super::{FLOW, address, entry, input, record_transaction, send, with_message, worker, workflow};
+use super::{
+    FLOW, address, entry, input, record_transaction, send, with_message, worker, workflow,
+};
 use crate::common::World;
 
 const TABLES: [Table; 5] = [
@@ -427,7 +429,10 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         .send(AddressKind::Resume, "a")
         .expect("it needs no quota");
     cluster.commit_record("a", Then::Complete);
-    assert_eq!(cluster.journal_kinds("a")[..4], [Started, StepDone, Signal, Resume]);
+    assert_eq!(
+        cluster.journal_kinds("a")[..4],
+        [Started, StepDone, Signal, Resume]
+    );
     cluster.wait(KEEP_RUNS_MS_DEFAULT);
     assert!(cluster.start("b", ""));
 }

@@ -12,7 +12,8 @@ use quorate_terms::workflows::{KEEP_RUNS_MS_DEFAULT, RunState};
 
 use super::super::{Cluster, attach, partition_namespace, partitioned, plain, publish, transact};
 use super::{
-    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker, workflow,
+    FLOW, address, in_partition, input, record_transaction, send, with_message, with_step, worker,
+    workflow,
 };
 use crate::outbox::delete;
 
@@ -66,7 +67,10 @@ fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
 fn execute_step(cluster: &mut Cluster, at: u32, report: Result<&str, &str>) {
     cluster.ok(at, attach(&partition_namespace(at), "bank", 1));
     let lease = cluster.leased(at, "bank").remove(0);
-    cluster.ok(at, ack_with_result(at, "bank", lease.position, lease.token, report));
+    cluster.ok(
+        at,
+        ack_with_result(at, "bank", lease.position, lease.token, report),
+    );
     cluster.drain();
 }
 

@@ -145,7 +145,9 @@ impl Consumers {
     }
 
     pub(crate) async fn cancel(&mut self, tag: &ShortString) {
-        let Some(source) = self.find_by_tag(tag) else { return };
+        let Some(source) = self.find_by_tag(tag) else {
+            return;
+        };
         source.state = State::Cancelled;
         if source.held > 0 {
             source.session.set_credit(0);
