@@ -12,7 +12,7 @@ fn delivery(position: u64, token: u64) -> v1::Delivery {
 }
 
 /// A session attached just now, at cluster time 0.
-fn shared() -> SessionBuffer {
+fn new_buffer() -> SessionBuffer {
     let shared = SessionBuffer::default();
     shared.record_server_time(Instant::now(), 0);
     shared
@@ -35,7 +35,7 @@ fn pop(shared: &SessionBuffer) -> Option<u64> {
 
 #[test]
 fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
-    let shared = shared();
+    let shared = new_buffer();
     push(
         &shared,
         vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
@@ -67,7 +67,7 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
 
 #[test]
 fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
-    let shared = shared();
+    let shared = new_buffer();
     push(
         &shared,
         vec![delivery(1, 10), delivery(2, 11), delivery(3, 12)],
@@ -81,7 +81,7 @@ fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     assert!(pop(&shared).is_none());
 }
 fn total_order_buffer() -> SessionBuffer {
-    let shared = shared();
+    let shared = new_buffer();
     attach(&shared, &attached(false));
     push(
         &shared,
@@ -122,7 +122,7 @@ fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
 
 #[test]
 fn revoked_lease_on_a_totally_ordered_queue_keeps_earlier_buffered_messages() {
-    let shared = shared();
+    let shared = new_buffer();
     attach(&shared, &attached(false));
     push(
         &shared,
@@ -160,7 +160,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
 
 #[test]
 fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
-    let shared = shared();
+    let shared = new_buffer();
     attach(
         &shared,
         &v1::Attached {
@@ -189,7 +189,7 @@ fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
 
 #[test]
 fn buffered_auto_acked_messages_survive_a_reconnect() {
-    let shared = shared();
+    let shared = new_buffer();
     let attached = v1::Attached {
         resumed: true,
         auto_ack: true,
@@ -253,7 +253,7 @@ fn keyed_delivery(position: u64, key: &str) -> v1::Delivery {
 
 #[tokio::test(start_paused = true)]
 async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered() {
-    let shared = shared();
+    let shared = new_buffer();
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     tokio::time::advance(KNOWN - SECOND).await;
     assert_eq!(pop(&shared), Some(10));
@@ -276,7 +276,7 @@ async fn buffered_message_with_an_expired_lease_is_released_instead_of_delivered
 /// Applies to time spent in server or network buffers, or while the process was suspended.
 #[tokio::test(start_paused = true)]
 async fn message_whose_lease_expired_in_transit_is_not_delivered() {
-    let shared = shared();
+    let shared = new_buffer();
     tokio::time::advance(KNOWN).await;
     push(&shared, vec![delivery(1, 10)]);
     assert_eq!(pop(&shared), None);
@@ -388,7 +388,7 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
 
 #[tokio::test(start_paused = true)]
 async fn expired_lease_on_a_key_ordered_queue_drops_only_later_messages_with_that_key() {
-    let shared = shared();
+    let shared = new_buffer();
     attach(
         &shared,
         &v1::Attached {
@@ -445,7 +445,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         ),
     ];
     for (resolve, handed_out) in ways {
-        let shared = shared();
+        let shared = new_buffer();
         attach(&shared, &attached(false));
         push(&shared, vec![delivery(1, 10), longer(delivery(2, 11))]);
         assert_eq!(pop(&shared), Some(10));
@@ -466,7 +466,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
-    let shared = shared();
+    let shared = new_buffer();
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert_eq!(pop(&shared), Some(10));
@@ -489,7 +489,7 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
 
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_extension_does_not_delay_lease_expiry() {
-    let shared = shared();
+    let shared = new_buffer();
     let lease = std::time::Duration::from_millis(LEASE_MS);
     push(&shared, vec![delivery(1, 10)]);
     tokio::time::advance(lease / 2).await;
@@ -517,7 +517,7 @@ async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
 
 #[tokio::test(start_paused = true)]
 async fn auto_acked_messages_have_no_lease_expiry() {
-    let shared = shared();
+    let shared = new_buffer();
     attach(
         &shared,
         &v1::Attached {

@@ -28,7 +28,7 @@ pub struct RunInfo {
     pub ended_at_ms: Option<u64>,
     /// What it waits for, in the state `Waiting`.
     pub waiting_for: Option<String>,
-    /// The latest time at which the run wakes up, in the state `Waiting`.
+    /// While the run is `Waiting`: the time by which it will wake up.
     pub wakes_at_ms: Option<u64>,
     /// Why it failed, is parked or is retried.
     pub error: Option<String>,

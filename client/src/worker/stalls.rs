@@ -85,8 +85,8 @@ impl Stalls {
     }
 }
 
-/// The handler slot of a workflow's run. Unlike other handlers, a run continues after a stall, so it
-/// has to get a slot back.
+/// The handler slot of a workflow's run. Unlike other handlers, a run continues after a stall, so
+/// it has to get a slot back.
 pub(super) struct Slot {
     stalls: Stalls,
     permit: Mutex<Option<OwnedSemaphorePermit>>,

@@ -113,7 +113,7 @@ impl Gate {
     }
 
     /// Stops the replica because a log entry is unreadable, and returns the error for openraft.
-    pub(crate) fn unreadable_entry(&self, index: u64, why: Unreadable) -> std::io::Error {
+    pub(crate) fn stop_on_unreadable_entry(&self, index: u64, why: Unreadable) -> std::io::Error {
         self.stop_as_unreadable(format!("the entry at index {index} of the log"), why);
         why.into()
     }

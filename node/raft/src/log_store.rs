@@ -94,7 +94,7 @@ impl LogStore {
     ) -> io::Result<Vec<Entry>> {
         let entry = |record: Record| {
             let index = record.id.index;
-            entry_from_record(record).map_err(|why| self.gate.unreadable_entry(index, why))
+            entry_from_record(record).map_err(|why| self.gate.stop_on_unreadable_entry(index, why))
         };
         self.gate
             .check_storage_result(read)?

@@ -126,8 +126,8 @@ fn disk_fault(how: &[&str], dir: &Path) -> Result<String, String> {
     )
 }
 
-/// Runs a scenario with a follower that is low on disk space. `how` names it, and says whether the
-/// protection is disabled.
+/// Runs a scenario in which a follower is low on disk space. `how` selects the variant, and may
+/// disable the safeguard.
 fn spared(how: &[&str], dir: &Path) -> Result<String, String> {
     let spared = match how.first().copied() {
         Some("during-catch-up") => Spared::Behind,

@@ -1,8 +1,8 @@
 //! Works around rows that another transaction has locked, because waiting would stop all others.
 //!
-//! Such a row gets a *note* in `quorate_outbox_locked`. Reads then skip it and the later rows of its
-//! sequence: those that must keep their order with it. If the row is published already, the note
-//! stands for its deletion instead.
+//! Such a row gets a *note* in `quorate_outbox_locked`. Reads then skip it and the later rows of
+//! its sequence: those that must keep their order with it. If the row is published already, the
+//! note stands for its deletion instead.
 
 use std::collections::HashSet;
 

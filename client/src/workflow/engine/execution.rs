@@ -390,7 +390,7 @@ impl Execution {
                 }
             };
             return Ok(self.stop(Some(
-                self.settle_transaction(job, progress, settlement).into(),
+                self.build_settlement(job, progress, settlement).into(),
             )));
         }
     }
@@ -402,7 +402,7 @@ impl Execution {
     }
 
     /// The transaction that ends the lease. The worker commits it.
-    fn settle_transaction(
+    fn build_settlement(
         &self,
         job: &Job<Bytes>,
         progress: &Progress,

@@ -79,11 +79,12 @@ impl Base {
         })
         .await?;
         let time = Arc::new(LeaderTime::new(replica.clone(), parts.clock.clone()));
+        let sharding = config.sharding.clone();
         let (proposer, packer) = Proposer::start(
             replica.clone(),
             time.clone(),
             config.proposal,
-            config.sharding.clone(),
+            Box::new(move |nodes| sharding.first_voters(nodes)),
             stop.clone(),
         );
         let hub = Arc::new(Hub::default());

@@ -197,8 +197,8 @@ impl Shard {
                     .await
                     .map_err(|e| self.not_done(e))?;
             }
-            // After an outage, wait for a timestamp, or the state would still contain expired
-            // items.
+            // After an outage, wait until an entry with the leader's current time is applied. Until
+            // then, the state still contains items that have expired.
             self.time.stamped().await;
             Ok(())
         })

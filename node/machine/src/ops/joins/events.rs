@@ -210,7 +210,7 @@ fn replace_timer<S: Store>(
     message: &Message,
 ) -> Result<(), Stop> {
     let before = tx.sent.span;
-    home.publish_exempt(tx, queue, message)?;
+    home.publish_ignoring_byte_quota(tx, queue, message)?;
     let Some(sent) = tx.sent.span.filter(|now| Some(*now) != before) else {
         return Ok(());
     };

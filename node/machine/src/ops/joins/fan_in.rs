@@ -34,7 +34,7 @@ pub(super) fn complete_child<S: Store>(
         true if children.remaining > 0 => JoinOutcome::Kept,
         true => {
             let publish = if is_exempt {
-                Home::publish_exempt
+                Home::publish_ignoring_byte_quota
             } else {
                 Home::publish
             };
@@ -105,6 +105,10 @@ pub(super) fn time_out<S: Store>(
         missing.join(", ")
     );
     let message = with_header(decode(timeout.message()), TIMEOUT_HEADER, &state);
-    Home::of_timeout(namespace, timeout).publish_exempt(tx, &timeout.queue, &message)?;
+    Home::of_timeout(namespace, timeout).publish_ignoring_byte_quota(
+        tx,
+        &timeout.queue,
+        &message,
+    )?;
     Ok(Record::ExpiredFanIn(children))
 }

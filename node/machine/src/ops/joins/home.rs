@@ -116,7 +116,7 @@ impl Home {
     }
 
     /// Like [`Self::publish`], but exempt from the byte quota.
-    pub(super) fn publish_exempt<S: Store>(
+    pub(super) fn publish_ignoring_byte_quota<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         queue: &str,

@@ -42,7 +42,7 @@ impl Served {
 }
 
 impl Service {
-    /// Offers the target the parcels that may overtake, from the number `first` on, if a pass is due.
+    /// If a pass is due, offers the target the parcels from `first` on that may overtake.
     pub(super) async fn overtake(&self, served: &Served, outbox: &Outbound, first: u64) {
         let all = &served.relays.overtaking;
         let begun = Instant::now();

@@ -35,7 +35,9 @@ pub use gather::{Answer, Hold, Permit, Urgency};
 pub use limits::Limits;
 pub use time::{LeaderTime, STAMP_AGE_MS_MAX, UNSTAMPED_MS_MAX};
 
-use crate::cluster::settings::Sharding;
+/// The number of voters that a new cluster keeps, given the number of nodes that form it.
+pub type FirstVoters = Box<dyn Fn(usize) -> Option<usize> + Send + Sync>;
+
 /// How long a simulation may delay a proposal.
 const SIMULATED_DELAY: Duration = Duration::from_millis(20);
 
@@ -59,7 +61,7 @@ impl Proposer {
         replica: Replica,
         time: Arc<LeaderTime>,
         limits: Limits,
-        sharding: Sharding,
+        first_voters: FirstVoters,
         stop: CancellationToken,
     ) -> (Self, JoinHandle<()>) {
         let (queue, waiting) = mpsc::channel(limits.waiting_commands_max);
@@ -67,7 +69,7 @@ impl Proposer {
             replica,
             time,
             entry_bytes: limits.entry_bytes,
-            sharding,
+            first_voters,
             batcher: Batcher::new(limits, waiting),
             in_flight: Arc::new(Semaphore::new(limits.entries_in_flight_max)),
         };
@@ -172,7 +174,7 @@ struct Packer {
     replica: Replica,
     time: Arc<LeaderTime>,
     entry_bytes: usize,
-    sharding: Sharding,
+    first_voters: FirstVoters,
     batcher: Batcher,
     in_flight: Arc<Semaphore>,
 }
@@ -200,7 +202,7 @@ impl Packer {
     /// Gives a new shard its version, and a new cluster its number of voters.
     fn initial_version_raise(&self, to: u32) -> RaiseVersion {
         let founders = self.replica.membership().members.len();
-        let voters = self.sharding.first_voters(founders).filter(|_| to >= JOINS);
+        let voters = (self.first_voters)(founders).filter(|_| to >= JOINS);
         RaiseVersion {
             to,
             voters: voters.map_or(0, |count| count.try_into().unwrap_or(u32::MAX)),

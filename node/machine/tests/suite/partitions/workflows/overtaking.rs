@@ -14,7 +14,7 @@ use super::{
 };
 
 impl Cluster {
-    /// The relay of an outbox's children, signals and commands, from a source that has not trimmed any.
+    /// The relay of an outbox's children, signals and commands, before any was trimmed.
     pub(super) fn overtaking_relay(&self, outbox: &Outbound) -> Relay {
         let store = self.store(outbox.source);
         let (page, _) = read::queued(store, &outbox.key, 0).expect("memory works");
