@@ -56,10 +56,15 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
             &view::reply(expected),
         )?;
     }
+    let [given, expected] = [&applied.effects, &naive.effects].map(|all| view::effects(all));
+    let same = given.iter().zip(&expected).take_while(|(a, b)| a == b);
+    let same = same.count();
+    // Reports are cut short, so this begins at the difference.
+    let [given, expected] = [&given, &expected].map(|all| &all[same..all.len().min(same + 2)]);
     check_equal(
-        "effects",
-        &view::effects(&applied.effects),
-        &view::effects(&naive.effects),
+        &format!("effects after the first {same}"),
+        &given,
+        &expected,
     )
 }
 

@@ -60,6 +60,8 @@ pub struct Message {
     pub bytes: Bytes,
     /// The decoded message.
     pub content: message::Message,
+    /// Its priority, or 0 if it was relayed to a queue that had no priorities.
+    pub priority: u32,
     /// When it is due.
     pub due_ms: u64,
     /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the

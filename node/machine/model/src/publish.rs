@@ -475,6 +475,7 @@ impl Queue {
                 is_lost,
                 was_forwarded: false,
                 limited_bytes: 0,
+                priority: 0,
             };
             self.subs.values_mut().for_each(|sub| sub.add_row(&lost));
             self.messages.push(lost);
@@ -501,6 +502,7 @@ impl Queue {
         let is_lost = false;
         let is_limited = self.declared.options.ready_limit.is_some() && self.settings.max_bytes > 0;
         let message = Message {
+            priority: content.priority * u32::from(self.settings.priorities),
             limited_bytes: if is_limited {
                 content.body.len() as u64
             } else {

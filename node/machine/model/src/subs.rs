@@ -45,7 +45,7 @@ impl Sub {
             position: self.before + self.rows.len() as u64 + 1,
             key: message.content.key.clone(),
             priority: if self.order() == Order::None {
-                message.content.priority
+                message.priority
             } else {
                 0
             },
