@@ -55,16 +55,16 @@ def test_rows_that_were_published_before_a_crash_are_not_published_again(command
 
 
 @contextmanager
-def failing_begin(port):
-    """A proxy for the database that turns the first claim's BEGIN into a syntax error."""
+def rewriting(port, old, new):
+    """A proxy for the database that replaces some SQL once, with as many bytes."""
     failed = threading.Event()
 
     def copy(source, target):
         with suppress(OSError), target:
             while data := source.recv(65536):
-                if b"BEGIN ISOLATION" in data and not failed.is_set():
+                if old in data and not failed.is_set():
                     failed.set()
-                    data = data.replace(b"BEGIN ISOLATION", b"BEGUN ISOLATION")
+                    data = data.replace(old, new)
                 target.sendall(data)
             target.shutdown(socket.SHUT_RDWR)
 
@@ -84,7 +84,7 @@ def failing_begin(port):
 def test_a_claim_whose_transaction_does_not_begin_deletes_nothing(commands, postgres, database):
     orders = commands.create("orders")
     database.insert("orders", body="1")
-    with failing_begin(postgres.port) as port:
+    with rewriting(postgres.port, b"BEGIN ISOLATION", b"BEGUN ISOLATION") as port:
         commands.outbox(database.url.replace(f":{postgres.port}/", f":{port}/") + "?sslmode=disable")
         database.await_rows(0)
     assert values(orders) == [1]
@@ -213,6 +213,30 @@ def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
     until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
     assert database.sql("UPDATE quorate_outbox SET body = '2' RETURNING body") == []
     assert values(orders)[200:] == [1]
+
+
+def test_a_migration_does_not_wait_for_a_slow_publish(commands, database, relay):
+    orders = commands.create("orders")
+    namespace = commands.environment["QUORATE_NAMESPACE"]
+    commands.run("namespace", "update", namespace, "--max-messages-per-second=20")
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 200)")
+    database.await_rows(0)
+    database.insert("orders", body="1")
+    until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
+    database.sql("ALTER TABLE quorate_outbox ADD note text")
+    relay.await_log("waits to lock")
+    database.await_rows(0)
+    assert values(orders)[200:] == [1]
+
+
+def test_a_claim_whose_transaction_is_aborted_publishes_its_rows_once(commands, postgres, database):
+    orders = commands.create("orders")
+    database.insert("orders", body="1")
+    # A cancelled statement aborts the transaction in the same way.
+    with rewriting(postgres.port, b"SELECT; COMMIT", b"SELECT x;--MIT") as port:
+        commands.outbox(database.url.replace(f":{postgres.port}/", f":{port}/") + "?sslmode=disable")
+        database.await_rows(0)
+    assert values(orders) == [1]
 
 
 def test_a_signal_ends_its_run_beyond_the_quota(commands, database, relay):

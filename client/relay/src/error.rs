@@ -24,6 +24,9 @@ pub enum Error {
     /// This relay is no longer the active one.
     #[error("another relay has taken over")]
     Fenced,
+    /// The relay has given up a slow publish, to release its locks.
+    #[error("another session waits to lock quorate_outbox")]
+    TableWanted,
 }
 
 impl From<quorate_tls::Error> for Error {
@@ -37,7 +40,7 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         match self {
             Self::Config(_) => false,
-            Self::Timeout | Self::Fenced => true,
+            Self::Timeout | Self::Fenced | Self::TableWanted => true,
             Self::Cluster(error) => {
                 let is_unknown = error.is_no_leader() || error.is_out_of_time();
                 is_unknown || error.retryable() || error.reason() == Some(&Reason::NoSpace)
@@ -59,7 +62,7 @@ impl Error {
     pub fn action(&self) -> String {
         let state = match self {
             Self::Cluster(error) => return error.action(),
-            Self::Config(_) | Self::Fenced => return String::new(),
+            Self::Config(_) | Self::Fenced | Self::TableWanted => return String::new(),
             Self::Database(error) => error.code(),
             Self::Timeout => None,
         };

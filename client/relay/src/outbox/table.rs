@@ -155,18 +155,29 @@ impl Table<'_> {
         Ok(deleted == rows.len())
     }
 
-    /// Keeps the claim from timing out. It returns only if the claim is lost.
+    /// Keeps the claim from timing out. Returns if it is lost, or if a migration waits for the
+    /// table, because the application's inserts would wait behind that.
     pub(super) async fn keep_claim(&self) -> Error {
+        const WAITING: &str = "
+            SELECT FROM pg_locks WHERE NOT granted AND relation = 'quorate_outbox'::regclass
+                AND locktype = 'relation' AND pg_backend_pid() = ANY(pg_blocking_pids(pid))";
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            if let Err(error) = self.connection.script("SELECT").await {
-                return error;
+            match self.connection.query(WAITING, &[]).await {
+                Ok(waiting) if waiting.is_empty() => {}
+                Ok(_) => return Error::TableWanted,
+                Err(error) => return error,
             }
         }
     }
 
     pub(super) async fn end_claim(&self, is_published: bool) -> Result<(), Error> {
-        let statement = if is_published { "COMMIT" } else { "ROLLBACK" };
+        // In an aborted transaction, COMMIT alone would roll back without an error.
+        let statement = if is_published {
+            "SELECT; COMMIT"
+        } else {
+            "ROLLBACK"
+        };
         self.connection.script(statement).await
     }
 

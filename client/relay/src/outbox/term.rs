@@ -4,14 +4,15 @@ use std::collections::HashSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use futures::future::join_all;
 use quorate_client::{Client, Error as ClusterError, Reason};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::Metrics;
 use super::batch::{Batch, Scope};
-use super::marker::Marker;
+use super::marker::{KEY_PREFIX, Marker};
 use super::pass::{Page, Pass};
 use super::row::{FRESH, KEY_LISTS, List, Part, QUEUE_LISTS, Row};
 use super::table::{LISTS_MAX, ROWS_MAX, Table};
@@ -146,7 +147,11 @@ impl<'a> Term<'a> {
     /// Publishes or holds each row. Returns whether it has published any.
     async fn relay(&mut self, rows: Vec<Row>) -> Result<bool, Error> {
         let existing = self.lists_ahead_of(&rows).await?;
-        let rows = join_all(rows.into_iter().map(|row| build_part(self.client, row))).await;
+        let overdue = Box::pin(await_overdue(self.client)).shared();
+        let prepared = rows
+            .into_iter()
+            .map(|row| build_part(self.client, row, overdue.clone()));
+        let rows = join_all(prepared).await;
         let mut batch = Batch::new(rows, existing);
         let mut has_published = false;
         loop {
@@ -221,10 +226,9 @@ impl<'a> Term<'a> {
         ) {
             return batch.fail_all(row, Scope::Queue, &text, |other| other.queue == row.queue);
         }
-        // The namespace's other data may never leave enough quota for a row of this size.
         let quota = byte_quota(error).unwrap_or(usize::MAX);
-        let is_large = row.body_size + row.headers_size + ROW_OVERHEAD > quota / 2;
-        if !error.is_backpressure() && !error.retryable() || is_large || row.is_signal() {
+        let never_fits = row.body_size + row.headers_size + ROW_OVERHEAD > quota;
+        if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
             return batch.fail(row, Scope::Row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
@@ -264,7 +268,11 @@ impl<'a> Term<'a> {
 
 /// Builds a row's message. A signal fails here if its run's partition does not answer, because the
 /// transaction would wait for it.
-async fn build_part(client: &Client, mut row: Row) -> (Row, Result<Part, String>) {
+async fn build_part(
+    client: &Client,
+    mut row: Row,
+    overdue: impl Future<Output = ()>,
+) -> (Row, Result<Part, String>) {
     let mut part = row.take_part();
     if !row.namespace.is_empty() && row.namespace != client.namespace() {
         part = Err(format!(
@@ -273,16 +281,29 @@ async fn build_part(client: &Client, mut row: Row) -> (Row, Result<Part, String>
         ));
     }
     if let Ok(Part::Signal(_)) = part {
-        let client = client.with_timeout(LOCATE_TIMEOUT);
         let workflow = client.workflow_ref::<(), ()>(&row.queue);
         // A finished run still accepts the repeat of a signal with an id.
-        match Box::pin(workflow.locate(row.run_id(), row.message_id.is_empty())).await {
-            Ok(run) => row.located = Some(run),
-            Err(error) if is_refusal(&error) => {}
-            Err(error) => part = Err(describe(&error)),
+        let located = Box::pin(workflow.locate(row.run_id(), row.message_id.is_empty()));
+        tokio::select! {
+            biased;
+            located = located => match located {
+                Ok(run) => row.located = Some(run),
+                Err(error) if is_refusal(&error) => {}
+                Err(error) => part = Err(describe(&error)),
+            },
+            () = overdue => part = Err("a partition that may have the run does not answer".into()),
         }
     }
     (row, part)
+}
+
+/// Returns when the search for a run has taken too long, compared with a read in partition 0.
+async fn await_overdue(client: &Client) {
+    sleep(LOCATE_TIMEOUT / 2).await;
+    let begun = Instant::now();
+    // Only its duration matters.
+    let _ = client.kv().get(KEY_PREFIX).await;
+    sleep(LOCATE_TIMEOUT / 2 + 4 * begun.elapsed()).await;
 }
 
 /// Whether nothing was applied, and the rows may be the cause.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
+use quorate_client::SubscriptionOptions;
 use tokio::time::Instant;
 
 const POSTPONED_MAX: usize = 100_000;
@@ -13,6 +14,10 @@ const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The most that a message waits if it is refused again and again while others succeed.
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
+/// How often refused messages are leased, unless a rate limit needs less.
+const LEASE_INTERVAL: Duration = Duration::from_millis(2);
+/// A message that is this late for its retry, while others succeed, is gone or has another worker.
+const OVERDUE: Duration = Duration::from_secs(5);
 
 /// A message's partition and position.
 pub(super) type Place = (u32, u64);
@@ -23,6 +28,8 @@ pub(super) struct Postponed {
     /// How often it was refused while others succeeded.
     pub(super) times: u32,
     last: Option<Instant>,
+    /// When it is expected back.
+    due: Option<Instant>,
     /// The endpoint went down without answering this message, so the message may have crashed it.
     pub(super) is_suspect: bool,
 }
@@ -39,11 +46,50 @@ pub(super) struct History {
     forgotten: BTreeMap<u32, u64>,
     /// Until this time, previously refused messages are not sent, so that others get a turn.
     pub(super) yield_until: Option<Instant>,
+    /// The time between two leases under the subscription's rate limit, and its burst.
+    pub(super) pace: Duration,
+    burst: usize,
     /// The messages blamed since the last successful request, with the time of each.
     blamed: VecDeque<(String, Instant)>,
 }
 
 impl History {
+    /// A limit per tenant counts as none, because one tenant's retries take no other's leases.
+    pub(super) fn set_rate_limit(&mut self, options: &SubscriptionOptions) {
+        let pace = options.rate_period.checked_div(options.rate);
+        self.pace = pace
+            .filter(|_| options.limit_per.is_empty())
+            .unwrap_or_default();
+        self.burst = options.burst as usize;
+    }
+
+    /// Forgets the messages that have not come back, so that they do not delay later retries.
+    pub(super) fn forget_overdue(&mut self) {
+        let success = self.success;
+        let is_overdue = |due: Instant| Some(due + OVERDUE) < success;
+        self.postponed
+            .retain(|_, state| !state.due.is_some_and(is_overdue));
+    }
+
+    /// Returns how long a refused message waits after a pause of this length, and expects it back
+    /// then. Retries use at most half of the rate limit and its burst.
+    pub(super) fn schedule_retry(&mut self, id: &str, pause: Duration) -> Duration {
+        let count = match self.forgotten.is_empty() {
+            true => self.postponed.len(),
+            false => POSTPONED_MAX,
+        };
+        let others = count.saturating_sub(1);
+        let paced = 2 * self.pace * others.saturating_sub(self.burst / 2) as u32;
+        let spacing = paced.max(LEASE_INTERVAL * others as u32);
+        let Some(state) = self.postponed.get_mut(id) else {
+            return pause + spacing;
+        };
+        let backoff = Duration::from_secs((1 << state.times.min(9)) - 1).min(BACKOFF_MAX);
+        let wait = pause + spacing.max(backoff);
+        state.due = Instant::now().checked_add(wait);
+        wait
+    }
+
     pub(super) fn record_success(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
         self.blamed.clear();
@@ -78,6 +124,7 @@ impl History {
             Postponed {
                 times,
                 last,
+                due: last,
                 is_suspect,
             },
         );
@@ -93,11 +140,10 @@ impl History {
     }
 
     /// How long to postpone a previously refused message unsent, while other messages have a turn.
-    pub(super) fn yield_delay(&self, id: &str, place: Place) -> Option<Duration> {
+    pub(super) fn yield_delay(&mut self, id: &str, place: Place) -> Option<Duration> {
         let left = self.yield_until?.checked_duration_since(Instant::now())?;
-        let times = self.postponed.get(id).map_or(0, |state| state.times);
         (!left.is_zero() && self.was_refused_before(id, place))
-            .then(|| left.min(BACKOFF_MAX) + backoff(times))
+            .then(|| self.schedule_retry(id, left.min(BACKOFF_MAX)))
     }
 
     /// Whether the endpoint has accepted a request that began after its last refusal of a message.
@@ -124,11 +170,6 @@ impl History {
     }
 }
 
-/// How long a message waits beyond the pause, after so many refusals while others succeeded.
-pub(super) fn backoff(times: u32) -> Duration {
-    Duration::from_secs((1 << times.min(9)) - 1).min(BACKOFF_MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -153,13 +194,48 @@ mod tests {
             history.postpone(position.to_string(), (3, position), 1, false);
         }
         history.yield_until = Some(Instant::now() + BACKOFF_MAX);
-        let yields = |position: u64| {
+        let mut yields = |position: u64| {
             let wait = history.yield_delay(&position.to_string(), (3, position));
             wait.is_some()
         };
-        assert_eq!([1, count, count + 1].map(yields), [true, true, false]);
+        assert_eq!([1, count, count + 1].map(&mut yields), [true, true, false]);
         tokio::time::advance(BACKOFF_MAX).await;
         assert_eq!([1, count].map(yields), [false, false]);
+    }
+
+    /// With 31 refused messages, under a limit of one a second.
+    fn limited(burst: u32, limit_per: &str) -> History {
+        let mut options = SubscriptionOptions::default().limit_per(limit_per);
+        options.rate = 1;
+        options.rate_period = Duration::from_secs(1);
+        options.burst = burst;
+        let mut history = History::default();
+        history.set_rate_limit(&options);
+        (0..31).for_each(|nth| history.postpone(nth.to_string(), (0, nth), 0, false));
+        history
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_messages_use_half_of_a_shared_rate_limit_and_its_burst() {
+        let seconds = [(1, ""), (40, ""), (1000, ""), (1, "tenant")].map(|(burst, limit_per)| {
+            let wait = limited(burst, limit_per).schedule_retry("0", Duration::ZERO);
+            wait.as_secs()
+        });
+        assert_eq!(seconds, [60, 20, 0, 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn messages_that_never_come_back_delay_no_later_retry() {
+        let mut history = limited(1, "");
+        tokio::time::advance(2 * OVERDUE).await;
+        history.forget_overdue();
+        assert_eq!(history.postponed.len(), 31, "nothing has succeeded");
+        history.record_success(Instant::now());
+        history.forget_overdue();
+        assert_eq!(
+            history.schedule_retry("new", Duration::ZERO),
+            Duration::ZERO
+        );
     }
 
     #[tokio::test(start_paused = true)]

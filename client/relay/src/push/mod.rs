@@ -6,7 +6,6 @@ mod history;
 mod pause;
 mod pusher;
 mod signature;
-mod slots;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -128,7 +127,7 @@ async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -
         let options = Box::pin(subscriptions.options()).await;
         if let Ok(all) = &options {
             let own = all.get(&settings.subscription).cloned();
-            pusher.slots.lock().set_rate_limit(&own.unwrap_or_default());
+            pusher.set_rate_limit(&own.unwrap_or_default());
         }
         let failure = options.err().map(Error::from);
         monitor.report(

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use quorate_client::{Client, Handled, Job, OnExhausted, Outcome};
+use quorate_client::{Client, Handled, Job, OnExhausted, Outcome, SubscriptionOptions};
 use quorate_terms::limits::RESULT_BYTES_MAX;
 use quorate_terms::workflows::STEP_HEADER;
 use reqwest::StatusCode;
@@ -17,9 +17,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Reply;
-use super::history::{History, Place, Postponed, backoff};
+use super::history::{History, Place, Postponed};
 use super::pause::{LONGEST, Pause};
-use super::slots::Slots;
 use super::{Settings, headers};
 use crate::Monitor;
 
@@ -29,7 +28,6 @@ const TURN: Duration = Duration::from_secs(1);
 
 pub(super) struct Pusher {
     pub(super) settings: Settings,
-    pub(super) slots: Mutex<Slots>,
     client: Client,
     pause: Mutex<Pause>,
     history: Mutex<History>,
@@ -41,7 +39,6 @@ impl Pusher {
     pub(super) fn new(client: &Client, settings: Settings, monitor: &Monitor) -> Self {
         Self {
             settings,
-            slots: Mutex::default(),
             client: client.clone(),
             pause: Pause::new().into(),
             history: Mutex::default(),
@@ -60,18 +57,11 @@ impl Pusher {
     ) -> Handled {
         let id = headers::webhook_id(&job);
         let place = place_of(&job);
-        let paused_until = self.pause.lock().until();
         let yielded = self.history.lock().yield_delay(&id, place);
         if let Some(wait) = yielded {
-            return self.snooze(&job, wait);
+            return Outcome::snooze(wait).into();
         }
-        if let Some(until) = paused_until {
-            // Other relay processes get their turn during a long pause. Detaching instead could
-            // delete a queue that expires without consumers.
-            stop.run_until_cancelled(sleep_until(until.min(Instant::now() + LONGEST)))
-                .await;
-            // Release the message to be leased again, so that the rate limit also holds after a
-            // pause.
+        if !self.await_pause(&stop).await {
             return Outcome::release().into();
         }
         let is_repeat = self.history.lock().was_refused_before(&id, place);
@@ -107,10 +97,7 @@ impl Pusher {
                     let paused_until = self.pause.lock().until();
                     self.history.lock().yield_until = paused_until.map(|until| until + TURN);
                 }
-                return match reply {
-                    Reply::Unreachable(_) => Outcome::snooze(wait).into(),
-                    _ => self.snooze(&job, wait),
-                };
+                return Outcome::snooze(wait).into();
             }
         };
         self.pause.lock().reset();
@@ -129,8 +116,33 @@ impl Pusher {
             && self.settings.endpoint.probe().await.is_some_and(is_served)
     }
 
-    fn snooze(&self, job: &Job<Bytes>, wait: Duration) -> Handled {
-        Outcome::snooze(wait + self.slots.lock().reserve(&job.meta)).into()
+    /// Holds a message during a pause. Returns false if it must be leased again before it is sent,
+    /// so that the rate limit holds after the pause, and other commands get their turn. Detaching
+    /// instead could delete a queue that expires without consumers.
+    async fn await_pause(&self, stop: &CancellationToken) -> bool {
+        let leased = Instant::now();
+        loop {
+            let Some(until) = self.pause.lock().until() else {
+                return true;
+            };
+            // Each lease takes from the rate limit, so a pause must not renew them any faster.
+            let pace = self.history.lock().pace;
+            let longest = LONGEST.max(pace.saturating_mul(self.settings.concurrency as u32));
+            let end = leased
+                .checked_add(longest)
+                .map_or(until, |it| it.min(until));
+            stop.run_until_cancelled(sleep_until(end)).await;
+            if stop.is_cancelled() || leased.elapsed() >= pace {
+                return false;
+            }
+        }
+    }
+
+    /// Call it every few seconds.
+    pub(super) fn set_rate_limit(&self, options: &SubscriptionOptions) {
+        let mut history = self.history.lock();
+        history.set_rate_limit(options);
+        history.forget_overdue();
     }
 
     /// Parks a message. If it must block later messages, it is retried instead, because only
@@ -210,8 +222,8 @@ impl Pusher {
         let times = before
             .times
             .saturating_add((is_singled_out || before.times > 0).into());
-        history.postpone(id, place, times, is_suspect);
-        wait + backoff(times)
+        history.postpone(id.clone(), place, times, is_suspect);
+        history.schedule_retry(&id, wait)
     }
 }
 
