@@ -4895,6 +4895,10 @@ pub struct ShowRunResponse {
     /// How many workers the workflow has in this partition.
     #[prost(uint32, tag = "13")]
     pub workers: u32,
+    /// The patches that other runs of this partition had taken when this one was
+    /// started. At most the latest 16.
+    #[prost(string, repeated, tag = "14")]
+    pub earlier_patches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRunsRequest {

@@ -422,6 +422,26 @@ def test_changed_code_parks_a_run_until_it_is_patched(client):
     assert calls == ["new"]
 
 
+def test_a_patch_is_deprecated_before_it_is_removed(client):
+    def version(ask):
+        @client.workflow("w")
+        async def flow(run):
+            ask(run)
+            await run.step(same, 1, name="fraud")
+            await run.event("go")
+
+        return flow
+
+    patched = version(lambda run: run.patched("fraud"))
+    with patched.worker():
+        await_event(patched, patched.start(id="patched"), "go")
+    deprecated = version(lambda run: run.deprecate_patch("fraud"))
+    with deprecated.worker():
+        await_event(deprecated, deprecated.start(id="later"), "go")
+    assert deprecated.check() == []
+    assert [mismatch.id for mismatch in version(lambda _: None).check()] == ["patched"]
+
+
 def test_a_repeated_step_with_another_argument_is_a_mismatch(client):
     def version(items):
         @client.workflow("w")

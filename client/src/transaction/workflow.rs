@@ -93,10 +93,13 @@ impl Transaction {
         self.push_addressed(workflow, Message::new(value), JSON, address)
     }
 
-    /// Takes out the first signal for a run. Returns false if there is none.
-    pub(crate) fn remove_signal(&mut self, run: &str) -> bool {
+    /// Takes out the first signal for this run or workflow. Returns false if there is none.
+    pub(crate) fn remove_signal(&mut self, target: &str) -> bool {
         let addresses = &mut self.parts.addresses;
-        let is_it = |it: &v1::RunAddress| it.kind() == v1::RunAddressKind::Signal && it.run == run;
+        let is_it = |it: &v1::RunAddress| {
+            let workflow = &self.parts.publish[it.nth as usize].queue;
+            it.kind() == v1::RunAddressKind::Signal && (it.run == target || workflow == target)
+        };
         let Some(index) = addresses.iter().position(is_it) else {
             return false;
         };

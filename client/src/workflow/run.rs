@@ -260,6 +260,16 @@ impl Run {
         self.0.execution.patched(name).expect("the name of a patch")
     }
 
+    /// Replaces [`Run::patched`] once no run needs the old branch. New runs no longer record the
+    /// patch, and the call can go when those that have it have ended.
+    ///
+    /// # Panics
+    /// If the name does not have 1 to 256 bytes.
+    pub fn deprecate_patch(&self, name: &str) {
+        let accepted = self.0.execution.deprecate_patch(name);
+        accepted.expect("the name of a patch");
+    }
+
     /// Begins the run again with a new input and an empty journal. It keeps its id, its key and its
     /// unread signals, but no undo. This never returns.
     pub fn restart<T, I: Serialize>(&self, input: &I) -> impl Future<Output = T> + use<T, I> {

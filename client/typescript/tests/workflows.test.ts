@@ -337,6 +337,31 @@ test('changed code parks a run until it is patched', async (t) => {
   assert.equal(await patched.result(id), null);
 });
 
+test('a patch is deprecated before it is removed', async (t) => {
+  const { client } = await setUp(t);
+  const name = randomUUID();
+  const version = (ask: (run: Run) => unknown) =>
+    client.workflow(name, async (run) => {
+      ask(run);
+      await run.step('fraud', () => 1);
+      await run.event('go');
+    });
+  const patched = version((run) => run.patched('fraud'));
+  const deprecated = version((run) => run.deprecatePatch('fraud'));
+  for (const [id, workflow] of Object.entries({ patched, deprecated })) {
+    await workflow.start(undefined, { id });
+    const worker = workflow.worker();
+    await awaitEvent(workflow, id, 'go');
+    await worker.stop();
+  }
+  assert.deepEqual(await deprecated.check(), []);
+  const mismatches = await version(() => undefined).check();
+  assert.deepEqual(
+    mismatches.map(({ id }) => id),
+    ['patched'],
+  );
+});
+
 test('a mistake parks the run with its cause', async (t) => {
   const mistakes: [(run: Run) => Promise<unknown>, RegExp][] = [
     [() => sleep(500), /not one of its operations/],

@@ -58,6 +58,7 @@ pub(super) enum Request {
     /// Withdraws a pending operation, and replies with the time that it had left.
     Withdraw(OpId),
     Patched(String),
+    DeprecatePatch(String),
     Now,
     Random,
     Uuid,
@@ -141,6 +142,7 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
             .map(Into::into),
         Request::Withdraw(op) => Ok(execution.withdraw(op).map(ms).into()),
         Request::Patched(name) => execution.patched(&name).map(Into::into),
+        Request::DeprecatePatch(name) => execution.deprecate_patch(&name).map(Into::into),
         Request::Now => Ok(execution.now_ms().into()),
         Request::Random => Ok(execution.random().into()),
         Request::Uuid => Ok(execution.uuid().into()),

@@ -11,7 +11,7 @@ use quorate_terms::workflows::RECORD_ENTRIES_MAX;
 use super::host::{oversize_error, step_entry};
 use super::operation::{Call, Ending, OpId, StepResult};
 use super::state::{Replay, Stage, Step, bounded_error, entry_size, new_entry};
-use crate::error::{Error, Reason, Unmet};
+use crate::error::{Error, Unmet};
 use crate::transaction::Transaction;
 
 /// No more is added to a record of this size. One more value still fits in a request.
@@ -213,22 +213,11 @@ impl Replay {
         }
     }
 
-    /// If this run is ending and a step's signal was refused because its target run is gone,
-    /// returns the target's id: that refusal would block this run's undo. An unknown run may be
-    /// about to start, so it counts as gone only from the step's second attempt.
-    pub(super) fn ended_signal_target<'a>(
-        &self,
-        batch: &Batch,
-        error: &'a Error,
-    ) -> Option<&'a str> {
-        let completion = self.completions.get(batch.completions.checked_sub(1)?)?;
-        let is_gone = match error.reason()? {
-            Reason::RunFinished => true,
-            Reason::UnknownRun => completion.entry.attempt > 1,
-            _ => false,
-        };
-        let is_ending = self.is_failing() || self.is_cancelled;
-        error.details()?.get("id").filter(|_| is_gone && is_ending)
+    /// Whether the run has failed or is cancelled, also by an entry that is not applied yet. A
+    /// refused signal must then not keep its step from being undone.
+    pub(super) fn is_ending(&self) -> bool {
+        let is_cancel = |entry: &JournalEntry| entry.kind() == JournalKind::Cancel;
+        self.is_failing() || self.is_cancelled || self.pending.iter().any(is_cancel)
     }
 
     /// Handles the batch's refusal. Returns false if neither its transaction nor its messages can

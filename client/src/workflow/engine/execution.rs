@@ -206,7 +206,10 @@ impl Execution {
             core,
             job,
             controls,
-            replay: Mutex::new(replay),
+            replay: Mutex::new(Replay {
+                earlier_patches: page.earlier_patches,
+                ..replay
+            }),
             progress: progress.into(),
             completed: Notify::new(),
             verdict: Mutex::default(),
@@ -262,6 +265,14 @@ impl Execution {
     /// The name is invalid.
     pub fn patched(&self, name: &str) -> Result<bool, Rejection> {
         self.replay.lock().patched(name)
+    }
+
+    /// Accepts a journal with or without the patch.
+    ///
+    /// # Errors
+    /// The name is invalid.
+    pub fn deprecate_patch(&self, name: &str) -> Result<(), Rejection> {
+        self.replay.lock().deprecate_patch(name)
     }
 
     /// The time of the last result, in Unix milliseconds.
@@ -464,14 +475,15 @@ impl Execution {
                 let commit = pin!(commit(&mut transaction, batch.messages.is_empty()));
                 job.await_partition(Duration::ZERO, commit).await
             };
-            let refusal = committed.as_ref().err();
-            let ended = refusal.and_then(|it| self.replay.lock().ended_signal_target(&batch, it));
-            match ended {
-                Some(run) if transaction.remove_signal(run) => {
-                    tracing::warn!("a signal is left out, because the run {run:?} is gone");
-                }
-                _ => break committed,
+            let Some(target) = committed.as_ref().err().and_then(absent_receiver) else {
+                break committed;
+            };
+            // A cancellation may have arrived while the step was running.
+            self.read_new_entries(job, progress, Duration::ZERO).await?;
+            if !self.replay.lock().is_ending() || !transaction.remove_signal(target) {
+                break committed;
             }
+            tracing::warn!("a signal is left out, because {target:?} cannot receive it");
         };
         let journaled = match committed {
             Ok(journaled) => journaled,
@@ -622,6 +634,16 @@ async fn commit(
 /// Whether the execution must stop after committing a record has failed with this error.
 fn is_final(error: &Error) -> bool {
     is_uncertain(error) || error.reason() == Some(&Reason::StaleLease)
+}
+
+/// The run or workflow that a refusal says cannot receive a signal.
+fn absent_receiver(error: &Error) -> Option<&str> {
+    let detail = match error.reason()? {
+        Reason::RunFinished | Reason::UnknownRun | Reason::JournalFull => "id",
+        Reason::UnknownQueue => "queue",
+        _ => return None,
+    };
+    error.details()?.get(detail)
 }
 
 /// Whether the request may have been applied.

@@ -115,12 +115,6 @@ impl Replay {
         let count = self.occurrences.entry(base.clone()).or_default();
         *count += 1;
         let name = format!("{base}#{count}");
-        // A patch names its first operation, which exposes code that takes the old branch.
-        let is_new_patch =
-            |it: &&mut JournalEntry| it.kind() == JournalKind::Patched && it.argument.is_empty();
-        for patch in self.notes.iter_mut().filter(is_new_patch) {
-            patch.argument.clone_from(&name);
-        }
         if self.is_cancelled {
             self.has_seen_cancel = true;
             self.rejections += 1;
@@ -233,18 +227,30 @@ impl Replay {
             return Ok(*known);
         }
         // Only an operation that the code has not issued yet shows that the run got further before.
-        let is_issued = |name| self.by_name.contains_key(name) || self.closed_early.contains(name);
-        let is_at_end = self
-            .pending
-            .iter()
-            .all(|entry| !is_progress(entry) || is_issued(&entry.name));
-        // Old code may have been interrupted in the next step. New code records the patch first.
-        let is_new = is_at_end && (self.is_live || !self.was_interrupted);
+        let is_issued =
+            |name: &String| self.by_name.contains_key(name) || self.closed_early.contains(name);
+        let is_ahead = |entry: &JournalEntry| match entry.kind() {
+            JournalKind::Patched => self.unasked_patches.contains(&entry.name),
+            _ => is_progress(entry) && !is_issued(&entry.name),
+        };
+        // Old code may have been interrupted in the next step, unless the run postdates the patch.
+        let may_be_old = self.was_interrupted
+            && !self.is_live
+            && self.earlier_patches.iter().all(|earlier| earlier != name);
+        let is_new = !may_be_old && !self.pending.iter().any(is_ahead);
         if is_new && !self.is_stopped {
             self.notes.push_back(new_entry(JournalKind::Patched, name));
         }
         self.patches.insert(name.into(), is_new);
         Ok(is_new)
+    }
+
+    /// Accepts a journal with or without the patch, and records nothing.
+    pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
+        check_name("a patch", name)?;
+        self.unasked_patches.remove(name);
+        self.patches.entry(name.into()).or_insert(true);
+        Ok(())
     }
 
     pub(super) fn random(&mut self, kind: Draw) -> [u8; 16] {

@@ -62,7 +62,7 @@ impl Replay {
             ignores_before: 0,
             patches: BTreeMap::new(),
             unasked_patches: BTreeSet::new(),
-            lacks_patch: false,
+            earlier_patches: Vec::new(),
             ops: BTreeMap::new(),
             last_op: 0,
             by_name: BTreeMap::new(),
@@ -233,34 +233,23 @@ impl Replay {
                 && (is_abandoned || (note.kind, note.link) == (entry.kind, entry.link))
         };
         let found = self.notes.iter().position(is_same);
-        if entry.kind() == JournalKind::Patched && self.unasked_patches.contains(&entry.name) {
-            self.lacks_patch = true;
-            if !self.has_issued(&entry.argument) {
-                let recorded = format!("the patch {:?} with {:?}", entry.name, entry.argument);
-                self.mismatch(entry, &recorded);
+        let is_derived = found.and_then(|at| self.notes.remove(at)).is_some();
+        match entry.kind() {
+            // Code that passes a patch without asking about it may take the old branch.
+            JournalKind::Patched if self.unasked_patches.contains(&entry.name) => {
+                self.mismatch(entry, &format!("the patch {:?}", entry.name));
             }
+            JournalKind::Patched => {}
+            _ if is_derived => {}
+            _ => self.mismatch(entry, &format!("another end of {:?}", entry.name)),
         }
-        // The code may drop a patch once it has only the new branch.
-        if found.and_then(|at| self.notes.remove(at)).is_none()
-            && entry.kind() != JournalKind::Patched
-        {
-            self.mismatch(entry, &format!("another end of {:?}", entry.name));
-        }
-    }
-
-    /// Whether the code has issued this operation. Always true for the empty name.
-    fn has_issued(&self, name: &str) -> bool {
-        name.rsplit_once('#').is_none_or(|(base, occurrence)| {
-            self.occurrences.get(base) >= occurrence.parse().ok().as_ref()
-        })
     }
 
     fn on_step(&mut self, entry: JournalEntry) -> Option<Event> {
         // Fixed code may have replaced a step that never succeeded, so its failed attempts need not
         // match.
         let needs_undo = entry.has_returned || entry.may_have_returned && self.is_failing();
-        let is_mere_attempt =
-            entry.kind() == JournalKind::StepRetry && !needs_undo && !self.lacks_patch;
+        let is_mere_attempt = entry.kind() == JournalKind::StepRetry && !needs_undo;
         if is_mere_attempt && !self.by_name.contains_key(&entry.name) {
             return None;
         }
@@ -316,9 +305,8 @@ impl Replay {
     }
 
     /// Handles a step whose argument differs from the recorded one. That is a mismatch only if the
-    /// step's name repeats (the recorded results may belong to other occurrences), an undo or a
-    /// cancel would use the new argument, or the code lacks a recorded patch (it is taking the old
-    /// branch).
+    /// step's name repeats (the recorded results may belong to other occurrences), or if an undo or
+    /// a cancel would use the new argument.
     pub(super) fn on_changed_argument(&mut self, entry: &JournalEntry, is_used_later: bool) {
         let base = entry.name.rsplit_once('#').map_or("", |(base, _)| base);
         let problem = self.mismatch_message(
@@ -331,7 +319,7 @@ impl Replay {
             &format!("{problem}\nThe recorded argument: {}", entry.argument),
         );
         let repeats = base != "sleep" && self.occurrences.get(base) > Some(&1);
-        match is_used_later || self.lacks_patch || repeats {
+        match is_used_later || repeats {
             true => self.broken = Some(problem),
             false => drop(self.changed_arguments.insert(base.into(), problem)),
         }

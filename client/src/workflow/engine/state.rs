@@ -117,9 +117,8 @@ pub(super) struct Replay {
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
-    /// The code has passed a recorded patch without asking about it, so the code may be older than
-    /// the run.
-    pub(super) lacks_patch: bool,
+    /// The patches that other runs had taken when this one was started.
+    pub(super) earlier_patches: Vec<String>,
 
     pub(super) ops: BTreeMap<OpId, Op>,
     pub(super) last_op: OpId,

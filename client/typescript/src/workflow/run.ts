@@ -246,6 +246,11 @@ export class Run {
     return this.#execution.request<boolean>({ patched: check.nonEmpty(name, 'name') }) ?? false;
   }
 
+  /** Replaces `patched` once no run needs the old branch. New runs no longer record the patch. */
+  deprecatePatch(name: string): void {
+    this.#execution.request({ deprecate_patch: check.nonEmpty(name, 'name') });
+  }
+
   /**
    * Begins the run again with a new input and an empty journal. It keeps its id, its key and its unread
    * signals, but no undo. The promise never settles.

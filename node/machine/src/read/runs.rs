@@ -78,6 +78,8 @@ pub struct RunDetails {
     pub settings: Settings,
     /// How many workers the workflow has.
     pub workers: u32,
+    /// The patches that other runs had taken when this one was started.
+    pub earlier_patches: Vec<String>,
 }
 
 /// A workflow in one partition.
@@ -193,6 +195,8 @@ fn read_details(
     };
     let now_ms = time::now_ms(store)?;
     let info = to_run_info(&header, run.position, message.as_ref());
+    let patches = found.queue.workflow.iter().flat_map(|it| &it.patches);
+    let earlier_patches = patches.filter(|patch| patch.from_position <= run.position);
     Ok(RunDetails {
         stack: stack.into(),
         result: last.value,
@@ -209,6 +213,7 @@ fn read_details(
         limits: Limits::of(&found.queue.settings),
         settings: found.sub.settings,
         workers: found.sub.consumers,
+        earlier_patches: earlier_patches.map(|patch| patch.name.clone()).collect(),
     })
 }
 

@@ -25,6 +25,19 @@ pub(crate) struct Workflow {
     /// The total number of signals that were never consumed by their runs.
     #[prost(uint64, tag = "7")]
     pub unread_signals: u64,
+    /// The patches that runs have taken, from the oldest.
+    #[prost(message, repeated, tag = "8")]
+    pub patches: Vec<Patch>,
+}
+
+/// A patch that some run of a workflow has taken.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(crate) struct Patch {
+    #[prost(string, tag = "1")]
+    pub name: String,
+    /// The runs from this position on were started after it was first taken.
+    #[prost(uint64, tag = "2")]
+    pub from_position: u64,
 }
 
 /// Counts of finished runs.

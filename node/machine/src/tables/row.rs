@@ -12,7 +12,7 @@ use crate::tables::Key;
 pub(crate) use super::consumer::Consumer;
 pub(crate) use super::forward::{Class, Forwarding, Target, Unsent};
 pub use super::journal::Endings;
-pub(crate) use super::journal::{Journal, ReturnAddress, SignalId, Workflow};
+pub(crate) use super::journal::{Journal, Patch, ReturnAddress, SignalId, Workflow};
 pub(crate) use super::limits::{Bucket, Limits, Tenant};
 pub use super::log::LogBounds;
 pub(crate) use super::log::{AppendedBatch, Appender, Log, LogChunk, LogSize};

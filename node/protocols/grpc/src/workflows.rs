@@ -124,6 +124,7 @@ fn details_out(found: RunDetails) -> v1::ShowRunResponse {
         journal_bytes: found.limits.bytes,
         settings: Some(settings_out(&found.settings, None, Forward::default())),
         workers: found.workers,
+        earlier_patches: found.earlier_patches,
     }
 }
 

@@ -9,4 +9,5 @@ mod reservation;
 mod schedules;
 mod workflow_edges;
 mod workflow_order;
+mod workflow_patches;
 mod workflows;

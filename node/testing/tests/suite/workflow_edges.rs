@@ -554,46 +554,6 @@ async fn a_missing_step_is_served_before_it_is_undone() -> Result<(), Error> {
 }
 
 #[tokio::test]
-async fn a_patch_is_false_for_a_run_that_was_interrupted_in_its_next_step() -> Result<(), Error> {
-    for (is_patched, expected) in [
-        (false, vec!["charge 500"]),
-        (true, vec!["charge 7", "charge 500"]),
-    ] {
-        let cluster = TestCluster::start().await;
-        let client = cluster.client();
-        let (begin, mut begun) = tokio::sync::watch::channel(false);
-        let hang = move |_: u32| {
-            begin.send_replace(true);
-            std::future::pending::<Result<u32, Fail>>()
-        };
-        let first = client.workflow("w", move |run: Run, (): ()| async move {
-            let cents = if is_patched && run.patched("fee") {
-                7
-            } else {
-                500
-            };
-            run.step("charge", hang, cents).await
-        });
-        let worker = first.worker().grace(Duration::ZERO).start();
-        first.start(Message::new(()).id("a")).await?;
-        begun.changed().await.expect("the step begins");
-        worker.stop().await?;
-        let calls = Calls::default();
-        let own = calls.clone();
-        let second = client.workflow("w", move |run: Run, (): ()| async move {
-            if run.patched("fee") {
-                run.step("charge", own.step("charge"), 7).await?;
-            }
-            run.step("charge", own.step("charge"), 500).await
-        });
-        let _worker = second.worker().start();
-        cluster.skipping_time(second.result("a")).await?;
-        assert_eq!(calls.all(), expected);
-    }
-    Ok(())
-}
-
-#[tokio::test]
 async fn skipping_time_delivers_a_delayed_message_before_a_later_timeout() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
@@ -622,34 +582,6 @@ async fn skipping_time_delivers_a_delayed_message_before_a_later_timeout() -> Re
 }
 
 #[tokio::test]
-async fn old_code_does_not_pass_a_patch_whose_step_is_not_recorded_yet() -> Result<(), Error> {
-    let cluster = TestCluster::start().await;
-    let client = cluster.client();
-    let (begin, mut begun) = tokio::sync::watch::channel(false);
-    let hang = move |_: u32| {
-        begin.send_replace(true);
-        std::future::pending::<Result<u32, Fail>>()
-    };
-    let version = |checks: fn(&Run) -> bool| {
-        let hang = hang.clone();
-        client.workflow("w", move |run: Run, (): ()| async move {
-            if checks(&run) {
-                run.step("fraud", hang, 1).await?;
-            }
-            run.step("charge", same, 1).await
-        })
-    };
-    let patched = version(|run| run.patched("fraud"));
-    let worker = patched.worker().grace(Duration::ZERO).start();
-    patched.start(()).await?;
-    begun.changed().await.expect("the step begins");
-    worker.stop().await?;
-    assert_eq!(version(|_| false).check().await?.len(), 1);
-    assert_eq!(version(|_| true).check().await?, []);
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
@@ -664,12 +596,13 @@ async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(
     let sales = client.queue::<u32>("sales");
     let calls = Calls::default();
     let own = calls.clone();
-    let other = client.workflow_ref::<(), ()>("other");
+    let [other, missing] = ["other", "missing"].map(|name| client.workflow_ref::<(), ()>(name));
     let charge = move |cents: u32| {
         Step::current().expect("a step").on_commit(|all| {
             all.signal_run(&other, "ended", "paid", &cents)
                 .publish(&sales, cents)
                 .signal_run(&other, "unknown", "paid", &cents)
+                .signal_run(&missing, "a", "paid", &cents)
         });
         same(cents)
     };

@@ -300,6 +300,11 @@ class Run:
         return bool(self._execution.request({"patched": text("name", name)}))
 
     @guarded
+    def deprecate_patch(self, name: str) -> None:
+        """Replaces `patched` once no run needs the old branch. New runs no longer record the patch."""
+        self._execution.request({"deprecate_patch": text("name", name)})
+
+    @guarded
     def restart(self, value: object = None) -> NoReturn:
         """Begins the run again with a new input and an empty journal.
 

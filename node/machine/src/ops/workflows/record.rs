@@ -69,6 +69,8 @@ pub(in crate::ops) fn record<S: Store>(
         let number = journal.append(tx, entry.clone())?;
         if entry.kind() == EntryKind::Received {
             mark_read(tx, &mut journal, entry.link, number)?;
+        } else if entry.kind() == EntryKind::Patched {
+            note_patch(tx, id, &entry.name)?;
         }
     }
     let has_unseen = done.first > record.seen && !planted(Bug::SuspendIgnoresSeen);
@@ -81,6 +83,25 @@ pub(in crate::ops) fn record<S: Store>(
         position: record.position,
     };
     Ok((caller, done))
+}
+
+/// Remembers when a patch was first taken, which tells workers that later runs postdate it.
+fn note_patch<S: Store>(tx: &mut Tx<'_, S>, id: RunId, name: &str) -> Result<(), StoreError> {
+    /// They are part of the queue's row, which must stay small.
+    const PATCHES_MAX: usize = 16;
+    let from_position = tx.next_position(id.queue)?;
+    if let Some(workflow) = &mut tx.queue(id.queue)?.workflow
+        && workflow.patches.iter().all(|patch| patch.name != name)
+    {
+        if workflow.patches.len() == PATCHES_MAX {
+            workflow.patches.remove(0);
+        }
+        workflow.patches.push(row::Patch {
+            name: name.into(),
+            from_position,
+        });
+    }
+    Ok(())
 }
 
 /// A current lease.

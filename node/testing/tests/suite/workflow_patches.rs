@@ -1,0 +1,108 @@
+//! Patches in Rust, while workers with different code take turns and die.
+
+use std::time::Duration;
+
+use quorate_client::{Client, Error, Fail, Message, Run, Workflow};
+use quorate_testing::TestCluster;
+use tokio::sync::watch;
+
+use crate::workflows::Calls;
+
+/// Leaves the run `id` behind in the middle of its first step. `code` runs before that step.
+async fn interrupt(client: &Client, id: &str, code: fn(&Run)) -> Result<(), Error> {
+    let (begin, mut begun) = watch::channel(false);
+    let hang = move |_: u32| {
+        begin.send_replace(true);
+        std::future::pending::<Result<u32, Fail>>()
+    };
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        code(&run);
+        run.step("charge", hang, 1).await
+    });
+    let worker = workflow.worker().grace(Duration::ZERO).start();
+    workflow.start(Message::new(()).id(id)).await?;
+    begun.changed().await.expect("the step begins");
+    worker.stop().await.map(drop)
+}
+
+fn returning(client: &Client, code: fn(&Run) -> bool) -> Workflow<(), bool> {
+    client.workflow("w", move |run: Run, (): ()| async move { Ok(code(&run)) })
+}
+
+#[tokio::test]
+async fn an_interrupted_run_takes_a_patch_that_is_older_than_it() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let patched = returning(&client, |run| run.patched("fraud"));
+    let worker = patched.worker().start();
+    assert!(patched.result(patched.start(()).await?.run).await?);
+    worker.stop().await?;
+    interrupt(&client, "a", |_| ()).await?;
+    let _worker = patched.worker().start();
+    assert!(cluster.skipping_time(patched.result("a")).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    interrupt(&client, "a", |run| assert!(run.patched("fee"))).await?;
+    type Code = fn(&Run) -> bool;
+    let versions: [(Code, usize); 3] = [
+        (|_| true, 1),
+        (
+            |run| {
+                run.deprecate_patch("fee");
+                true
+            },
+            0,
+        ),
+        // A newer patch is false, because the run has passed it.
+        (|run| !run.patched("newer") && run.patched("fee"), 0),
+    ];
+    for (code, mismatches) in versions {
+        assert_eq!(returning(&client, code).check().await?.len(), mismatches);
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_patch_is_false_for_a_run_that_was_interrupted_in_its_next_step() -> Result<(), Error> {
+    for (is_patched, expected) in [
+        (false, vec!["charge 500"]),
+        (true, vec!["charge 7", "charge 500"]),
+    ] {
+        let cluster = TestCluster::start().await;
+        let client = cluster.client();
+        let (begin, mut begun) = tokio::sync::watch::channel(false);
+        let hang = move |_: u32| {
+            begin.send_replace(true);
+            std::future::pending::<Result<u32, Fail>>()
+        };
+        let first = client.workflow("w", move |run: Run, (): ()| async move {
+            let cents = if is_patched && run.patched("fee") {
+                7
+            } else {
+                500
+            };
+            run.step("charge", hang, cents).await
+        });
+        let worker = first.worker().grace(Duration::ZERO).start();
+        first.start(Message::new(()).id("a")).await?;
+        begun.changed().await.expect("the step begins");
+        worker.stop().await?;
+        let calls = Calls::default();
+        let own = calls.clone();
+        let second = client.workflow("w", move |run: Run, (): ()| async move {
+            if run.patched("fee") {
+                run.step("charge", own.step("charge"), 7).await?;
+            }
+            run.step("charge", own.step("charge"), 500).await
+        });
+        let _worker = second.worker().start();
+        cluster.skipping_time(second.result("a")).await?;
+        assert_eq!(calls.all(), expected);
+    }
+    Ok(())
+}
