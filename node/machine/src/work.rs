@@ -121,8 +121,8 @@ pub enum Kind {
     /// quota prevents that. The following steps belong to its publish.
     JoinStores,
     /// The outcome of a step was sent to the run at the position `first` of the partition `sub`.
-    /// `queue` is the [`number_of_key`] of the step's id, and `end` the kind of the entry. Recorded
-    /// after an entry's commands.
+    /// `queue` is the [`number_of_key`] of the encoded outcome, and `end` the kind of the entry.
+    /// Recorded after an entry's commands.
     Outcome,
     /// The unread signal `end` of the finished run at the position `first` was forwarded. Recorded
     /// after an entry's commands.

@@ -44,7 +44,7 @@ pub(crate) fn fail<S: Store>(
     let row = tx.sub(sub)?;
     row.counts.failed += part.count;
     let settings = row.settings;
-    let is_reported = row.forwards || row.keep_status_ms != 0;
+    let is_reported = row.forwards || row.keep_status_ms != 0 || row.return_addresses > 0;
     failures::record(tx, sub, &mut part, failed.reason)?;
     if settings.max_attempts == 0 || part.attempt < settings.max_attempts {
         let state = match failed.again {
@@ -66,7 +66,7 @@ pub(crate) fn fail<S: Store>(
         );
     }
     // Record the reason only if it can be seen later. For a discarded message, it is visible only
-    // in a forwarded copy or a status.
+    // in a forwarded copy, a status or a workflow step's outcome.
     if failed.again == RetryTime::Expired
         && (settings.on_exhausted() != OnExhausted::Discard || is_reported)
     {

@@ -279,7 +279,7 @@ pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
         tx.steps.push(Step {
             time_ms: tx.now_ms,
             kind: Kind::Outcome,
-            queue: number_of_key(outcome.entry.id.as_bytes()),
+            queue: number_of_key(&value),
             sub: target,
             first: outcome.caller.position,
             end: outcome.entry.kind as u64,

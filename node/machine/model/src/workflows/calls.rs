@@ -257,11 +257,7 @@ impl Naive {
             }
         }
         while let Some(step) = take_step(&mut self.told, |step| step.kind == Kind::Outcome) {
-            let is_it = |StepOutcome { caller, entry, .. }: &StepOutcome| {
-                number_of_key(entry.id.as_bytes()) == step.queue
-                    && (partition(&caller.namespace), caller.position) == (step.sub, step.first)
-                    && entry.kind as u64 == step.end
-            };
+            let is_it = |it: &StepOutcome| number_of_key(&it.encode_to_vec()) == step.queue;
             match self.outcomes.iter().position(is_it) {
                 Some(index) => {
                     let outcome = self.outcomes.remove(index);

@@ -2,8 +2,8 @@
 
 use quorate_machine::command::EntryKind::{self, Missing, Rejected, Returned};
 use quorate_machine::command::{
-    Address, AddressKind, Attach, CreateSub, Entry, Op, Outcome, Purge, PutNamespace, Quotas,
-    Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
+    Address, AddressKind, Attach, CreateSub, Entry, OnExhausted, Op, Outcome, Purge, PutNamespace,
+    Quotas, Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, State};
@@ -120,6 +120,22 @@ fn run_learns_that_its_step_has_expired_or_is_gone() {
             assert_eq!(outcome(&cluster, "a"), (Missing, String::new()));
         }
     }
+}
+
+#[test]
+fn run_learns_that_its_step_was_discarded_because_a_lease_expired() {
+    let mut bank = plain("bank");
+    bank.settings.lease_ms = 1000;
+    bank.settings.max_attempts = 1;
+    bank.settings.set_on_exhausted(OnExhausted::Discard);
+    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([bank.into()]);
+    cluster.start("a", "");
+    let suspend = record_transaction(0, cluster.record("a", Then::Suspend));
+    cluster.define(with_step(suspend, "bank", input("step", "")));
+    cluster.ok(0, attach(&partition_namespace(0), "bank", 1));
+    cluster.wait(1000);
+    let error = "its message was discarded after this failure: lease expired";
+    assert_eq!(outcome(&cluster, "a"), (Rejected, error.into()));
 }
 
 #[test]
