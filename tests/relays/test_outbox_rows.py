@@ -211,6 +211,20 @@ def test_a_locked_row_of_a_queue_that_was_missing_holds_only_its_key(commands, d
     assert values(orders) == [0, 1, 2]
 
 
+def test_rows_behind_a_locked_one_that_has_failed_are_published_in_batches(commands, database, relay):
+    database.insert("orders", key="a", body="0")
+    held(database, 1)
+    with database.connect() as operator:
+        operator.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        database.sql("""
+            INSERT INTO quorate_outbox (queue, key, body)
+            SELECT 'orders', number::text, number::text FROM generate_series(1, 300) AS number""")
+        held(database, 301)
+        orders = commands.create("orders")
+        database.await_rows(1)
+    assert len({message.published_at for message in orders.read()}) <= 10
+
+
 def test_a_signal_whose_key_is_corrected_stays_in_the_list_of_its_run(commands, database, relay):
     commands.run("workflow", "create", "checkout")
     for key in "ba":

@@ -128,6 +128,31 @@ def test_one_success_between_two_outages_parks_only_a_few(commands, endpoint):
     assert queue.stats().parked <= 11
 
 
+def test_one_busy_response_does_not_make_later_rejections_an_outage(commands, endpoint):
+    queue = commands.create("q")
+    endpoint.respond = lambda _: Response(503 if len(endpoint.requests) == 10 else 410)
+    queue.publish_many(range(30))
+    relay = push(commands, endpoint, "--concurrency=1")
+    parked(queue, 30)
+    assert relay.metric('push_requests_total{outcome="postponed"}') == 1
+
+
+def test_messages_that_were_leased_behind_a_slow_request_keep_the_rate_limit(commands, endpoint):
+    queue, times = commands.create("q", "--order=total", "--rate=10"), []
+
+    def respond(request):
+        if request.value == 0:
+            until("piled up leases", lambda: queue.stats().leased == 16)
+        times.append(time.monotonic())
+        return Response()
+
+    endpoint.respond = respond
+    queue.publish_many(range(16))
+    push(commands, endpoint)
+    drained(queue)
+    assert times[-1] - times[0] > 1
+
+
 def test_refused_messages_take_turns_with_untried_ones(commands, endpoint):
     queue = commands.create("q", "--order=key")
     endpoint.respond = lambda request: Response(429 if request.value < 5 else 200)

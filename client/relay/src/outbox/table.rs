@@ -313,17 +313,22 @@ impl Table<'_> {
 
     /// Returns a page of the lists of held rows.
     pub(super) async fn list_heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
+        // A failed row that reads skip must not limit the others to one per attempt.
+        let is_read = match self.has_notes && !KEY_LISTS.contains(&lists.start) {
+            true => not_skipped_sql(),
+            false => "true".into(),
+        };
         // The recursion skips from one list to the next, however long they are.
         let statement = format!(
-            "WITH RECURSIVE heads (list, retry_at, attempts) AS (
-                SELECT $1, NULL::timestamptz, 0
+            "WITH RECURSIVE heads (list, retry_at, has_failed) AS (
+                SELECT $1, NULL::timestamptz, false
                 UNION ALL
                 SELECT next.* FROM heads, LATERAL (
-                    SELECT list, retry_at, attempts FROM quorate_outbox
+                    SELECT list, retry_at, attempts > 0 AND {is_read} FROM quorate_outbox AS stored
                     WHERE list > heads.list AND list < $2 ORDER BY list, serial LIMIT 1
                 ) AS next
             )
-            SELECT list, coalesce(retry_at <= now(), true), attempts > 0
+            SELECT list, coalesce(retry_at <= now(), true), has_failed
             FROM heads OFFSET 1 LIMIT {LISTS_MAX}"
         );
         let before = lists.start - 1;

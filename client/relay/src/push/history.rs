@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::time::Duration;
 
 use quorate_client::SubscriptionOptions;
+use reqwest::StatusCode;
 use tokio::time::Instant;
 
 const POSTPONED_MAX: usize = 100_000;
@@ -51,6 +52,8 @@ pub(super) struct History {
     burst: usize,
     /// The messages blamed since the last successful request, with the time of each.
     blamed: VecDeque<(String, Instant)>,
+    /// The status that both a message and a probe have got since the last successful request.
+    pub(super) outage_status: Option<StatusCode>,
 }
 
 impl History {
@@ -93,6 +96,7 @@ impl History {
     pub(super) fn record_success(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
         self.blamed.clear();
+        self.outage_status = None;
         if self.postponed.is_empty() {
             self.refused.clear();
             self.forgotten.clear();

@@ -3,6 +3,7 @@
 mod endpoint;
 mod headers;
 mod history;
+mod pacer;
 mod pause;
 mod pusher;
 mod signature;

@@ -18,6 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::endpoint::Reply;
 use super::history::{History, Place, Postponed};
+use super::pacer::Pacer;
 use super::pause::{LONGEST, Pause};
 use super::{Settings, headers};
 use crate::Monitor;
@@ -31,6 +32,7 @@ pub(super) struct Pusher {
     client: Client,
     pause: Mutex<Pause>,
     history: Mutex<History>,
+    pacer: Mutex<Pacer>,
     requests: Family<[(&'static str, &'static str); 1], Counter>,
     is_down: Gauge,
 }
@@ -42,6 +44,7 @@ impl Pusher {
             client: client.clone(),
             pause: Pause::new().into(),
             history: Mutex::default(),
+            pacer: Mutex::default(),
             requests: monitor.register("push_requests", "Requests, by what became of the message"),
             is_down: monitor.register(
                 "push_endpoint_down",
@@ -61,7 +64,7 @@ impl Pusher {
         if let Some(wait) = yielded {
             return Outcome::snooze(wait).into();
         }
-        if !self.await_pause(&stop).await {
+        if !self.await_rate_limit(place.0, &stop).await || !self.await_pause(&stop).await {
             return Outcome::release().into();
         }
         let is_repeat = self.history.lock().was_refused_before(&id, place);
@@ -116,6 +119,20 @@ impl Pusher {
             && self.settings.endpoint.probe().await.is_some_and(is_served)
     }
 
+    /// Returns false if the command stops meanwhile.
+    async fn await_rate_limit(&self, partition: u32, stop: &CancellationToken) -> bool {
+        loop {
+            let Err(due) = self.pacer.lock().take(partition) else {
+                return true;
+            };
+            // The limit may be raised meanwhile.
+            let end = due.min(Instant::now() + LONGEST);
+            if stop.run_until_cancelled(sleep_until(end)).await.is_none() {
+                return false;
+            }
+        }
+    }
+
     /// Holds a message during a pause. Returns false if it must be leased again before it is sent,
     /// so that the rate limit holds after the pause, and other commands get their turn. Detaching
     /// instead could delete a queue that expires without consumers.
@@ -143,6 +160,7 @@ impl Pusher {
         let mut history = self.history.lock();
         history.set_rate_limit(options);
         history.forget_overdue();
+        self.pacer.lock().set(history.pace, options.burst);
     }
 
     /// Parks a message. If it must block later messages, it is retried instead, because only
@@ -170,6 +188,7 @@ impl Pusher {
         } = &self.settings;
         let is_singled_out = || self.history.lock().others_succeeded_since(before);
         let blame = || self.history.lock().blame(id);
+        let is_outage = |status| self.history.lock().outage_status == Some(status);
         let was_alive = before.is_suspect && endpoint.is_alive().await;
         let headers = headers::for_delivery(job, id, secrets);
         match endpoint.post(headers, job.value.clone()).await {
@@ -180,8 +199,9 @@ impl Pusher {
             Reply::Rejected(reason, status)
                 if matches!(status.as_u16(), 403 | 404 | 405 | 410)
                     && !blame()
-                    && (self.is_down.get() == 1 || endpoint.probe().await == Some(status)) =>
+                    && (is_outage(status) || endpoint.probe().await == Some(status)) =>
             {
+                self.history.lock().outage_status = Some(status);
                 Reply::Denied(reason, None)
             }
             Reply::Denied(reason, after) if is_singled_out() => {
