@@ -61,9 +61,10 @@ def await_lock(database):
 def webhook_ids(commands, endpoint):
     """Leaves messages in the queue `q`, and returns the Rust client's hashes of their idempotency keys."""
     queue = commands.create("q", "--partitions=2", "--max-attempts=1000", "--backoff=10ms..10ms")
-    for partition, (id, seed) in enumerate([(None, "a"), ("chosen", b"b\xff"), ("chosen", "c"), ("é", None)]):
-        headers = {"quorate-step": "pay#1"} | ({"quorate-seed": seed} if seed else {})
-        queue.publish(1, id=id and f"{id}{partition}", headers=headers, partition=partition % 2)
+    # The second and third have copied the headers of one step.
+    for nth, (id, seed) in enumerate([(None, "a"), ("x", b"b\xff"), ("y", b"b\xff"), ("é", "é")]):
+        headers = {"quorate-step": "pay#1", "quorate-seed": seed}
+        queue.publish(1, id=id, headers=headers, partition=nth % 2)
     queue.publish(1, id=str(uuid.uuid4()))
     endpoint.respond = lambda _: Response(500)
     relay = commands.start("push", "q", "--to", endpoint.url)

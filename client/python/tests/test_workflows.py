@@ -426,8 +426,8 @@ def test_a_patch_is_deprecated_before_it_is_removed(client):
     def version(ask):
         @client.workflow("w")
         async def flow(run):
-            ask(run)
-            await run.step(same, 1, name="fraud")
+            if ask(run):
+                await run.step(same, 1, name="fraud")
             await run.event("go")
 
         return flow
@@ -439,7 +439,7 @@ def test_a_patch_is_deprecated_before_it_is_removed(client):
     with deprecated.worker():
         await_event(deprecated, deprecated.start(id="later"), "go")
     assert deprecated.check() == []
-    assert [mismatch.id for mismatch in version(lambda _: None).check()] == ["patched"]
+    assert [mismatch.id for mismatch in version(lambda _: True).check()] == ["patched"]
 
 
 def test_a_repeated_step_with_another_argument_is_a_mismatch(client):

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_terms::workflows::{SEED_HEADER, STEP_HEADER};
+use quorate_terms::workflows::SEED_HEADER;
 
 use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
@@ -125,11 +125,12 @@ impl<T> Delivery<T> {
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
         let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
-        match self.meta.header(STEP_HEADER) {
-            // A workflow may publish a step again.
-            Some(_) if !id.is_empty() => {
-                let step = self.meta.header(SEED_HEADER).unwrap_or(id.as_bytes());
-                format!("{place}/{}", String::from_utf8_lossy(step))
+        match self.meta.header(SEED_HEADER) {
+            // A workflow may publish a step again, at another position.
+            Some(step) if step == id.as_bytes() && !id.is_empty() => format!("{place}/{id}"),
+            // A handler may copy a step's headers to several messages.
+            Some(step) if !id.is_empty() => {
+                format!("{place}/{}/{id}", String::from_utf8_lossy(step))
             }
             _ => {
                 let partition = self.partition().unwrap_or(0);

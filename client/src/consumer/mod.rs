@@ -428,6 +428,9 @@ impl<T, C> Consumer<T, C> {
     /// Releases all prefetched messages.
     pub(crate) fn release_untaken(&mut self) {
         for common in self.group.session_handles() {
+            if common.executes_runs {
+                common.give_back(common.shared.drop_untaken());
+            }
             while let Some(taken) = common.pop() {
                 match Self::raw_delivery(taken) {
                     Ok(delivery) => delivery.settle_later(Outcome::release()),

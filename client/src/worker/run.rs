@@ -357,6 +357,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         };
         // The messages behind a stalled commit or a running handler are still in the buffer.
         self.consumer.renewing_prefetched(handlers).await;
+        // More may have arrived, and detaching would mark such runs as interrupted.
+        self.consumer.release_untaken();
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // `detach` reports a closed consumer
             self.log_failed_settles();

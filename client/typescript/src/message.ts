@@ -76,7 +76,6 @@ export type Incoming = [
 export type Source = readonly [queue: string, subscription: string];
 
 const EVENT = 'quorate-event';
-const STEP = 'quorate-step';
 const SEED = 'quorate-seed';
 const TIMEOUT = 'quorate-timeout';
 
@@ -189,11 +188,11 @@ export abstract class Message<T = unknown> {
     const [position, , , publishedAt, , , id, , , headers] = this.#fields;
     const namespace = this.held()[0].callNow<string>('namespace', null).value;
     const place = `${namespace}/${queue}/${subscription}`;
-    if (!id || !headers.some(([name]) => name === STEP))
-      return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
-    // A workflow may publish a step again.
     const seed = headers.find(([name]) => name === SEED);
-    return `${place}/${seed ? Buffer.from(this.#blob(seed[1])).toString() : id}`;
+    if (!id || !seed) return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+    // A workflow may publish a step again, and a handler may copy its headers to several messages.
+    const step = Buffer.from(this.#blob(seed[1])).toString();
+    return step === id ? `${place}/${id}` : `${place}/${step}/${id}`;
   }
 
   #blob(blob: string | Span): string | Uint8Array {

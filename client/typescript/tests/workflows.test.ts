@@ -342,8 +342,7 @@ test('a patch is deprecated before it is removed', async (t) => {
   const name = randomUUID();
   const version = (ask: (run: Run) => unknown) =>
     client.workflow(name, async (run) => {
-      ask(run);
-      await run.step('fraud', () => 1);
+      if (ask(run)) await run.step('fraud', () => 1);
       await run.event('go');
     });
   const patched = version((run) => run.patched('fraud'));
@@ -355,7 +354,7 @@ test('a patch is deprecated before it is removed', async (t) => {
     await worker.stop();
   }
   assert.deepEqual(await deprecated.check(), []);
-  const mismatches = await version(() => undefined).check();
+  const mismatches = await version(() => true).check();
   assert.deepEqual(
     mismatches.map(({ id }) => id),
     ['patched'],

@@ -17,7 +17,6 @@ if TYPE_CHECKING:
 
 E = TypeVar("E")
 EVENT = "quorate-event"
-STEP = "quorate-step"
 SEED = "quorate-seed"
 TIMEOUT = "quorate-timeout"
 
@@ -173,9 +172,10 @@ class Received(BaseMessage[T]):
         namespace = self._source._link.post("namespace", "null").value()
         place = f"{namespace}/{self.queue}/{self.subscription}"
         headers = dict(reversed(self._row[9]))
-        if STEP in headers and self.id:  # a workflow may publish a step again
-            step = self._bytes(headers[SEED]).decode(errors="replace") if SEED in headers else self.id
-            return f"{place}/{step}"
+        if SEED in headers and self.id:  # a workflow may publish a step again
+            step = self._bytes(headers[SEED]).decode(errors="replace")
+            # A handler may copy a step's headers to several messages.
+            return f"{place}/{step}" if step == self.id else f"{place}/{step}/{self.id}"
         return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
 
     @property

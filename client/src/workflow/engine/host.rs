@@ -152,10 +152,7 @@ impl Replay {
     fn new_step(&self, name: &str, mut spec: StepSpec, is_undo: bool) -> Step {
         let id = self.identity.step_id(name, is_undo);
         let mut hashed = spec.argument.as_deref().map_or(0, fingerprint_of_argument);
-        if let Some(Call {
-            message, is_child, ..
-        }) = &mut spec.call
-        {
+        if let Some(Call { message, .. }) = &mut spec.call {
             let meta = &mut message.meta;
             // Steps may differ only in their ids or keys.
             if !meta.id.is_empty() || !meta.key.is_empty() {
@@ -165,7 +162,6 @@ impl Replay {
                     &meta.key,
                 ]));
             }
-            let has_seed = *is_child || !meta.id.is_empty();
             if meta.id.is_empty() {
                 meta.id.clone_from(&id);
             }
@@ -176,8 +172,7 @@ impl Replay {
             meta.headers.push((RUN_HEADER.into(), run.into()));
             meta.headers
                 .push((STEP_HEADER.into(), name.to_owned().into()));
-            meta.headers
-                .extend(has_seed.then(|| (SEED_HEADER.into(), id.clone().into())));
+            meta.headers.push((SEED_HEADER.into(), id.clone().into()));
         }
         Step {
             fingerprint: hashed,

@@ -246,9 +246,10 @@ export class Run {
     return this.#execution.request<boolean>({ patched: check.nonEmpty(name, 'name') }) ?? false;
   }
 
-  /** Replaces `patched` once no run needs the old branch. New runs no longer record the patch. */
-  deprecatePatch(name: string): void {
+  /** Replaces `patched` once no run needs the old branch. It is always true, and records nothing. */
+  deprecatePatch(name: string): boolean {
     this.#execution.request({ deprecate_patch: check.nonEmpty(name, 'name') });
+    return true;
   }
 
   /**

@@ -44,6 +44,32 @@ async fn an_interrupted_run_takes_a_patch_that_is_older_than_it() -> Result<(), 
 }
 
 #[tokio::test]
+async fn a_run_that_was_only_prefetched_before_a_clean_stop_takes_a_patch() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let (begin, mut begun) = watch::channel(false);
+    let hang = move |_: u32| {
+        begin.send_replace(true);
+        std::future::pending::<Result<u32, Fail>>()
+    };
+    let old = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", hang, 1).await
+    });
+    for id in ["begun", "prefetched"] {
+        old.start(Message::new(()).id(id)).await?;
+    }
+    let worker = old.worker().concurrency(1).prefetch(1);
+    let worker = worker.grace(Duration::from_millis(100)).start();
+    begun.changed().await.expect("the step begins");
+    worker.stop().await?;
+    let patched = returning(&client, |run| run.patched("fraud"));
+    let _worker = patched.worker().start();
+    assert!(!cluster.skipping_time(patched.result("begun")).await?);
+    assert!(cluster.skipping_time(patched.result("prefetched")).await?);
+    Ok(())
+}
+
+#[tokio::test]
 async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();

@@ -300,9 +300,10 @@ class Run:
         return bool(self._execution.request({"patched": text("name", name)}))
 
     @guarded
-    def deprecate_patch(self, name: str) -> None:
-        """Replaces `patched` once no run needs the old branch. New runs no longer record the patch."""
+    def deprecate_patch(self, name: str) -> bool:
+        """Replaces `patched` once no run needs the old branch. It is always true, and records nothing."""
         self._execution.request({"deprecate_patch": text("name", name)})
+        return True
 
     @guarded
     def restart(self, value: object = None) -> NoReturn:
