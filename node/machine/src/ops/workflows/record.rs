@@ -254,7 +254,7 @@ fn restart<S: Store>(
     };
     journal.append(tx, started)?;
     if journal.header.is_cancelled {
-        journal.append(tx, Entry::of(EntryKind::Cancel))?;
+        journal.header.last_command = journal.append(tx, Entry::of(EntryKind::Cancel))?;
     }
     cleanup::schedule(tx, journal.id, 0)
 }
