@@ -23,7 +23,7 @@ use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Timeout, Unr
 use openraft::metrics::RaftServerMetrics;
 use openraft::network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::type_config::async_runtime::watch::WatchReceiver as _;
@@ -486,7 +486,12 @@ impl RaftNetworkV2<Types> for Connection {
                 },
             );
         }
-        answer_from_wire(answer)
+        match answer_from_wire(answer)? {
+            // A heartbeat names only an acknowledged entry. openraft must not learn of its loss,
+            // which the handshake reports.
+            Err(AppendError::Conflict { .. }) => Err(incomplete("the follower has lost entries")),
+            result => Ok(result),
+        }
     }
 
     fn stream_append<'s, S>(

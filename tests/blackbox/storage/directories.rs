@@ -303,6 +303,34 @@ fn fill_and_drain(lines: &str) {
     assert_eq!(cluster.stat("q", "length"), 1);
 }
 
+#[test]
+fn leader_reports_and_outlives_a_follower_that_returns_with_an_old_disk() {
+    let mut cluster = Cluster::start(3, &[]);
+    cluster.quorate(&["queue", "create", "q"]).ok();
+    let follower = cluster.follower();
+    let current = cluster.node(follower).data_dir.clone();
+    let old = cluster.dir().join("old");
+    cluster.kill(follower);
+    copy_dir(&current, &old);
+    cluster.restart(follower);
+    let leader = cluster.leader();
+    cluster.quorate(&["publish", "q", "a"]).ok();
+    cluster.converge();
+    cluster.kill(follower);
+    fs::remove_dir_all(&current).expect("it is removed");
+    fs::rename(&old, &current).expect("it is moved");
+    cluster.node(follower).start();
+    until("the leader's report", s(30), || {
+        let log = cluster.node(leader).log_tail();
+        log.contains("its disk lost data").then_some(())
+    });
+    // Each read sends a heartbeat, which the follower answers with a conflict.
+    for _ in 0..10 {
+        assert_eq!(cluster.stat("q", "length"), 1);
+    }
+    assert!(cluster.node(leader).is_running());
+}
+
 fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a directory");
     for entry in fs::read_dir(from).expect("a directory to copy") {
