@@ -304,7 +304,12 @@ impl Actor {
             Some(Response::Settled(settled)) => {
                 self.todo.settles.on_settled(settled, &self.shared);
             }
-            Some(Response::Revoked(revoked)) => self.shared.revoke(&revoked),
+            Some(Response::Revoked(revoked)) => {
+                for (position, token) in self.shared.revoke(&revoked) {
+                    let release = Item::give_back(position, token, self.timeout);
+                    self.todo.settles.push(release);
+                }
+            }
             Some(Response::Credit(_)) => {}
             Some(Response::Detached(_)) => return Err(self.on_detached()),
             Some(Response::Attached(_)) | None => {

@@ -332,22 +332,31 @@ impl SessionBuffer {
         }
     }
 
-    /// Drops revoked messages from the buffer, and marks held ones as lost. In `total` order a
-    /// revocation also covers all later leases: the server reports them one run at a time, and none
-    /// may be delivered in between.
-    pub(super) fn revoke(&self, revoked: &v1::Revoked) {
+    /// Drops revoked messages from the buffer, and marks held ones as lost.
+    ///
+    /// In `total` order the later ones go too: the server reports a revoked tail one run at a time,
+    /// and none may be delivered in between. The caller must release those, because they are still
+    /// leased if the revoked message was cancelled or dropped.
+    pub(super) fn revoke(&self, revoked: &v1::Revoked) -> Dropped {
         let tokens = revoked_tokens(revoked);
         let mut state = self.state.lock();
         let total = state.order == v1::Order::Total;
         state.mark_lost(tokens.clone());
-        state
-            .ready
-            .retain(|Prefetched { delivery, .. }| match total {
-                true => delivery.token < tokens.start || delivery.position < revoked.first_position,
-                false => !tokens.contains(&delivery.token),
-            });
+        let mut later = Dropped::new();
+        state.ready.retain(|Prefetched { delivery, .. }| {
+            let is_later = total
+                && delivery.token >= tokens.end
+                && delivery.position >= revoked.first_position;
+            later.extend(is_later.then_some((delivery.position, delivery.token)));
+            !is_later && !tokens.contains(&delivery.token)
+        });
+        for &(position, token) in &later {
+            let returned = Returned::new(position, Bytes::new());
+            state.returned.insert(token, returned);
+        }
         drop(state);
         self.wake(); // messages behind it may be unblocked
+        later
     }
 
     /// Drops the leases that were revoked with a message that this consumer returned. New leases of

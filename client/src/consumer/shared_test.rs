@@ -110,14 +110,17 @@ fn pop_all(shared: &SessionBuffer) -> Vec<u64> {
 #[test]
 fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     let shared = total_order_buffer();
-    shared.revoke(&v1::Revoked {
+    let released = shared.revoke(&v1::Revoked {
         first_position: 2,
         count: 1,
         first_token: 11,
     });
-    assert_eq!(pop_all(&shared), [10]);
-    push(&shared, vec![delivery(2, 14), delivery(3, 15)]);
-    assert_eq!(pop_all(&shared), [14, 15]);
+    assert_eq!(released, [(3, 12), (4, 13)]);
+    push(&shared, vec![delivery(5, 14)]);
+    assert_eq!(pop_all(&shared), [10], "3 and 4 may still be leased");
+    shared.on_settle_answered(12);
+    shared.on_settle_answered(13);
+    assert_eq!(pop_all(&shared), [14]);
 }
 
 #[test]
@@ -431,7 +434,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
                     first_position: 1,
                     count: 1,
                     first_token: 10,
-                })
+                });
             },
             &[21],
         ),
