@@ -137,6 +137,8 @@ pub struct Row {
     pub is_kept: bool,
     /// How it finished; `None` if it is unfinished, or was skipped or purged.
     pub outcome: Option<EventKind>,
+    /// It was cancelled or dropped while a consumer held it.
+    pub was_interrupted: bool,
 }
 
 /// A subscription.

@@ -17,6 +17,7 @@ impl Sub {
                 consumer,
                 lease: self.lease(position),
             });
+            self.row_mut(position).was_interrupted = true;
         }
         self.trace(position, EventKind::Dropped, "");
         self.trigger_forward(position, ForwardOn::Dropped);

@@ -159,10 +159,11 @@ impl Naive {
         }
         for sub in queue.subs.values_mut().filter(|sub| at(sub) != At::Done) {
             match at(sub) {
-                At::Leased { consumer, .. } => effects.push(Effect::Revoked {
-                    consumer,
-                    lease: sub.lease(position),
-                }),
+                At::Leased { consumer, .. } => {
+                    let lease = sub.lease(position);
+                    effects.push(Effect::Revoked { consumer, lease });
+                    sub.row_mut(position).was_interrupted = true;
+                }
                 At::Parked { .. } => drop(sub.parked_keys.remove(&sub.row(position).key.clone())),
                 _ => {}
             }

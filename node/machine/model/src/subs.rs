@@ -65,6 +65,7 @@ impl Sub {
             tenant: 0,
             progress: bytes::Bytes::new(),
             is_kept: false,
+            was_interrupted: false,
             outcome: None,
         });
     }

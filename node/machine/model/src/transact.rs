@@ -101,7 +101,15 @@ impl Naive {
                 .queue(&command.namespace, &one.queue)?
                 .sub(&one.subscription)?;
             fields::require(!sub.is_workflow, "queue")?;
-            if !sub.take_parked(one.position) {
+            let (queue, id) = sub.ids();
+            let is_done = sub.find(one.position).is_none_or(|row| row.at == At::Done);
+            if !is_done && self.call_at(queue, id, one.position).is_some() {
+                return Err(Refusal::InUse {
+                    name: one.queue.clone(),
+                    what: "a workflow's step there, which can be redriven or discarded but not moved",
+                });
+            }
+            if !self.sub_of(queue, id).take_parked(one.position) {
                 let found = Found::NotParked(one.position);
                 return Err(Refusal::PreconditionFailed {
                     part: Part::TakeParked,

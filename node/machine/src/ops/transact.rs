@@ -299,6 +299,14 @@ fn take_parked<S: Store>(
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     settings::forbid_removal(tx, queue)?;
+    // The step would fail, although its copy can still take effect.
+    if outcomes::is_awaited(tx, sub, one.position)? {
+        return Err(Refusal::InUse {
+            name: one.queue.clone(),
+            what: "a workflow's step there, which can be redriven or discarded but not moved",
+        }
+        .into());
+    }
     if !park::discard_one(tx, sub, one.position)? {
         let found = Found::NotParked(one.position);
         return Err(Refusal::PreconditionFailed {

@@ -74,6 +74,16 @@ fn is_finished<S: Store>(
     Ok(position < tx.sub(sub)?.cursor && runs::at(&tx.rows, sub, position)?.is_none())
 }
 
+/// Whether a run waits for the outcome of this message.
+pub(crate) fn is_awaited<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    position: u64,
+) -> Result<bool, StoreError> {
+    let place = key::return_address(sub, position);
+    Ok(tx.sub(sub)?.return_addresses > 0 && tx.rows.get(&place)?.is_some())
+}
+
 /// Gives a return address to a step's message, which was just published.
 pub(crate) fn store_return_address<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -187,6 +197,7 @@ pub(crate) fn on_completion<S: Store>(
 ) -> Result<(), StoreError> {
     let from = key::return_address(sub, messages.first);
     let to = key::return_address(sub, messages.end());
+    let is_being_handled = messages.lease(sub).is_some() && !tx.sub(sub)?.is_workflow;
     while let Some((place, value)) = tx.rows.first(&from, &to)? {
         tx.rows.remove(&Key::read(&place)?, &value)?;
         tx.sub(sub)?.return_addresses -= 1;
@@ -198,6 +209,11 @@ pub(crate) fn on_completion<S: Store>(
             }
             Why::Acknowledged => {
                 enqueue(tx, with_report(address, Report::Result(Bytes::new())))?;
+                continue;
+            }
+            // Its handler may still succeed, so the run must not take the step for a failure.
+            Why::Cancelled | Why::Dropped if is_being_handled => {
+                on_loss(tx, address)?;
                 continue;
             }
             Why::Skipped => "was skipped by its subscription",

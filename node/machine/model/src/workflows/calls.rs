@@ -82,6 +82,9 @@ pub(super) fn child_result(last: &Entry) -> Result<Bytes, String> {
 impl Call {
     fn finished_outcome(&self, row: &Row) -> StepOutcome {
         let what = match row.outcome {
+            _ if row.was_interrupted && !self.outcome.entry.is_of_run => {
+                return missing_outcome(self.outcome.clone());
+            }
             Some(EventKind::Acknowledged) if self.outcome.entry.kind != 0 => {
                 return self.outcome.clone();
             }

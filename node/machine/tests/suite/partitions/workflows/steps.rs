@@ -2,8 +2,9 @@
 
 use quorate_machine::command::EntryKind::{self, Missing, Rejected, Returned};
 use quorate_machine::command::{
-    Address, AddressKind, Attach, CreateSub, Entry, OnExhausted, Op, Outcome, Purge, PutNamespace,
-    Quotas, Record, Report, Seek, SettleLease, SettleRange, Then, Transact,
+    Address, AddressKind, Attach, Cancel, CreateSub, Entry, OnExhausted, Op, Outcome, Purge,
+    PutNamespace, Quotas, Record, Report, Seek, SettleLease, SettleRange, TakeParked, Then,
+    Transact,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, State};
@@ -136,6 +137,43 @@ fn run_learns_that_its_step_was_discarded_because_a_lease_expired() {
     cluster.wait(1000);
     let error = "its message was discarded after this failure: lease expired";
     assert_eq!(outcome(&cluster, "a"), (Rejected, error.into()));
+}
+
+#[test]
+fn step_that_is_cancelled_in_its_handler_may_have_succeeded() {
+    for (credit, kind) in [(0, Rejected), (1, Missing)] {
+        let mut cluster = waiting_for_step(0, 0);
+        cluster.ok(0, attach(&partition_namespace(0), "bank", credit));
+        let cancel = vec![Cancel {
+            queue: "bank".into(),
+            id: "step".into(),
+            in_any_state: true,
+            ..Cancel::default()
+        }];
+        let rest = in_partition(0);
+        cluster.ok(0, Transact { cancel, ..rest });
+        assert_eq!(outcome(&cluster, "a").0, kind);
+    }
+}
+
+#[test]
+fn parked_step_cannot_be_moved() {
+    let mut cluster = waiting_for_step(0, 0);
+    cluster.ok(0, attach(&partition_namespace(0), "bank", 1));
+    let mut park = ack_with_result(0, "bank", 1, 1, Ok(""));
+    park.settle[0].range.set_outcome(Outcome::Park);
+    park.reports.clear();
+    cluster.ok(0, park);
+    let take = Transact {
+        take_parked: vec![TakeParked {
+            queue: "bank".into(),
+            position: 1,
+            ..TakeParked::default()
+        }],
+        ..in_partition(0)
+    };
+    assert!(matches!(cluster.run(0, take), Err(Refusal::InUse { .. })));
+    assert_eq!(cluster.state("a"), RunState::Waiting);
 }
 
 #[test]
