@@ -225,6 +225,18 @@ def test_rows_behind_a_locked_one_that_has_failed_are_published_in_batches(comma
     assert len({message.published_at for message in orders.read()}) <= 10
 
 
+def test_a_locked_row_without_a_key_does_not_hold_the_key_that_equals_its_serial(commands, database):
+    orders = commands.create("orders")
+    database.insert("orders", body="1")
+    with database.connect() as operator:
+        operator.execute("SELECT FROM quorate_outbox FOR UPDATE")
+        database.insert("orders", key="1", body="2")
+        commands.outbox(database.url)
+        database.await_rows(1)
+    database.await_rows(0)
+    assert values(orders) == [2, 1]
+
+
 def test_a_signal_whose_key_is_corrected_stays_in_the_list_of_its_run(commands, database, relay):
     commands.run("workflow", "create", "checkout")
     for key in "ba":

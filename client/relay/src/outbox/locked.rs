@@ -15,7 +15,8 @@ use crate::Error;
 /// SQL for the id of the sequence that the row `stored` belongs to. A sequence includes at least
 /// all rows of one key's retry list.
 pub(super) const SEQUENCE: &str = "hashtextextended((
-    stored.queue, coalesce(nullif(stored.run, ''), nullif(stored.key, ''), stored.serial::text)
+    stored.queue,
+    coalesce('k' || coalesce(nullif(stored.run, ''), nullif(stored.key, '')), stored.serial::text)
 )::text, 0)";
 
 const IS_PUBLISHED: &str = "EXISTS (

@@ -313,23 +313,28 @@ impl Table<'_> {
 
     /// Returns a page of the lists of held rows.
     pub(super) async fn list_heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
-        // A failed row that reads skip must not limit the others to one per attempt.
+        // A row that reads skip must not decide when the others are retried, nor how many.
         let is_read = match self.has_notes && !KEY_LISTS.contains(&lists.start) {
             true => not_skipped_sql(),
             false => "true".into(),
         };
         // The recursion skips from one list to the next, however long they are.
         let statement = format!(
-            "WITH RECURSIVE heads (list, retry_at, has_failed) AS (
-                SELECT $1, NULL::timestamptz, false
+            "WITH RECURSIVE lists (id) AS (
+                SELECT $1
                 UNION ALL
-                SELECT next.* FROM heads, LATERAL (
-                    SELECT list, retry_at, attempts > 0 AND {is_read} FROM quorate_outbox AS stored
-                    WHERE list > heads.list AND list < $2 ORDER BY list, serial LIMIT 1
+                SELECT next.list FROM lists, LATERAL (
+                    SELECT list FROM quorate_outbox
+                    WHERE list > lists.id AND list < $2 ORDER BY list, serial LIMIT 1
                 ) AS next
             )
-            SELECT list, coalesce(retry_at <= now(), true), has_failed
-            FROM heads OFFSET 1 LIMIT {LISTS_MAX}"
+            SELECT page.id, coalesce(is_due, false), coalesce(has_failed, false)
+            FROM (TABLE lists OFFSET 1 LIMIT {LISTS_MAX}) AS page LEFT JOIN LATERAL (
+                SELECT coalesce(retry_at <= now(), true) AS is_due, attempts > 0 AS has_failed
+                FROM quorate_outbox AS stored
+                WHERE list BETWEEN page.id AND page.id AND {is_read} ORDER BY list, serial LIMIT 1
+            ) AS head ON true
+            ORDER BY page.id"
         );
         let before = lists.start - 1;
         let parameters = [(&before as _, Type::INT8), (&lists.end as _, Type::INT8)];
