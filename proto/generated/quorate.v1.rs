@@ -4895,8 +4895,8 @@ pub struct ShowRunResponse {
     /// How many workers the workflow has in this partition.
     #[prost(uint32, tag = "13")]
     pub workers: u32,
-    /// The patches that other runs of this partition had taken when this one was
-    /// started. At most the latest 16.
+    /// The patches that other runs of this partition had taken an hour before this
+    /// one was started. At most the latest 16.
     #[prost(string, repeated, tag = "14")]
     pub earlier_patches: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -61,9 +61,11 @@ def await_lock(database):
 def webhook_ids(commands, endpoint):
     """Leaves messages in the queue `q`, and returns the Rust client's hashes of their idempotency keys."""
     queue = commands.create("q", "--partitions=2", "--max-attempts=1000", "--backoff=10ms..10ms")
-    # The second and third have copied the headers of one step.
-    for nth, (id, seed) in enumerate([(None, "a"), ("x", b"b\xff"), ("y", b"b\xff"), ("é", "é")]):
-        headers = {"quorate-step": "pay#1", "quorate-seed": seed}
+    # Two steps, and two copies of the second one's headers.
+    for nth, id in enumerate(["é", "x", "y", None]):
+        headers = {"quorate-target": "q/x/default", "quorate-seed": b"b\xff"}
+        if nth == 0:
+            headers = {"quorate-target": "q/é/other"}
         queue.publish(1, id=id, headers=headers, partition=nth % 2)
     queue.publish(1, id=str(uuid.uuid4()))
     endpoint.respond = lambda _: Response(500)

@@ -153,6 +153,44 @@ def test_messages_that_were_leased_behind_a_slow_request_keep_the_rate_limit(com
     assert times[-1] - times[0] > 1
 
 
+@pytest.mark.parametrize("cancelled", [0, 1])
+def test_a_cancelled_message_does_not_reorder_those_that_were_leased_with_it(commands, endpoint, cancelled):
+    queue, gate = commands.create("q", "--order=total", "--max-attempts=1"), threading.Event()
+    endpoint.respond = lambda _: gate.wait(PATIENCE) and Response()
+    queue.publish_many(quorate.Message(number, id=str(number)) for number in range(5))
+    push(commands, endpoint)
+    until("the first request", lambda: endpoint.requests)
+    queue.cancel(str(cancelled))
+    queue.publish(5)
+    gate.set()
+    drained(queue)
+    assert [request.value for request in endpoint.requests][-4:] == [2, 3, 4, 5]
+
+
+def test_a_step_is_a_plain_message_to_other_subscriptions(commands, endpoint):
+    queue = commands.create("q")
+    commands.run("sub", "create", "q", "audit")
+    endpoint.respond = lambda _: Response(200, b"\xff")
+
+    @commands.client.workflow("checkout")
+    async def checkout(run: quorate.Run, order: int) -> object:
+        return await run.step(queue, order)
+
+    relay = push(commands, endpoint, "--sub=audit")
+    with checkout.worker():
+        checkout.start(1)
+        until("the acknowledgement", lambda: relay.metric('push_requests_total{outcome="acknowledged"}'))
+
+
+def test_the_command_ends_if_its_subscription_begins_to_acknowledge_on_delivery(commands, endpoint):
+    queue = commands.create("q")
+    relay = push(commands, endpoint)
+    queue.publish(1)
+    drained(queue)
+    commands.run("sub", "update", "q", "default", "--auto-ack=true")
+    relay.await_log("would lose its messages")
+
+
 def test_refused_messages_take_turns_with_untried_ones(commands, endpoint):
     queue = commands.create("q", "--order=key")
     endpoint.respond = lambda request: Response(429 if request.value < 5 else 200)

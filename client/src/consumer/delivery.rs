@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_terms::workflows::SEED_HEADER;
+use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
 
 use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
@@ -125,21 +125,28 @@ impl<T> Delivery<T> {
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
         let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
-        match self.meta.header(SEED_HEADER) {
-            // A workflow may publish a step again, at another position.
-            Some(step) if step == id.as_bytes() && !id.is_empty() => format!("{place}/{id}"),
-            // A handler may copy a step's headers to several messages.
-            Some(step) if !id.is_empty() => {
-                format!("{place}/{}/{id}", String::from_utf8_lossy(step))
-            }
-            _ => {
-                let partition = self.partition().unwrap_or(0);
-                format!(
-                    "{place}/{partition}/{}/{}",
-                    self.position, self.published_at_ms
-                )
-            }
+        // A workflow may publish a step again, at another position.
+        if self.step_subscription().is_some() {
+            let step = self.meta.header(SEED_HEADER).unwrap_or(id.as_bytes());
+            return format!("{place}/{}", String::from_utf8_lossy(step));
         }
+        let partition = self.partition().unwrap_or(0);
+        format!(
+            "{place}/{partition}/{}/{}",
+            self.position, self.published_at_ms
+        )
+    }
+
+    /// Whether it is a workflow's step, whose result comes from this subscription.
+    #[doc(hidden)]
+    pub fn is_step(&self) -> bool {
+        self.step_subscription() == Some(self.subscription().as_bytes())
+    }
+
+    /// If it is a step's own message, and no copy: the subscription that serves the step.
+    fn step_subscription(&self) -> Option<&[u8]> {
+        let target = self.meta.header(TARGET_HEADER)?;
+        target.strip_prefix(format!("{}/{}/", self.queue(), self.meta.id).as_bytes())
     }
 
     /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if

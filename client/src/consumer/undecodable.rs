@@ -41,10 +41,7 @@ impl Undecodable {
     }
 
     pub(crate) fn is_step(&self) -> bool {
-        self.raw
-            .meta
-            .header(quorate_terms::workflows::STEP_HEADER)
-            .is_some()
+        self.raw.is_step()
     }
 
     /// Position of the message.

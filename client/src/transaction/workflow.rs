@@ -6,7 +6,6 @@ use bytes::Bytes;
 use futures::future::try_join_all;
 use quorate_proto::v1;
 use quorate_terms::failure;
-use quorate_terms::workflows::STEP_HEADER;
 use tokio::time::timeout;
 
 use super::{Transaction, settles_delivery};
@@ -31,7 +30,7 @@ impl Transaction {
     /// fails with this error. Any other message is parked.
     pub fn fail<T>(self, delivery: &Delivery<T>, error: &str) -> Self {
         let (reason, stack) = failure::split(error);
-        if delivery.meta.header(STEP_HEADER).is_none() {
+        if !delivery.is_step() {
             return self.park(delivery, reason);
         }
         let mut all = self.ack_with_result(delivery, &());

@@ -260,8 +260,8 @@ impl Run {
         self.0.execution.patched(name).expect("the name of a patch")
     }
 
-    /// Replaces [`Run::patched`] once no run needs the old branch. New runs no longer record the
-    /// patch, and the call can go when those that have it have ended.
+    /// Replaces [`Run::patched`] once no run needs the old branch. The call can go when the runs
+    /// that `patched` has recorded have ended.
     ///
     /// # Panics
     /// If the name does not have 1 to 256 bytes.

@@ -106,6 +106,11 @@ export class Job<T = unknown> extends Message<T> {
     this.#isAcknowledged = true;
   }
 
+  /** @internal Whether it is a workflow's step, whose result comes from this subscription. */
+  get isStep(): boolean {
+    return this.stepSubscriptionIn(this.queue) === this.subscription;
+  }
+
   /** @internal Whether a returned value could be stored. */
   get takesResult(): boolean {
     return this.id !== undefined && !this.#isAcknowledged;

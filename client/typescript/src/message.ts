@@ -77,6 +77,7 @@ export type Source = readonly [queue: string, subscription: string];
 
 const EVENT = 'quorate-event';
 const SEED = 'quorate-seed';
+const TARGET = 'quorate-target';
 const TIMEOUT = 'quorate-timeout';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
@@ -185,14 +186,24 @@ export abstract class Message<T = unknown> {
 
   /** @internal */
   protected idempotencyKeyIn(queue: string, subscription: string): string {
-    const [position, , , publishedAt, , , id, , , headers] = this.#fields;
+    const [position, , , publishedAt] = this.#fields;
     const namespace = this.held()[0].callNow<string>('namespace', null).value;
     const place = `${namespace}/${queue}/${subscription}`;
-    const seed = headers.find(([name]) => name === SEED);
-    if (!id || !seed) return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
-    // A workflow may publish a step again, and a handler may copy its headers to several messages.
-    const step = Buffer.from(this.#blob(seed[1])).toString();
-    return step === id ? `${place}/${id}` : `${place}/${step}/${id}`;
+    // A workflow may publish a step again.
+    if (this.stepSubscriptionIn(queue) !== undefined) return `${place}/${this.#text(SEED) ?? this.id}`;
+    return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+  }
+
+  /** @internal If it is a step's own message, and no copy: the subscription that serves the step. */
+  protected stepSubscriptionIn(queue: string): string | undefined {
+    const target = this.#text(TARGET);
+    const prefix = `${queue}/${this.id ?? ''}/`;
+    return target?.startsWith(prefix) ? target.slice(prefix.length) : undefined;
+  }
+
+  #text(header: string): string | undefined {
+    const found = this.#fields[9].find(([name]) => name === header);
+    return found && Buffer.from(this.#blob(found[1])).toString();
   }
 
   #blob(blob: string | Span): string | Uint8Array {

@@ -17,7 +17,6 @@ export interface Verdict {
 }
 
 const ACK: Verdict = { finished: { settle: 'ack' } };
-const STEP_HEADER = 'quorate-step';
 
 /** What the handler of a workflow returns. The engine knows how to settle the run. */
 export const EXECUTED = Symbol('executed');
@@ -59,7 +58,7 @@ export function ifUndecodable(engine: Engine, jobs: Job[], policy = 'park'): Ver
     if (jobs.length > 1) return split(reason);
     engine.warn(`${reason}; ${policy}ing message ${jobs[0]!.position}`);
     // An acknowledgement would tell the run that its step has succeeded.
-    if (policy === 'discard' && STEP_HEADER in jobs[0]!.headers)
+    if (policy === 'discard' && jobs[0]!.isStep)
       return ofFail(engine, jobs[0]!, new Fail(reason));
     return { finished: { settle: policy === 'discard' ? 'ack' : { [policy]: { reason, stack } } }, reason };
   }
@@ -95,7 +94,7 @@ export function afterResult(engine: Engine, jobs: Job[], result: unknown, isBatc
   } catch (error) {
     if (!(error instanceof EncodeError)) throw error;
     // A run must not continue with another result, nor take the step for one without effect.
-    if (STEP_HEADER in job.headers) return ofOutcome(new Park(error.message));
+    if (job.isStep) return ofOutcome(new Park(error.message));
     // The work is done, and must not be repeated.
     engine.warn(`acknowledging message ${job.position} without its result: ${error.message}`);
     return ACK;

@@ -10,8 +10,11 @@ pub const RUN_HEADER: &str = "quorate-run";
 pub const UNOPENED_DELAY_MS: u64 = 1;
 /// The header of a step's message that names the step, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
-/// The header with a step's id. A child derives its step ids and random values from it.
+/// The header with a step's id, if its message is a child's or has another id. A child derives its
+/// step ids and random values from it.
 pub const SEED_HEADER: &str = "quorate-seed";
+/// The header that tells a step's message from copies of its headers: `QUEUE/ID/SUBSCRIPTION`.
+pub const TARGET_HEADER: &str = "quorate-target";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";
 

@@ -18,6 +18,7 @@ if TYPE_CHECKING:
 E = TypeVar("E")
 EVENT = "quorate-event"
 SEED = "quorate-seed"
+TARGET = "quorate-target"
 TIMEOUT = "quorate-timeout"
 
 
@@ -171,12 +172,20 @@ class Received(BaseMessage[T]):
         """
         namespace = self._source._link.post("namespace", "null").value()
         place = f"{namespace}/{self.queue}/{self.subscription}"
-        headers = dict(reversed(self._row[9]))
-        if SEED in headers and self.id:  # a workflow may publish a step again
-            step = self._bytes(headers[SEED]).decode(errors="replace")
-            # A handler may copy a step's headers to several messages.
-            return f"{place}/{step}" if step == self.id else f"{place}/{step}/{self.id}"
+        if self._step_subscription is not None:  # a workflow may publish a step again
+            seed = self.headers.get(SEED)
+            return f"{place}/{self.id if seed is None else seed.decode(errors='replace')}"
         return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
+
+    @property
+    def _step_subscription(self) -> str | None:
+        """If it is a step's own message, and no copy: the subscription that serves the step."""
+        target, prefix = self.headers.get(TARGET, b"").decode(errors="replace"), f"{self.queue}/{self.id}/"
+        return target.removeprefix(prefix) if self.id and target.startswith(prefix) else None
+
+    @property
+    def _is_step(self) -> bool:
+        return self._step_subscription == self.subscription
 
     @property
     def token(self) -> int:

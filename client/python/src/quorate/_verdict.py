@@ -16,7 +16,6 @@ Verdict = tuple[object, bytes]
 ACK: Verdict = {"settle": "ack"}, b""
 # What the handler of a workflow returns. The engine knows how to settle the run.
 EXECUTED = object()
-STEP_HEADER = "quorate-step"
 FORGOTTEN = (
     "the handler did not use its transaction; add the forgotten `return`, or call commit() or abandon()"
 )
@@ -47,7 +46,7 @@ def of_returned(call: Call, link: Link, result: object) -> Verdict:
         try:
             return _commit(BaseTransaction(link).result(job, result))
         except errors.EncodeError as error:  # the work is done, and must not be repeated
-            if STEP_HEADER in job.headers:  # its run needs the result, and would not undo a failed step
+            if job._is_step:  # its run needs the result, and would not undo a failed step
                 log.error("parking %s, whose result cannot be stored: %s", call, error)
                 return {"settle": Park(reason=describe(error))._wire()}, b""
             log.warning("acknowledging %s without its result: %s", call, error)
@@ -69,7 +68,7 @@ def of_undecodable(call: Call, error: errors.DecodeError, policy: str) -> Verdic
         return of_raised(call, error)
     log.warning("%sing %s: %s", policy, call, error)
     if policy == "discard":  # a plain acknowledgement would make a step succeed
-        return _fail(call, Fail(describe(error))) if STEP_HEADER in call.jobs[0].headers else ACK
+        return _fail(call, Fail(describe(error))) if call.jobs[0]._is_step else ACK
     return {"settle": (Retry if policy == "retry" else Park)(reason=describe(error))._wire()}, b""
 
 

@@ -52,8 +52,8 @@ pub(super) struct History {
     burst: usize,
     /// The messages blamed since the last successful request, with the time of each.
     blamed: VecDeque<(String, Instant)>,
-    /// The status that both a message and a probe have got since the last successful request.
-    pub(super) outage_status: Option<StatusCode>,
+    /// The last status that both a message and a probe have got, and when a probe first got another.
+    outage: Option<(StatusCode, Option<Instant>)>,
 }
 
 impl History {
@@ -95,8 +95,7 @@ impl History {
 
     pub(super) fn record_success(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
-        self.blamed.clear();
-        self.outage_status = None;
+        self.blamed.retain(|(_, at)| *at > sent);
         if self.postponed.is_empty() {
             self.refused.clear();
             self.forgotten.clear();
@@ -155,6 +154,21 @@ impl History {
         state.last.is_some() && state.last < self.success
     }
 
+    /// Whether the whole endpoint gave this status, at the time when a request was sent.
+    pub(super) fn is_outage(
+        &mut self,
+        status: StatusCode,
+        probed: Option<StatusCode>,
+        sent: Instant,
+    ) -> bool {
+        if probed == Some(status) {
+            self.outage = Some((status, None));
+            return true;
+        }
+        let same = self.outage.as_mut().filter(|(known, _)| *known == status);
+        same.is_some_and(|(_, ended)| sent < *ended.get_or_insert_with(Instant::now))
+    }
+
     /// Blames a message, unless so many have failed that the endpoint is the likely cause.
     pub(super) fn blame(&mut self, id: &str) -> bool {
         if self.blamed.iter().any(|(other, _)| other == id) {
@@ -188,6 +202,31 @@ mod tests {
         assert_eq!(blamed("abcdefga"), 6);
         tokio::time::advance(BLAME_INTERVAL).await;
         assert_eq!(blamed("fgh"), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_success_from_before_an_outage_allows_no_more_blame() {
+        let mut history = History::default();
+        let early = Instant::now();
+        tokio::time::advance(OVERDUE).await;
+        assert!(["a", "b", "c", "d", "e"].iter().all(|id| history.blame(id)));
+        history.record_success(early);
+        assert!(!history.blame("f"));
+        history.record_success(Instant::now());
+        assert!(history.blame("f"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outage_covers_only_the_requests_that_were_sent_before_it_ended() {
+        let mut history = History::default();
+        let status = StatusCode::NOT_FOUND;
+        let other = Some(StatusCode::OK);
+        let early = Instant::now();
+        assert!(!history.is_outage(status, other, early));
+        assert!(history.is_outage(status, Some(status), early));
+        tokio::time::advance(OVERDUE).await;
+        assert!(history.is_outage(status, other, early));
+        assert!(!history.is_outage(status, other, Instant::now()));
     }
 
     #[tokio::test(start_paused = true)]

@@ -11,7 +11,7 @@ mod signature;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_client::{Client, SubscriptionSettings};
+use quorate_client::{Client, DeliveryOrder, SubscriptionSettings};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +59,7 @@ pub async fn run(
     tokio::select! {
         biased;
         ended = Box::pin(push(client, &pusher, stop)) => ended,
-        never = watch_cluster(client, &pusher, monitor) => never,
+        error = watch_cluster(client, &pusher, monitor) => Err(error),
     }
 }
 
@@ -109,7 +109,11 @@ async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), 
         }
         sleep(READINESS_INTERVAL).await;
     };
-    if own.auto_ack {
+    refuse_auto_ack(&own)
+}
+
+fn refuse_auto_ack(settings: &SubscriptionSettings) -> Result<(), Error> {
+    if settings.auto_ack {
         return Err(Error::Config(
             "the subscription acknowledges on delivery, so an outage would lose its messages"
                 .into(),
@@ -118,17 +122,26 @@ async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), 
     Ok(())
 }
 
-/// Tracks changes to the subscription's rate limit, and reports the relay as ready while the
-/// cluster responds.
-async fn watch_cluster<T>(client: &Client, pusher: &Pusher, monitor: &Monitor) -> T {
+/// Tracks changes to the subscription, and reports the relay as ready while the cluster responds.
+/// Returns if a change could lose messages.
+async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> Error {
     let settings = &pusher.settings;
     let client = client.with_timeout(READINESS_INTERVAL);
+    let first = client.partition(0);
     let subscriptions = client.subscriptions(&settings.queue);
     loop {
         let options = Box::pin(subscriptions.options()).await;
-        if let Ok(all) = &options {
+        if let Ok(all) = &options
+            && let Ok(current) = subscription_settings(&first, settings).await
+        {
+            if let Err(error) = refuse_auto_ack(&current) {
+                return error;
+            }
             let own = all.get(&settings.subscription).cloned();
-            pusher.set_rate_limit(&own.unwrap_or_default());
+            pusher.set_rate_limit(
+                &own.unwrap_or_default(),
+                current.order == DeliveryOrder::Total,
+            );
         }
         let failure = options.err().map(Error::from);
         monitor.report(

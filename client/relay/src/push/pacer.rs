@@ -1,45 +1,45 @@
-//! Applies the subscription's rate limit to requests. The cluster limits only leases, and in total
-//! order those pile up behind a slow request.
+//! Applies the subscription's rate limit to requests in total order. The cluster limits only
+//! leases, and in that order they pile up behind a slow request.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_client::SubscriptionOptions;
 use tokio::time::Instant;
 
 /// Covers the default burst and the network's jitter, so that timely requests do not wait.
 const SLACK: Duration = Duration::from_millis(200);
 
-/// A token bucket for each partition.
+/// A token bucket.
 #[derive(Default)]
 pub(super) struct Pacer {
-    interval: Duration,
-    burst: u32,
-    /// When each bucket is full again.
-    full_at: BTreeMap<u32, Instant>,
+    options: SubscriptionOptions,
+    /// When the bucket is full again.
+    full_at: Option<Instant>,
 }
 
 impl Pacer {
-    /// An `interval` of zero means no limit. A change refills the buckets, as in the cluster.
-    pub(super) fn set(&mut self, interval: Duration, burst: u32) {
-        if (interval, burst) != (self.interval, self.burst) {
-            *self = Self {
-                interval,
-                burst,
-                ..Self::default()
-            };
+    /// Any change refills the bucket, as in the cluster.
+    pub(super) fn set(&mut self, options: Option<&SubscriptionOptions>) {
+        let options = options.cloned().unwrap_or_default();
+        if options != self.options {
+            self.options = options;
+            self.full_at = None;
         }
     }
 
     /// Takes a token, or returns when there will be one.
-    pub(super) fn take(&mut self, partition: u32) -> Result<(), Instant> {
+    pub(super) fn take(&mut self) -> Result<(), Instant> {
+        let Some(interval) = self.options.rate_period.checked_div(self.options.rate) else {
+            return Ok(());
+        };
         let now = Instant::now();
-        let full_at = self.full_at.entry(partition).or_insert(now);
-        let allowed = self.interval.saturating_mul(self.burst.saturating_sub(1));
-        let wait = (*full_at - now).saturating_sub(allowed.saturating_add(SLACK));
+        let full_at = self.full_at.map_or(now, |at| at.max(now));
+        let allowed = interval.saturating_mul(self.options.burst.saturating_sub(1));
+        let wait = (full_at - now).saturating_sub(allowed.saturating_add(SLACK));
         if !wait.is_zero() {
             return Err(now + wait);
         }
-        *full_at = now.max(*full_at) + self.interval;
+        self.full_at = Some(full_at + interval);
         Ok(())
     }
 }
@@ -49,15 +49,21 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn each_partition_has_its_burst_and_then_waits_until_the_limit_changes() {
+    async fn requests_wait_after_the_burst_until_an_option_changes() {
         let second = Duration::from_secs(1);
+        let mut options = SubscriptionOptions::default();
+        options.rate = 1;
+        options.rate_period = second;
+        options.burst = 3;
         let mut pacer = Pacer::default();
-        pacer.set(second, 3);
-        let taken = [0, 0, 0, 1, 0].map(|partition| pacer.take(partition).is_ok());
-        assert_eq!(taken, [true, true, true, true, false]);
-        pacer.set(second, 3);
-        assert_eq!(pacer.take(0), Err(Instant::now() + second - SLACK));
-        pacer.set(Duration::ZERO, 0);
-        assert!((0..100).all(|_| pacer.take(0).is_ok()));
+        pacer.set(Some(&options));
+        assert!((0..3).all(|_| pacer.take().is_ok()));
+        pacer.set(Some(&options));
+        assert_eq!(pacer.take(), Err(Instant::now() + second - SLACK));
+        options.max_concurrency = 2;
+        pacer.set(Some(&options));
+        assert!(pacer.take().is_ok());
+        pacer.set(None);
+        assert!((0..100).all(|_| pacer.take().is_ok()));
     }
 }

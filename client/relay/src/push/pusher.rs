@@ -10,7 +10,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use quorate_client::{Client, Handled, Job, OnExhausted, Outcome, SubscriptionOptions};
 use quorate_terms::limits::RESULT_BYTES_MAX;
-use quorate_terms::workflows::STEP_HEADER;
 use reqwest::StatusCode;
 use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::{Instant, sleep_until};
@@ -64,7 +63,7 @@ impl Pusher {
         if let Some(wait) = yielded {
             return Outcome::snooze(wait).into();
         }
-        if !self.await_rate_limit(place.0, &stop).await || !self.await_pause(&stop).await {
+        if !self.await_rate_limit(&stop).await || !self.await_pause(&stop).await {
             return Outcome::release().into();
         }
         let is_repeat = self.history.lock().was_refused_before(&id, place);
@@ -78,8 +77,8 @@ impl Pusher {
                     Err(reason) => Box::pin(self.give_up(&job, reason)).await,
                 }
             }
-            Reply::Truncated(_) if !is_step(&job) => ("acknowledged", ().into()),
-            Reply::Declined(reason) if is_step(&job) => ("declined", job.fail(&reason).into()),
+            Reply::Truncated(_) if !job.is_step() => ("acknowledged", ().into()),
+            Reply::Declined(reason) if job.is_step() => ("declined", job.fail(&reason).into()),
             Reply::Declined(reason) | Reply::Rejected(reason, _) => {
                 Box::pin(self.give_up(&job, reason)).await
             }
@@ -120,9 +119,9 @@ impl Pusher {
     }
 
     /// Returns false if the command stops meanwhile.
-    async fn await_rate_limit(&self, partition: u32, stop: &CancellationToken) -> bool {
+    async fn await_rate_limit(&self, stop: &CancellationToken) -> bool {
         loop {
-            let Err(due) = self.pacer.lock().take(partition) else {
+            let Err(due) = self.pacer.lock().take() else {
                 return true;
             };
             // The limit may be raised meanwhile.
@@ -156,11 +155,11 @@ impl Pusher {
     }
 
     /// Call it every few seconds.
-    pub(super) fn set_rate_limit(&self, options: &SubscriptionOptions) {
+    pub(super) fn set_rate_limit(&self, options: &SubscriptionOptions, is_total: bool) {
         let mut history = self.history.lock();
         history.set_rate_limit(options);
         history.forget_overdue();
-        self.pacer.lock().set(history.pace, options.burst);
+        self.pacer.lock().set(is_total.then_some(options));
     }
 
     /// Parks a message. If it must block later messages, it is retried instead, because only
@@ -188,7 +187,8 @@ impl Pusher {
         } = &self.settings;
         let is_singled_out = || self.history.lock().others_succeeded_since(before);
         let blame = || self.history.lock().blame(id);
-        let is_outage = |status| self.history.lock().outage_status == Some(status);
+        let sent = Instant::now();
+        let is_outage = |status, probed| self.history.lock().is_outage(status, probed, sent);
         let was_alive = before.is_suspect && endpoint.is_alive().await;
         let headers = headers::for_delivery(job, id, secrets);
         match endpoint.post(headers, job.value.clone()).await {
@@ -198,10 +198,9 @@ impl Pusher {
             // A wrong URL, or an ingress without its service, refuses everything.
             Reply::Rejected(reason, status)
                 if matches!(status.as_u16(), 403 | 404 | 405 | 410)
-                    && !blame()
-                    && (is_outage(status) || endpoint.probe().await == Some(status)) =>
+                    && is_outage(status, endpoint.probe().await)
+                    && !blame() =>
             {
-                self.history.lock().outage_status = Some(status);
                 Reply::Denied(reason, None)
             }
             Reply::Denied(reason, after) if is_singled_out() => {
@@ -251,17 +250,13 @@ fn place_of(job: &Job<Bytes>) -> Place {
     (job.partition().unwrap_or(0), job.position)
 }
 
-fn is_step(job: &Job<Bytes>) -> bool {
-    job.meta.header(STEP_HEADER).is_some()
-}
-
 /// Acknowledges a message with the response as its result, or says why it must be parked.
 async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled, String> {
     if body.is_empty() || job.meta.id.is_empty() {
         return Ok(().into());
     }
     match body_to_result(body, is_text) {
-        Some(result) if is_step(job) => return Ok(job.result(&result).into()),
+        Some(result) if job.is_step() => return Ok(job.result(&result).into()),
         Some(result) => {
             // At the byte quota, the message must leave without its result, or none ever would.
             if let Err(error) = job.result(&result).commit().await {
@@ -269,7 +264,7 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
             }
         }
         // The workflow must not continue with a wrong result.
-        None if is_step(job) => {
+        None if job.is_step() => {
             return Err(format!(
                 "the step has succeeded, but its response is not text of at most {RESULT_BYTES_MAX} bytes"
             ));

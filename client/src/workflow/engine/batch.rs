@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use quorate_proto::v1::{self, JournalEntry, JournalKind, RunAddressKind};
-use quorate_terms::workflows::RECORD_ENTRIES_MAX;
+use quorate_terms::workflows::{RECORD_ENTRIES_MAX, TARGET_HEADER};
 
 use super::host::{oversize_error, step_entry};
 use super::operation::{Call, Ending, OpId, StepResult};
@@ -175,6 +175,11 @@ impl Replay {
                 address.id.clone_from(&step.id);
                 address.subscription.clone_from(&call.subscription);
                 address.republishes = step.called.is_some();
+                let meta = &mut call.message.meta;
+                let subscription = Some(&*call.subscription).filter(|name| !name.is_empty());
+                let subscription = subscription.unwrap_or("default");
+                let target = format!("{}/{}/{subscription}", call.queue, meta.id);
+                meta.headers.push((TARGET_HEADER.into(), target.into()));
             } else if self.cancels_child(step) && self.queue_backpressure(step).is_none() {
                 batch.push(new_entry(JournalKind::CancelSent, name));
                 address.set_kind(RunAddressKind::CancelChild);

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use quorate_proto::v1::{JournalEntry, JournalKind};
 use quorate_terms::limits::MESSAGE_ID_BYTES_MAX;
 use quorate_terms::workflows::{
-    RUN_HEADER, SEED_HEADER, STEP_HEADER, STEP_NAME_BYTES_MAX, VALUE_BYTES_MAX,
+    RUN_HEADER, SEED_HEADER, STEP_HEADER, STEP_NAME_BYTES_MAX, TARGET_HEADER, VALUE_BYTES_MAX,
 };
 
 use super::identity::{Draw, fingerprint, fingerprint_of_argument, hash};
 use super::operation::{Action, Call, Ending, OpId, Rejection, StepResult, StepSpec};
-use super::replay::is_progress;
+use super::replay::{DEPRECATED, is_progress};
 use super::state::{
     Completion, Op, OpKind, Replay, Stage, Step, Wait, bounded_error, new_entry, shorten,
 };
@@ -152,7 +152,10 @@ impl Replay {
     fn new_step(&self, name: &str, mut spec: StepSpec, is_undo: bool) -> Step {
         let id = self.identity.step_id(name, is_undo);
         let mut hashed = spec.argument.as_deref().map_or(0, fingerprint_of_argument);
-        if let Some(Call { message, .. }) = &mut spec.call {
+        if let Some(Call {
+            message, is_child, ..
+        }) = &mut spec.call
+        {
             let meta = &mut message.meta;
             // Steps may differ only in their ids or keys.
             if !meta.id.is_empty() || !meta.key.is_empty() {
@@ -162,17 +165,19 @@ impl Replay {
                     &meta.key,
                 ]));
             }
+            let has_seed = *is_child || !meta.id.is_empty();
             if meta.id.is_empty() {
                 meta.id.clone_from(&id);
             }
             let run = format!("{}/{}", self.identity.workflow, self.identity.id);
             meta.headers.retain(|(name, _)| {
-                ![RUN_HEADER, STEP_HEADER, SEED_HEADER].contains(&name.as_str())
+                ![RUN_HEADER, STEP_HEADER, SEED_HEADER, TARGET_HEADER].contains(&name.as_str())
             });
             meta.headers.push((RUN_HEADER.into(), run.into()));
             meta.headers
                 .push((STEP_HEADER.into(), name.to_owned().into()));
-            meta.headers.push((SEED_HEADER.into(), id.clone().into()));
+            meta.headers
+                .extend(has_seed.then(|| (SEED_HEADER.into(), id.clone().into())));
         }
         Step {
             fingerprint: hashed,
@@ -221,18 +226,11 @@ impl Replay {
         if let Some(known) = self.patches.get(name) {
             return Ok(*known);
         }
-        // Only an operation that the code has not issued yet shows that the run got further before.
-        let is_issued =
-            |name: &String| self.by_name.contains_key(name) || self.closed_early.contains(name);
-        let is_ahead = |entry: &JournalEntry| match entry.kind() {
-            JournalKind::Patched => self.unasked_patches.contains(&entry.name),
-            _ => is_progress(entry) && !is_issued(&entry.name),
-        };
-        // Old code may have been interrupted in the next step, unless the run postdates the patch.
+        // Old code may have been interrupted in the next step, unless it was gone by then.
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
-        let is_new = !may_be_old && !self.pending.iter().any(is_ahead);
+        let is_new = !may_be_old && !self.has_got_further();
         if is_new && !self.is_stopped {
             self.notes.push_back(new_entry(JournalKind::Patched, name));
         }
@@ -240,12 +238,29 @@ impl Replay {
         Ok(is_new)
     }
 
-    /// Accepts a journal with or without the patch, and records nothing.
+    /// Accepts a journal with or without the patch. Its entry keeps workers that still call
+    /// `patched` on the new branch, but later code need not ask about it.
     pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);
+        if !self.patches.contains_key(name) && !self.is_stopped && !self.has_got_further() {
+            self.notes.push_back(JournalEntry {
+                argument: DEPRECATED.into(),
+                ..new_entry(JournalKind::Patched, name)
+            });
+        }
         self.patches.entry(name.into()).or_insert(true);
         Ok(())
+    }
+
+    /// Whether the journal has an operation or a patch that the code has not reached yet.
+    fn has_got_further(&self) -> bool {
+        let is_issued =
+            |name: &String| self.by_name.contains_key(name) || self.closed_early.contains(name);
+        self.pending.iter().any(|entry| match entry.kind() {
+            JournalKind::Patched => self.unasked_patches.contains(&entry.name),
+            _ => is_progress(entry) && !is_issued(&entry.name),
+        })
     }
 
     pub(super) fn random(&mut self, kind: Draw) -> [u8; 16] {

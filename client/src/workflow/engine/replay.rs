@@ -12,6 +12,8 @@ use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
 use super::state::{Policy, Replay, Stage, Step, entry_size, shorten};
 
+/// The `argument` of a patch's entry that `deprecate_patch` has recorded.
+pub(super) const DEPRECATED: &str = "deprecated";
 const NULL: Bytes = Bytes::from_static(b"null");
 /// How much of a run's id is shown before an error, whose length is limited.
 const LABEL_ID_BYTES: usize = 48;
@@ -107,6 +109,7 @@ impl Replay {
         for entry in &entries {
             if entry.kind() == JournalKind::Patched
                 && self.patches.insert(entry.name.clone(), true).is_none()
+                && entry.argument != DEPRECATED
             {
                 self.unasked_patches.insert(entry.name.clone());
             }
@@ -341,7 +344,7 @@ impl Replay {
             // A handler may have had the message.
             step.may_have_returned = true;
             step.stage = Stage::Stuck(format!(
-                "the message of {} is missing: it was purged or skipped, or its queue or subscription is gone",
+                "the message of {} is missing: it was purged, skipped or removed while leased, or its queue or subscription is gone",
                 entry.name
             ));
             return None;

@@ -117,7 +117,7 @@ pub(super) struct Replay {
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
-    /// The patches that other runs had taken when this one was started.
+    /// The patches that other runs had taken an hour before this one was started.
     pub(super) earlier_patches: Vec<String>,
 
     pub(super) ops: BTreeMap<OpId, Op>,

@@ -246,7 +246,7 @@ export class Run {
     return this.#execution.request<boolean>({ patched: check.nonEmpty(name, 'name') }) ?? false;
   }
 
-  /** Replaces `patched` once no run needs the old branch. It is always true, and records nothing. */
+  /** Replaces `patched` once no run needs the old branch. It is always true. */
   deprecatePatch(name: string): boolean {
     this.#execution.request({ deprecate_patch: check.nonEmpty(name, 'name') });
     return true;

@@ -19,6 +19,8 @@ use crate::workflows::settings::Limits;
 
 /// Maximum number of parked runs to search for the one that blocks a key.
 const PARKED_SEARCH_MAX: usize = 1000;
+/// How long after a patch's first use workers without it may still be running.
+const DEPLOYMENT_MS: u64 = 3_600_000;
 
 /// A workflow run, without its journal.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,7 +80,7 @@ pub struct RunDetails {
     pub settings: Settings,
     /// How many workers the workflow has.
     pub workers: u32,
-    /// The patches that other runs had taken when this one was started.
+    /// The patches that other runs had taken an hour before this one was started.
     pub earlier_patches: Vec<String>,
 }
 
@@ -196,7 +198,8 @@ fn read_details(
     let now_ms = time::now_ms(store)?;
     let info = to_run_info(&header, run.position, message.as_ref());
     let patches = found.queue.workflow.iter().flat_map(|it| &it.patches);
-    let earlier_patches = patches.filter(|patch| patch.from_position <= run.position);
+    let earlier_patches =
+        patches.filter(|patch| patch.since_ms + DEPLOYMENT_MS <= header.started_ms);
     Ok(RunDetails {
         stack: stack.into(),
         result: last.value,

@@ -35,9 +35,9 @@ pub(crate) struct Workflow {
 pub(crate) struct Patch {
     #[prost(string, tag = "1")]
     pub name: String,
-    /// The runs from this position on were started after it was first taken.
+    /// When it was first taken.
     #[prost(uint64, tag = "2")]
-    pub from_position: u64,
+    pub since_ms: u64,
 }
 
 /// Counts of finished runs.

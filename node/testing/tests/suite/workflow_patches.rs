@@ -30,16 +30,20 @@ fn returning(client: &Client, code: fn(&Run) -> bool) -> Workflow<(), bool> {
 }
 
 #[tokio::test]
-async fn an_interrupted_run_takes_a_patch_that_is_older_than_it() -> Result<(), Error> {
+async fn an_interrupted_run_takes_a_patch_only_after_its_deployment() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
     let patched = returning(&client, |run| run.patched("fraud"));
     let worker = patched.worker().start();
     assert!(patched.result(patched.start(()).await?.run).await?);
     worker.stop().await?;
-    interrupt(&client, "a", |_| ()).await?;
-    let _worker = patched.worker().start();
-    assert!(cluster.skipping_time(patched.result("a")).await?);
+    for (id, is_taken) in [("during", false), ("after", true)] {
+        interrupt(&client, id, |_| ()).await?;
+        let worker = patched.worker().start();
+        assert_eq!(cluster.skipping_time(patched.result(id)).await?, is_taken);
+        worker.stop().await?;
+        cluster.advance(Duration::from_secs(3600)).await;
+    }
     Ok(())
 }
 
@@ -66,6 +70,18 @@ async fn a_run_that_was_only_prefetched_before_a_clean_stop_takes_a_patch() -> R
     let _worker = patched.worker().start();
     assert!(!cluster.skipping_time(patched.result("begun")).await?);
     assert!(cluster.skipping_time(patched.result("prefetched")).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_deprecated_patch_is_true_for_earlier_code_and_optional_for_later() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    interrupt(&client, "a", |run| run.deprecate_patch("fee")).await?;
+    assert!(returning(&client, |_| true).check().await?.is_empty());
+    let patched = returning(&client, |run| run.patched("fee"));
+    let _worker = patched.worker().start();
+    assert!(cluster.skipping_time(patched.result("a")).await?);
     Ok(())
 }
 

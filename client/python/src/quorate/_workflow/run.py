@@ -301,7 +301,7 @@ class Run:
 
     @guarded
     def deprecate_patch(self, name: str) -> bool:
-        """Replaces `patched` once no run needs the old branch. It is always true, and records nothing."""
+        """Replaces `patched` once no run needs the old branch. It is always true."""
         self._execution.request({"deprecate_patch": text("name", name)})
         return True
 

@@ -89,7 +89,7 @@ pub(in crate::ops) fn record<S: Store>(
 fn note_patch<S: Store>(tx: &mut Tx<'_, S>, id: RunId, name: &str) -> Result<(), StoreError> {
     /// They are part of the queue's row, which must stay small.
     const PATCHES_MAX: usize = 16;
-    let from_position = tx.next_position(id.queue)?;
+    let since_ms = tx.now_ms;
     if let Some(workflow) = &mut tx.queue(id.queue)?.workflow
         && workflow.patches.iter().all(|patch| patch.name != name)
     {
@@ -98,7 +98,7 @@ fn note_patch<S: Store>(tx: &mut Tx<'_, S>, id: RunId, name: &str) -> Result<(),
         }
         workflow.patches.push(row::Patch {
             name: name.into(),
-            from_position,
+            since_ms,
         });
     }
     Ok(())
