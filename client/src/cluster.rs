@@ -76,6 +76,40 @@ impl Cluster {
         self.calls.at_shard(0).change(request).await.map(drop)
     }
 
+    /// Starts moving namespaces, or partitions such as `shop@3`, from their shard to a new one, and
+    /// returns its id. They stay in use. The name of a namespace with partitions means partition 0.
+    /// The cluster chooses the nodes if `nodes` is empty.
+    /// [`layout`](Self::layout) shows the progress. A completed split cannot be undone.
+    ///
+    /// Clients without shard support are refused afterwards, so a namespace that one has used
+    /// within a day needs `force`.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `INVALID`, `UNKNOWN_NAMESPACE`, `UNKNOWN_MEMBER`,
+    /// `MEMBER_UNFIT` or `PERMISSION_DENIED`; [`Error::NoLeader`]; [`Error::Unknown`].
+    pub async fn split_shard(
+        &self,
+        namespaces: &[String],
+        nodes: &[String],
+        force: bool,
+    ) -> Result<u32, Error> {
+        let request = v1::SplitShardRequest {
+            namespaces: namespaces.to_vec(),
+            nodes: nodes.to_vec(),
+            force,
+        };
+        Ok(self.calls.at_shard(0).change_slowly(request).await?.shard)
+    }
+
+    /// Aborts the split under way, unless its namespaces have already moved.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
+    pub async fn cancel_split(&self) -> Result<(), Error> {
+        let request = v1::CancelSplitRequest {};
+        self.calls.at_shard(0).read(request).await.map(drop)
+    }
+
     /// Pauses or resumes balancing of replicas and leaders. Lost and leaving nodes are still
     /// replaced.
     ///

@@ -119,8 +119,8 @@ pub use answers::{
     Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset,
     KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent, MessageFailure,
     MessageState, NodeInfo, Obstacle, Peeked, PeekedMessage, PlannedMove, ProducerSession,
-    QueueCheck, QueueDetails, QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, StatDetails,
-    SubscriptionInfo, Survivor, Unparked, Versions,
+    QueueCheck, QueueDetails, QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, SplitInfo,
+    SplitState, StatDetails, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};

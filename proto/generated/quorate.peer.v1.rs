@@ -44,6 +44,9 @@ pub struct ReplicaReport {
     /// Where its positions and tokens continued after its last recovery, or 0.
     #[prost(uint64, tag = "7")]
     pub numbers_from: u64,
+    /// The encoded SplitOutcome of the state machine: how the shard's latest split has ended.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub split_outcome: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {
@@ -154,6 +157,22 @@ pub struct NamespaceUsage {
     /// A queue that some of those are for.
     #[prost(string, tag = "16")]
     pub awaited_queue: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportRequest {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub cluster_id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub shard: u32,
+    /// An encoded Import command of the state machine.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub command: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ImportResponse {
+    /// Why the split cannot continue; empty if the rows are stored.
+    #[prost(string, tag = "1")]
+    pub refusal: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GatewayCall {
@@ -2124,6 +2143,28 @@ pub mod directory_client {
                 .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Relay"));
             self.inner.unary(req, path, codec).await
         }
+        /// Delivers rows to the target of a split, which the node leads.
+        pub async fn import(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ImportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.peer.v1.Directory/Import",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.peer.v1.Directory", "Import"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Passes a call to the node's Kafka gateway, which defines its encoding.
         pub async fn gateway(
             &mut self,
@@ -2213,6 +2254,11 @@ pub mod directory_server {
             &self,
             request: tonic::Request<super::RelayRequest>,
         ) -> std::result::Result<tonic::Response<super::RelayResponse>, tonic::Status>;
+        /// Delivers rows to the target of a split, which the node leads.
+        async fn import(
+            &self,
+            request: tonic::Request<super::ImportRequest>,
+        ) -> std::result::Result<tonic::Response<super::ImportResponse>, tonic::Status>;
         /// Passes a call to the node's Kafka gateway, which defines its encoding.
         async fn gateway(
             &self,
@@ -2588,6 +2634,49 @@ pub mod directory_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = RelaySvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.peer.v1.Directory/Import" => {
+                    #[allow(non_camel_case_types)]
+                    struct ImportSvc<T: Directory>(pub Arc<T>);
+                    impl<T: Directory> tonic::server::UnaryService<super::ImportRequest>
+                    for ImportSvc<T> {
+                        type Response = super::ImportResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ImportRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Directory>::import(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ImportSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -11990,6 +11990,30 @@ pub struct ShardsResponse {
     /// The number of voters that shard 0 keeps; 0 if it has no such number.
     #[prost(uint32, tag = "5")]
     pub voters: u32,
+    /// The latest split, if there was one.
+    #[prost(message, optional, tag = "6")]
+    pub split: ::core::option::Option<SplitInfo>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SplitInfo {
+    #[prost(uint32, tag = "1")]
+    pub source: u32,
+    #[prost(uint32, tag = "2")]
+    pub target: u32,
+    /// The moving namespaces that the caller has a permission in.
+    #[prost(string, repeated, tag = "3")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(enumeration = "SplitState", tag = "4")]
+    pub state: i32,
+    /// Why it is cancelled or has failed.
+    #[prost(string, tag = "5")]
+    pub reason: ::prost::alloc::string::String,
+    /// The size of the namespaces when it began.
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// The disk space that a replica of the target uses.
+    #[prost(uint64, tag = "7")]
+    pub target_bytes: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeInfo {
@@ -12070,6 +12094,28 @@ pub struct MoveShardRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveShardResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SplitShardRequest {
+    /// Namespaces, or partitions such as "shop@3". At most 128.
+    #[prost(string, repeated, tag = "1")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The nodes of the new shard. If it is empty, the planner chooses them.
+    #[prost(string, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Also move a namespace that a client without shard support has used.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SplitShardResponse {
+    /// The new shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelSplitRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelSplitResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetBalancingRequest {
     #[prost(bool, tag = "1")]
@@ -12432,6 +12478,44 @@ pub struct ReplicaStatus {
     pub state_bytes: u64,
     #[prost(uint64, tag = "24")]
     pub state_free_bytes: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum SplitState {
+    Unspecified = 0,
+    Forming = 1,
+    Copying = 2,
+    Cancelling = 3,
+    Done = 4,
+    Failed = 5,
+}
+impl SplitState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "SPLIT_STATE_UNSPECIFIED",
+            Self::Forming => "SPLIT_STATE_FORMING",
+            Self::Copying => "SPLIT_STATE_COPYING",
+            Self::Cancelling => "SPLIT_STATE_CANCELLING",
+            Self::Done => "SPLIT_STATE_DONE",
+            Self::Failed => "SPLIT_STATE_FAILED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "SPLIT_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "SPLIT_STATE_FORMING" => Some(Self::Forming),
+            "SPLIT_STATE_COPYING" => Some(Self::Copying),
+            "SPLIT_STATE_CANCELLING" => Some(Self::Cancelling),
+            "SPLIT_STATE_DONE" => Some(Self::Done),
+            "SPLIT_STATE_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -12995,6 +13079,57 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.v1.Cluster", "MoveShard"));
             self.inner.unary(req, path, codec).await
         }
+        /// Starts moving namespaces or partitions of one shard to a new shard. Shards
+        /// shows the progress. Repeating it while that split runs has no effect.
+        pub async fn split_shard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SplitShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SplitShardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/SplitShard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "SplitShard"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Aborts the split under way, unless its namespaces have already moved.
+        pub async fn cancel_split(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelSplitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelSplitResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/CancelSplit",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "CancelSplit"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
         /// nodes are replaced either way.
         pub async fn set_balancing(
@@ -13232,6 +13367,23 @@ pub mod cluster_server {
             request: tonic::Request<super::MoveShardRequest>,
         ) -> std::result::Result<
             tonic::Response<super::MoveShardResponse>,
+            tonic::Status,
+        >;
+        /// Starts moving namespaces or partitions of one shard to a new shard. Shards
+        /// shows the progress. Repeating it while that split runs has no effect.
+        async fn split_shard(
+            &self,
+            request: tonic::Request<super::SplitShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SplitShardResponse>,
+            tonic::Status,
+        >;
+        /// Aborts the split under way, unless its namespaces have already moved.
+        async fn cancel_split(
+            &self,
+            request: tonic::Request<super::CancelSplitRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelSplitResponse>,
             tonic::Status,
         >;
         /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
@@ -14032,6 +14184,96 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = MoveShardSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/SplitShard" => {
+                    #[allow(non_camel_case_types)]
+                    struct SplitShardSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::SplitShardRequest>
+                    for SplitShardSvc<T> {
+                        type Response = super::SplitShardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SplitShardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::split_shard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SplitShardSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/CancelSplit" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelSplitSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::CancelSplitRequest>
+                    for CancelSplitSvc<T> {
+                        type Response = super::CancelSplitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelSplitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::cancel_split(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelSplitSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -2,7 +2,7 @@
 //! repairs it. The operator uses the client host that later drains the queues.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -27,6 +27,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(300);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The namespace that is created during the faults.
 const ADDED: &str = "added";
+/// No split begins once there are this many data shards, each of which slows the run down.
+const SHARDS_MAX: usize = 5;
 /// The fault number under which consumers are stalled while the partition count is raised. No real
 /// fault uses it.
 const RAISE_STALL: usize = usize::MAX - 1;
@@ -153,6 +155,7 @@ impl Operator {
                 });
             }
             Action::MoveReplica => self.move_replica(&mut rng, world),
+            Action::Split => self.split(&mut rng, world),
             Action::AddShard => self.add(async |context| context.create_namespace(ADDED).await),
             Action::Recreate | Action::Raise | Action::StopShard => {}
         }
@@ -183,6 +186,47 @@ impl Operator {
             context.history.note(format!(
                 "the operator moves shard {shard} from {from} to {to}: {answer:?}"
             ));
+        });
+    }
+
+    fn split(&self, rng: &mut Rng, world: &World) {
+        let catalogue = world.catalogue();
+        let mut shards = BTreeMap::<u32, Vec<String>>::new();
+        let partitions =
+            (1..self.layout.partitions).map(|it| format!("{}@{it}", self.layout.home()));
+        let namespaces = self.layout.namespaces.iter().map(|name| (*name).to_owned());
+        for name in namespaces
+            .filter(|name| name != "default")
+            .chain(partitions)
+        {
+            let placement = catalogue.placements.iter().find(|it| it.name == name);
+            let shard = placement.and_then(|it| it.shards.first());
+            shards
+                .entry(shard.copied().unwrap_or(0))
+                .or_default()
+                .push(name);
+        }
+        if shards.is_empty() || catalogue.layout.shards.len() >= SHARDS_MAX {
+            return;
+        }
+        let mut names = rng.pick(&Vec::from_iter(shards.into_values())).clone();
+        names.drain(..rng.below(names.len() as u64) as usize);
+        let cancel_after = rng
+            .percent(25)
+            .then(|| Duration::from_millis(rng.below(1500)));
+        self.add(async move |context| {
+            let cluster = context.client.cluster();
+            let answer = cluster.split_shard(&names, &[], true).await;
+            context
+                .history
+                .note(format!("the operator splits off {names:?}: {answer:?}"));
+            if let Some(pause) = cancel_after {
+                tokio::time::sleep(pause).await;
+                let answer = cluster.cancel_split().await;
+                context
+                    .history
+                    .note(format!("the operator cancels the split: {answer:?}"));
+            }
         });
     }
 

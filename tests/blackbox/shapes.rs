@@ -341,6 +341,7 @@ fn other_shapes() -> Vec<Pinned> {
              namespaces:list-text from:text|null to:text|null lag_entries:number".into(),
             &["shard list"],
         ),
+        ("shard split", "shard:number|null moved:bool".into(), &["shard split --cancel"]),
         ("cluster voters", "voters:number|null members:list-text".into(), &["cluster voters"]),
         ("cluster rebalance", "paused:bool moving:list-@move planned:list-@move".into(), &["cluster rebalance --dry-run"]),
         ("cluster remove", "removed:text".into(), &["cluster remove n2"]),

@@ -17,5 +17,5 @@ pub use kafka::{KafkaOffset, KafkaTransaction};
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat, StatDetails};
-pub use shards::{Layout, NodeInfo, PlannedMove, ShardInfo};
+pub use shards::{Layout, NodeInfo, PlannedMove, ShardInfo, SplitInfo, SplitState};
 pub use subscription::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};

@@ -26,6 +26,70 @@ pub struct Layout {
     pub voters: Option<u32>,
     /// Planned moves, in the order they would run after those in progress.
     pub planned: Vec<PlannedMove>,
+    /// The latest split, if there was one.
+    pub split: Option<SplitInfo>,
+}
+
+/// A move of namespaces to a new shard, in a [`Layout`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SplitInfo {
+    /// The shard that gives up the namespaces.
+    pub source: u32,
+    /// The new shard.
+    pub target: u32,
+    /// The moving namespaces and partitions in which the user has a permission.
+    pub namespaces: Vec<String>,
+    /// How far it has got.
+    pub state: SplitState,
+    /// Why it is cancelled or has failed; otherwise empty.
+    pub reason: String,
+    /// The size of the namespaces when it began.
+    pub bytes: u64,
+    /// The disk space that a replica of the new shard uses.
+    pub target_bytes: u64,
+}
+
+/// The progress of a split.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SplitState {
+    /// The new shard is forming.
+    Forming,
+    /// The namespaces are being copied, and are still served by the source.
+    Copying,
+    /// The source has yet to confirm that it keeps the namespaces.
+    Cancelling,
+    /// The new shard serves the namespaces.
+    Done,
+    /// The source has kept the namespaces, and the new shard is deleted.
+    Failed,
+}
+
+impl SplitInfo {
+    /// Whether it has neither completed nor failed yet.
+    pub fn is_running(&self) -> bool {
+        !matches!(self.state, SplitState::Done | SplitState::Failed)
+    }
+
+    fn from_wire(wire: v1::SplitInfo) -> Self {
+        let state = match wire.state() {
+            v1::SplitState::Forming => SplitState::Forming,
+            v1::SplitState::Copying | v1::SplitState::Unspecified => SplitState::Copying,
+            v1::SplitState::Cancelling => SplitState::Cancelling,
+            v1::SplitState::Done => SplitState::Done,
+            v1::SplitState::Failed => SplitState::Failed,
+        };
+        Self {
+            source: wire.source,
+            target: wire.target,
+            namespaces: wire.namespaces,
+            state,
+            reason: wire.reason,
+            bytes: wire.bytes,
+            target_bytes: wire.target_bytes,
+        }
+    }
 }
 
 /// A node in a [`Layout`].
@@ -149,6 +213,7 @@ impl Layout {
             nodes: wire.nodes.into_iter().map(node).collect(),
             shards: wire.shards.into_iter().map(shard).collect(),
             paused: wire.paused,
+            split: wire.split.map(SplitInfo::from_wire),
             voters: Some(wire.voters).filter(|count| *count > 0),
             planned: wire.planned.into_iter().map(step).collect(),
         }

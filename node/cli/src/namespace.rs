@@ -12,10 +12,12 @@ use super::partition::{self, FIRST_DATA_SHARD, check_namespace};
 use super::units::{human_size, size};
 use crate::failure::outage::Needs;
 use crate::output::table::table;
+use crate::shard::split;
 
 #[derive(clap::Subcommand)]
 pub(super) enum Cmd {
     /// Create a namespace.
+    #[command(mut_arg("shards", |arg| arg.requires("partitions")))]
     #[command(after_help = "\
 Examples:
   Create a namespace for a team, and a queue in it:
@@ -28,7 +30,7 @@ Examples:
 ")]
     Create {
         /// Store it in data shards instead of shard 0, with this many partitions for its
-        /// partitioned queues, up to 1024. It cannot move to or from shard 0 later.
+        /// partitioned queues, up to 1024. It cannot move to shard 0 later.
         #[arg(long, value_name = "N", value_parser = partition::count())]
         partitions: Option<u32>,
         #[command(flatten)]
@@ -93,9 +95,9 @@ pub(super) struct Named {
 pub(super) struct Put {
     /// The namespace.
     name: String,
-    /// Use at most this many shards, 1 to 64: further partitions share those of the first ones
-    /// [default: a data shard for each].
-    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    /// Spread the partitions over this many shards, 1 to 64. Existing ones move if they are in
+    /// fewer [default: a data shard for each new one].
+    #[arg(long, value_name = "N", value_parser = partition::shards())]
     shards: Option<u32>,
     /// Maximum number of queues; 0: no quota.
     #[arg(long, value_name = "N")]
@@ -244,44 +246,29 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
         );
         return Err(Failure::new(what, "omit --partitions"));
     }
-    check_spread(args, &partition_shards, partitions)?;
+    if let Some(shards) = args.shards
+        && partitions.is_none()
+        && shards as usize > has.max(1)
+    {
+        let what = format!(
+            "namespace {:?} has too few partitions for {shards} shards",
+            args.name
+        );
+        return Err(Failure::new(what, format!("add --partitions {shards}")));
+    }
     namespaces
         .update(&args.name, args.quotas_over(now.quotas), Some(now.revision))
         .await?;
     args.set_key_quotas(&namespaces).await?;
+    if let Some(shards) = args.shards {
+        let spread = split::spread(&client, &args.name, partition_shards, shards);
+        partition::warn_on_first_data_shard(&client, spread).await?;
+    }
     if let Some(partitions) = partitions {
         let add = namespaces.add_partitions(&args.name, partitions, args.shards.unwrap_or(0));
         partition::warn_on_first_data_shard(&client, add).await?;
     }
     print_result(&args.name, "updated", args.options.output)
-}
-
-/// Refuses a request to spread partitions that are all in one shard already.
-fn check_spread(args: &Put, shards: &[u32], partitions: Option<u32>) -> Result<(), Failure> {
-    let Some(wanted) = args
-        .shards
-        .zip(partitions)
-        .map(|(shards, count)| shards.min(count) as usize)
-    else {
-        return Ok(());
-    };
-    let placed = &shards[..wanted.min(shards.len())];
-    let distinct = BTreeSet::from_iter(placed).len();
-    let what = format!(
-        "the first {} partitions of {:?} are in {distinct} shard(s), and a partition never changes its shard",
-        placed.len(),
-        args.name
-    );
-    if distinct == 1 && wanted > 1 && placed.len() == wanted {
-        return Err(Failure::new(
-            what,
-            "create another namespace with --partitions and --shards, before its queues and topics",
-        ));
-    }
-    if distinct < placed.len() {
-        warn(&what);
-    }
-    Ok(())
 }
 
 fn show(namespaces: &[NamespaceDetails], format: Format) -> Result<(), Failure> {

@@ -1,4 +1,6 @@
-//! `quorate shard list|show|move|refound`: shows where shards are, and moves their replicas.
+//! `quorate shard list|show|move|split|refound`: shows where shards are, and moves them.
+
+pub(crate) mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -89,6 +91,9 @@ The move goes on if this command is interrupted.
         #[command(flatten)]
         options: Options,
     },
+    /// Move namespaces or partitions to a new shard while they are in use.
+    #[command(after_help = split::EXAMPLES)]
+    Split(split::Args),
     /// Start a data shard again after the permanent loss of all its replicas.
     #[command(after_help = "\
 Examples:
@@ -150,6 +155,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 )),
             }
         }
+        Cmd::Split(args) => split::run(args).await,
         Cmd::Refound { id, on, options } => {
             let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.refound_shard(id, &on).await?;
@@ -300,6 +306,9 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     }
     frame.table(&out)?;
     blocked(layout).try_for_each(|line| frame.line(&line))?;
+    if let Some(running) = layout.split.as_ref().filter(|split| split.is_running()) {
+        frame.line(&split::progress(running))?;
+    }
     frame.line("")?;
     print_nodes(layout, frame)
 }

@@ -133,7 +133,7 @@ pub(crate) fn record<S: Store>(
     act: Recorded,
     outcome: &Outcome,
 ) -> Result<(), StoreError> {
-    if *outcome == Err(Refusal::AccessChanged) {
+    if matches!(outcome, Err(Refusal::AccessChanged | Refusal::Moved)) {
         return Ok(());
     }
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();

@@ -18,7 +18,7 @@ use crate::transit::Placing;
 use crate::tx::{Finished, Tx};
 use crate::versions::{self, ApplyError, Versions};
 use crate::work::{Budget, Step};
-use crate::{acts, ops, workflows};
+use crate::{acts, ops, split, workflows};
 
 /// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,7 +99,19 @@ fn apply_entry<S: Store>(
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
     tx.deferred = Deferred::of(entry);
-    ready_limit::trim_marked(&mut tx)?;
+    // An importing shard has only some of its rows, and a release needs the state that was copied.
+    let is_release = matches!(
+        batch.commands[..],
+        [Command {
+            op: Some(Op::EndSplit(_)),
+            ..
+        }]
+    );
+    let is_frozen = tx.role.is_importing() && !planted(Bug::ImporterTicks);
+    tx.is_state_unchanged = is_release;
+    if !is_frozen && !is_release {
+        ready_limit::trim_marked(&mut tx)?;
+    }
     let mut replies = Vec::with_capacity(batch.commands.len());
     let mut version = None;
     let mut undone = Vec::new();
@@ -123,13 +135,9 @@ fn apply_entry<S: Store>(
     }
     tx.caller = 0;
     tx.placing = Placing::default();
-    deferred::write(&mut tx)?;
-    ops::forward(&mut tx)?;
-    workflows::finish_entry(&mut tx)?;
-    assign::assign_all(&mut tx)?;
-    ops::end_credit_once(&mut tx)?;
-    ready_limit::mark_over_limit(&mut tx)?;
-    trace::write(&mut tx)?;
+    if !is_frozen {
+        finish_commands(&mut tx)?;
+    }
     let Finished {
         rows,
         queues,
@@ -147,6 +155,17 @@ fn apply_entry<S: Store>(
         rows,
         queues,
     })
+}
+
+/// Writes what the commands have deferred, and does the background work that follows from them.
+fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
+    deferred::write(tx)?;
+    ops::forward(tx)?;
+    workflows::finish_entry(tx)?;
+    assign::assign_all(tx)?;
+    ops::end_credit_once(tx)?;
+    ready_limit::mark_over_limit(tx)?;
+    trace::write(tx)
 }
 
 /// Builds a command's audit record, without the time and outcome. An invalid command gets no
@@ -213,6 +232,9 @@ fn validate(op: &Op, version: u32) -> Result<(), Refusal> {
 fn apply_command<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreError> {
     if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
+    }
+    if split::is_elsewhere(tx, &op)? {
+        return Ok(Err(Refusal::Moved));
     }
     tx.placing = Placing::of(&op);
     tx.sent.begin_command();

@@ -109,9 +109,15 @@ impl<'a, S: Store> Digested<'a, S> {
         if let Some(known) = self.garbage_empty.get() {
             return Ok(known);
         }
-        let nothing = self.store.first(&all, &end)?.is_none();
-        self.garbage_empty.set(Some(nothing));
-        Ok(nothing)
+        Ok(self.last_garbage()?.is_none())
+    }
+
+    /// The last row of the garbage table. The read is not charged.
+    pub(crate) fn last_garbage(&self) -> Result<Option<(Bytes, Bytes)>, StoreError> {
+        let all = key::all(Table::Garbage);
+        let last = self.store.last(&all, &all.end())?;
+        self.garbage_empty.set(Some(last.is_none()));
+        Ok(last)
     }
 
     fn touch(&self, bytes: usize) {
@@ -261,6 +267,10 @@ impl<S: Store> Read for Digested<'_, S> {
         let found = self.store.get(key)?;
         self.touch(found.as_ref().map_or(0, Bytes::len));
         Ok(found)
+    }
+
+    fn get_uncharged(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.store.get(key)
     }
 
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {

@@ -85,4 +85,6 @@ pub enum Effect {
     },
     /// The outboxes to other partitions have changed.
     InTransit,
+    /// Namespaces have left the shard or arrived in it.
+    Moved,
 }

@@ -52,6 +52,7 @@ mod routes;
 mod settings;
 mod shared;
 mod slots;
+pub mod split;
 pub mod store;
 mod subs;
 pub mod tables;

@@ -4,14 +4,18 @@ use crate::error::Stop;
 use crate::limits::START_AHEAD_MS_MAX;
 use crate::names::Name;
 use crate::reply::Refusal;
+use crate::split;
 use crate::store::{Read, StoreError};
 use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::{Key, QueueId, SubId, Table, key, row};
 
 pub(crate) fn namespace(rows: &impl Read, name: &str) -> Result<u32, Stop> {
     let name = Name::namespace("namespace", name)?;
-    find_namespace(rows, name)?
-        .ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()).into())
+    match find_namespace(rows, name)? {
+        Some(id) => Ok(id),
+        None if split::has_left(rows, name.as_str())? => Err(Refusal::Moved.into()),
+        None => Err(Refusal::UnknownNamespace(name.as_str().into()).into()),
+    }
 }
 
 /// The id of a namespace, if it exists.

@@ -182,6 +182,9 @@ pub enum Refusal {
     /// The user or its grants have changed since the command was authorized.
     #[error("the user was modified concurrently")]
     AccessChanged,
+    /// The namespace has left this shard in a split, or has not arrived yet.
+    #[error("the namespace is moving to another shard")]
+    Moved,
     /// The settings were changed since they were read.
     #[error("the settings were modified concurrently: the revision is {current}, not {given}")]
     RevisionChanged {

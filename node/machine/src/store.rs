@@ -25,6 +25,12 @@ pub trait Read {
         self.get(key)
     }
 
+    /// Like [`Read::get`], but never charged to an entry's work budget, which older format versions
+    /// spend without this read.
+    fn get_uncharged(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.get(key)
+    }
+
     /// The first row with `from <= key < to`.
     fn first(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError>;
 

@@ -16,6 +16,7 @@ use crate::limits::ROWS_PER_COPY;
 use crate::ops::deferred::Deferred;
 use crate::receipts::Receipts;
 use crate::slots::Slots;
+use crate::split::Role;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{
     self, Caller, Consumer, Event, Lane, Namespace, Producer, Queue, Sub, Unsent,
@@ -30,6 +31,10 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) now_ms: u64,
     /// Format version of this entry.
     pub(crate) version: u32,
+    /// The shard's part in a split.
+    pub(crate) role: Role,
+    /// Whether the entry is a lone `EndSplit`, before which no row but the time has changed.
+    pub(crate) is_state_unchanged: bool,
     pub(crate) effects: Vec<Effect>,
     /// The consumers that attached [once](crate::command::Attach::once).
     pub(crate) attached_once: BTreeSet<u64>,
@@ -104,8 +109,11 @@ impl<'a, S: Store> Tx<'a, S> {
         let old = rows.get(&key::now())?;
         rows.work(1); // the format counts this read twice
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
+        let role = Role::of_last_garbage(rows.last_garbage()?)?;
         let now_ms = if planted(Bug::TimeGoesBack) {
             time_ms
+        } else if role.is_importing() && !planted(Bug::ImporterUsesOwnClock) {
+            before_ms
         } else {
             before_ms.max(time_ms)
         };
@@ -114,6 +122,8 @@ impl<'a, S: Store> Tx<'a, S> {
             rows,
             now_ms,
             version: crate::versions::FIRST,
+            role,
+            is_state_unchanged: false,
             effects: Vec::new(),
             attached_once: BTreeSet::new(),
             steps: Vec::new(),

@@ -13,8 +13,8 @@ use parking_lot::Mutex;
 use quorate_proto::peer::v1::directory_client::DirectoryClient;
 use quorate_proto::peer::v1::{FetchRequest, GatewayCall};
 pub use quorate_proto::peer::v1::{
-    NamespaceUsage, NodeReport, NodeSpace, RelayRequest, RelayResponse, ReplicaReport,
-    ReportResponse, ShardRequest, ShardSize,
+    ImportRequest, ImportResponse, NamespaceUsage, NodeReport, NodeSpace, RelayRequest,
+    RelayResponse, ReplicaReport, ReportResponse, ShardRequest, ShardSize,
 };
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -121,6 +121,21 @@ impl Links {
             addr,
             SLOW_TIMEOUT + transfer,
             self.client_for(addr).relay(request),
+        )
+        .await
+    }
+
+    /// Hands an encoded import command to the leader of a split's target.
+    pub async fn import(
+        &self,
+        addr: &str,
+        request: ImportRequest,
+    ) -> Result<ImportResponse, String> {
+        let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
+        self.call_with_timeout(
+            addr,
+            SLOW_TIMEOUT + transfer,
+            self.client_for(addr).import(request),
         )
         .await
     }

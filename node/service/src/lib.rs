@@ -27,6 +27,7 @@ pub mod schedules;
 mod served;
 mod serving;
 pub mod shards;
+mod splits;
 pub mod traces;
 
 use std::collections::BTreeMap;
@@ -99,6 +100,7 @@ struct ServiceState {
     gathered: Gathered,
     access_watches: authenticate::Watches,
     polls: fanout::receive::Polls,
+    legacy_clients: splits::LegacyClients,
     /// One permit for each additional backup that may start.
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
@@ -153,6 +155,7 @@ impl Service {
             gathered,
             access_watches: authenticate::Watches::default(),
             polls: fanout::receive::Polls::default(),
+            legacy_clients: splits::LegacyClients::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams: TaskTracker::new(),
         };

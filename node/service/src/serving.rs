@@ -33,6 +33,7 @@ impl Service {
             schedules::publish_while_leader(self.clone(), served.clone()),
         );
         self.spawn_for_replica(&served, self.clone().keep_relaying(served.clone()));
+        self.spawn_for_replica(&served, self.clone().keep_splitting(served.clone()));
         if chores.samples_rates {
             self.spawn_for_replica(&served, rates::sample_while_leader(served.clone()));
         }

@@ -322,6 +322,18 @@ bugs! {
     VoterRemovedFirst = "voter-removed-first", "P1";
     /// Replicas are placed without regard to zones.
     ZoneIgnored = "zone-ignored", "P11";
+    /// A split does not copy the deletion of a row that it has already sent.
+    DeletionNotCopied = "deletion-not-copied", "P10";
+    /// A split releases its namespaces although the state has changed since the last import.
+    ReleaseIgnoresDigest = "release-ignores-digest", "P10";
+    /// The target of a split runs timers and background work during the import.
+    ImporterTicks = "importer-ticks", "P10";
+    /// The target of a split keeps its own time instead of the source's.
+    ImporterUsesOwnClock = "importer-uses-own-clock", "P10";
+    /// The target of a split numbers its parcels from 1.
+    ParcelNumbersRestart = "parcel-numbers-restart", "P10";
+    /// The source of a split settles messages of the namespaces that it has released.
+    SourceSettlesAfterRelease = "source-settles-after-release", "P10";
     /// An upgrade is finalized without asking the data nodes.
     FinalizeSkipsDataNode = "finalize-skips-data-node", "P11";
     /// A restarted node is ready while replicas of data shards are still behind.

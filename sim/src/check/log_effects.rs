@@ -152,7 +152,12 @@ impl LogEffects {
                 .op
                 .as_ref()
                 .filter(|op| self.concerns(op))
-                .filter(|_| !matches!(outcome, Err(Refusal::AccessChanged | Refusal::Postponed)))
+                .filter(|_| {
+                    !matches!(
+                        outcome,
+                        Err(Refusal::AccessChanged | Refusal::Postponed | Refusal::Moved)
+                    )
+                })
             {
                 self.add_command(index, op, outcome, naive);
             }
@@ -277,6 +282,8 @@ impl LogEffects {
             | Op::Bind(_) => {}
             // The `relays` check covers these.
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {}
+            // The replay compares the rows at a release.
+            Op::Import(_) | Op::EndSplit(_) => {}
             // Only a drill has Kafka clients.
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
         }
@@ -490,6 +497,7 @@ pub(super) fn reason(refusal: &Refusal) -> &'static str {
         Refusal::UserExists(_) => "USER_EXISTS",
         Refusal::LastAdmin => "LAST_ADMIN",
         Refusal::AccessChanged => "ACCESS_CHANGED",
+        Refusal::Moved => "NO_QUORUM",
         Refusal::QueueExists(_) | Refusal::SettingsDiffer { is_queue: true, .. } => "QUEUE_EXISTS",
         Refusal::SubscriptionExists(_) | Refusal::SettingsDiffer { .. } => "SUBSCRIPTION_EXISTS",
         Refusal::RevisionChanged { .. } => "REVISION_CHANGED",

@@ -22,20 +22,30 @@ impl Checker {
             let lost_at = self
                 .groups
                 .values()
-                .find(|group| group.holds(site))
-                .and_then(|group| group.lost_at);
+                .filter(|group| group.holds(site))
+                .find_map(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        let mut pasts: BTreeMap<&str, HistoryIndex<'_>> = sites
-            .iter()
-            .map(|(site, events)| (&**site, HistoryIndex::of(events)))
-            .collect();
+        // A witness is an index of one log, so that check ends when a namespace first moves. The
+        // model and the other checks follow it to its new shard.
+        let mut unmoved = sites.clone();
+        for (site, events) in &mut unmoved {
+            if let Some((_, left_at)) = self.moved.get(&**site) {
+                events.retain(|event| event.at <= *left_at);
+            }
+        }
+        let [mut pasts, unmoved] = [&sites, &unmoved].map(|sites| {
+            let indexes = sites
+                .iter()
+                .map(|(site, events)| (&**site, HistoryIndex::of(events)));
+            BTreeMap::from_iter(indexes)
+        });
         for group in self.groups.values().filter(|group| group.lost_at.is_some()) {
             pasts
                 .iter_mut()
                 .for_each(|(site, past)| past.parked_at_end.extend(group.parked_positions(site)));
         }
-        self.check_responses_against_log(&pasts);
+        self.check_responses_against_log(&unmoved);
         for past in pasts.values() {
             blackbox::check(past, &mut self.report);
             coverage::by_check(past)
@@ -56,6 +66,10 @@ impl Checker {
             let GroupLog { log, replay, .. } = group;
             let mut reads = Vec::new();
             for (site, past) in pasts.iter().filter(|(site, _)| group.holds(site)) {
+                let first_shard = self.moved.get(*site).map(|(shard, _)| *shard);
+                if first_shard.is_some_and(|shard| shard != replay.shard) {
+                    continue;
+                }
                 let facts = &replay.facts[*site];
                 let (asked, checked) = linearizability::check(past, log, facts, &mut self.report);
                 reads.extend(asked);

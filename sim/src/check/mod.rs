@@ -93,6 +93,8 @@ pub(crate) struct Checker {
     forked: BTreeMap<u32, shard::Forked>,
     monitors: BTreeMap<Group, shard::Monitors>,
     relays: relays::Relays,
+    /// For each namespace that a split has moved: its first shard, and when it left that.
+    moved: BTreeMap<String, (u32, Duration)>,
     /// Set while the cluster has data shards and none is being recovered.
     pub(crate) catalogue: Option<Invariants>,
     shortages: free_space::Shortages,
@@ -185,10 +187,21 @@ impl Checker {
     /// Replays the new entries of every log on its model.
     fn replay(&mut self, at: Duration) {
         let mut movements = Vec::new();
+        let mut released: Vec<replay::Released> = Vec::new();
         for (&Group { shard, .. }, group) in &mut self.groups {
             self.report.shard = shard;
             group.replay.shard = shard;
             group.replay.advance(&group.log, &mut self.report);
+            for one in group.replay.released.drain(..) {
+                for name in one.split.names() {
+                    self.moved.entry(name.into()).or_insert((shard, one.at));
+                }
+                released.push(one);
+            }
+            // A target comes after its source, and cannot become active in the tick of the release.
+            for one in released.extract_if(.., |it| it.split.target == shard) {
+                group.replay.receive(one, at, &mut self.report);
+            }
             movements.extend(
                 group
                     .replay
@@ -270,6 +283,7 @@ impl Checker {
         self.count("scheduled-once", scheduled);
         self.count("copied-once", copied);
         self.count("relayed-once", self.relays.taken);
+        self.count("split", self.moved.len() as u64);
         self.look_back();
         self.finished = true;
     }

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_machine::command::Batch;
+use quorate_machine::command::{Batch, Op, Split};
 use quorate_machine::limits::{ENTRY_ROWS, ENTRY_WEIGHT};
-use quorate_machine::reply::Outcome;
+use quorate_machine::reply::{Outcome, Refusal};
 use quorate_machine::versions;
 use quorate_machine::{MemoryStore, apply_as, check, read};
 use quorate_model::compare;
@@ -42,6 +42,8 @@ pub(super) struct Replay {
     pub(super) hints: BTreeMap<u64, Hints>,
     /// Relay activity since this was last drained, with the index of each entry.
     pub(super) movements: Vec<(u64, Movement)>,
+    /// The releases since this was last drained.
+    pub(super) released: Vec<Released>,
     /// The next index to replay.
     next: Option<u64>,
     unchecked: u64,
@@ -56,7 +58,30 @@ pub(super) struct Replay {
     pub(super) versions: std::collections::BTreeSet<u32>,
 }
 
+/// What the source of a split had when it released its namespaces.
+pub(super) struct Released {
+    pub(super) split: Split,
+    pub(super) at: Duration,
+    rows: MemoryStore,
+    /// The model of those namespaces.
+    model: Box<Naive>,
+}
+
+fn is_release(batch: &Batch) -> bool {
+    let mut ops = batch.commands.iter().flat_map(|command| &command.op);
+    ops.any(|op| matches!(op, Op::EndSplit(it) if it.outcome.imports > 0))
+}
+
 impl Replay {
+    /// Checks that this target has imported exactly what its source has released, and gives the
+    /// model what it needs to take over.
+    pub(super) fn receive(&mut self, released: Released, at: Duration, report: &mut Report) {
+        if let Err(problem) = check::check_import(&released.rows, &self.store, &released.split) {
+            report.safety("P10", "split", at, problem);
+        }
+        self.naive.splitting.arriving = Some(released.model);
+    }
+
     /// Replays the log's new entries.
     pub(super) fn advance(&mut self, log: &CommittedLog, report: &mut Report) {
         let mut index = self.next.unwrap_or_else(|| log.first());
@@ -104,8 +129,15 @@ impl Replay {
         }
         // Data that awaits a sweep by later ticks is still stored, so tell the model about it
         // first.
-        let same = compare::note_sweeps(&self.store, &mut self.naive)
-            .and_then(|()| compare::reads(&self.store, &self.naive));
+        let same = compare::note_sweeps(&self.store, &mut self.naive).and_then(|()| {
+            match &self.naive.splitting {
+                splitting if splitting.importing.is_some() => Ok(()),
+                splitting if splitting.has_departed_rows => {
+                    compare::reads(&check::served_rows(&self.store)?, &self.naive)
+                }
+                _ => compare::reads(&self.store, &self.naive),
+            }
+        });
         if !self.diverged
             && let Err(problem) = same
         {
@@ -117,6 +149,10 @@ impl Replay {
     fn apply(&mut self, index: u64, bytes: &Bytes, at: Duration, report: &mut Report) {
         self.entries += 1;
         let batch = versions::read(NEXT, bytes);
+        let before_release = batch
+            .as_ref()
+            .is_ok_and(is_release)
+            .then(|| self.store.clone());
         let applied = match apply_as(NEXT, &mut self.store, bytes) {
             Ok(applied) => applied,
             Err(error) => {
@@ -145,6 +181,7 @@ impl Replay {
             return;
         }
         self.naive.entry_rows = Some(quorate_simpoint::entry_rows(ENTRY_ROWS));
+        self.naive.splitting.is_release_postponed = applied.replies == [Err(Refusal::Postponed)];
         let hints = Hints::of(&applied);
         let answers = self.naive.follow_with(&batch, &hints);
         // A pending sweep is due immediately, however many ticks it takes.
@@ -155,6 +192,18 @@ impl Replay {
         if let Err(problem) = same {
             self.diverged = true;
             return report.safety("P10", MODEL, at, format!("entry {index}: {problem}"));
+        }
+        if let Some((rows, model)) = before_release.zip(self.naive.splitting.released.take()) {
+            let split = read::layout(&rows)
+                .unwrap_or_default()
+                .split
+                .unwrap_or_default();
+            self.released.push(Released {
+                split,
+                at,
+                rows,
+                model,
+            });
         }
         self.movements.extend(
             self.naive

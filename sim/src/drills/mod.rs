@@ -87,6 +87,8 @@ pub(crate) enum Drill {
     Catalogue,
     /// Data nodes replace lost members of shard 0, and the number of voters changes.
     Members,
+    /// Namespaces and partitions move to new shards, while nodes lose power.
+    Split,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
     /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
@@ -134,6 +136,7 @@ pub(crate) fn run(
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
         Drill::BrokenLink | Drill::Http => shards::broken_link::SHAPE,
         Drill::Members => shards::members::SHAPE,
+        Drill::Split => shards::split::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -162,6 +165,7 @@ pub(crate) fn run(
         Drill::Overtaking => overtaking::run(stage),
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::Members => shards::members::run(stage),
+        Drill::Split => shards::split::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::BrokenLink => shards::broken_link::run(stage),

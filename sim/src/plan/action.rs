@@ -1,6 +1,6 @@
 //! What operators do to a cluster while it has faults.
 
-use super::Layout;
+use super::{Ending, Layout};
 
 /// An operator's action. It is scheduled like a fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -17,16 +17,19 @@ pub(crate) enum Action {
     StopShard,
     /// Creates one more namespace in a new data shard.
     AddShard,
+    /// Moves namespaces or partitions to a new shard, and sometimes cancels that.
+    Split,
 }
 
 impl Action {
-    pub(crate) const ALL: [Self; 6] = [
+    pub(crate) const ALL: [Self; 7] = [
         Self::Recreate,
         Self::Raise,
         Self::Stall,
         Self::MoveReplica,
         Self::StopShard,
         Self::AddShard,
+        Self::Split,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -37,6 +40,7 @@ impl Action {
             Self::MoveReplica => "move-replica",
             Self::StopShard => "stop-shard",
             Self::AddShard => "add-shard",
+            Self::Split => "split",
         }
     }
 
@@ -46,6 +50,10 @@ impl Action {
             Self::Recreate | Self::Stall => layout.has_flows,
             Self::Raise => layout.has_flows && layout.partitions > 0,
             Self::MoveReplica | Self::StopShard | Self::AddShard => layout.is_sharded(),
+            // The other endings need to know which shard has which partition.
+            Self::Split => {
+                layout.is_sharded() && matches!(layout.ending, Ending::Calm | Ending::Full)
+            }
         }
     }
 }

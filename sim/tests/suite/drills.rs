@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 28] = [
+pub const DRILLS: [(&str, &[&str]); 29] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -52,6 +52,7 @@ pub const DRILLS: [(&str, &[&str]); 28] = [
     ("broken-link", &["no-detour"]),
     ("http", &["last-partition-unasked"]),
     ("members", &["demotion-deletes-data-shards"]),
+    ("split", &["parcel-numbers-restart"]),
     ("overtaking", &["overtaken-relayed-again"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),

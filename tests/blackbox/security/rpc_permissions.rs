@@ -69,6 +69,8 @@ fn cluster_calls() -> Vec<Call> {
             v1::SetVotersRequest { count: 3 }.encode_to_vec(),
         ),
         ("Cluster.SetLeaving", Permitted, Vec::new()),
+        ("Cluster.SplitShard", Permitted, Vec::new()),
+        ("Cluster.CancelSplit", Permitted, Vec::new()),
         ("Cluster.Shards", Users, Vec::new()),
         ("Cluster.Status", Users, Vec::new()),
         (

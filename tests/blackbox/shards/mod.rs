@@ -11,6 +11,7 @@ mod partition_commands;
 mod partitions;
 mod passing;
 mod routing;
+mod splits;
 mod survivors;
 
 use serde_json::Value;

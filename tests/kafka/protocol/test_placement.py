@@ -5,11 +5,12 @@ import re
 import subprocess
 
 import pytest
-from conformance.harness.common import ENVIRONMENT, until
+from confluent_kafka import Producer
+from conformance.harness.common import ENVIRONMENT, PATIENCE, until
 
 from harness.broker import output
 
-from .clients import create
+from .clients import consumer, create, read_all, send, settings, take, values, write
 from .wire import Code, Link
 
 
@@ -49,18 +50,42 @@ def test_the_workers_of_a_topic_keep_local_keys_beside_other_topics(tenant):
 def test_new_partitions_use_all_shards_of_a_namespace_that_was_spread_late(start):
     cluster = start(size=1)
     create(cluster.bootstrap, 2)
-    cluster.cli("namespace", "update", "default", "--partitions=3", "--shards=3", "--timeout=60s")
+    cluster.cli("namespace", "update", "default", "--partitions=3", "--timeout=60s")
     create(cluster.bootstrap, 9)
     [namespace] = cluster.http("GET", "namespaces")["namespaces"]
     assert namespace["partition_shards"][:3] == [0, 0, 1]
     assert sorted(namespace["partition_shards"][3:]) == [0, 0, 0, 1, 1, 1]
 
 
-def test_a_namespace_that_cannot_be_spread_says_so(tenant):
-    tenant.create("wide", 25)
-    refused = tenant.run("namespace", "update", tenant.name, "--partitions", "25", "--shards", "3")
-    assert refused.returncode != 0
-    assert "create another namespace" in refused.stderr
+def test_open_transactions_and_a_group_survive_the_spreading_of_a_topic(start):
+    cluster = start()
+    topic = create(cluster.bootstrap, 6)
+    producers = [Producer(settings(cluster.bootstrap, {"transactional.id": f"t{it}"})) for it in range(4)]
+
+    def send_to_all(step):
+        for number, producer in enumerate(producers):
+            value = b"%d-%d" % (number, step)
+            send(producer, topic, [{"value": value, "partition": it} for it in range(6)])
+
+    with consumer(cluster.bootstrap) as reader:
+        reader.subscribe([topic])
+        write(cluster.bootstrap, topic, [b"first"], partition=1)
+        assert values(take(reader, 1)) == [b"first"]
+        reader.commit(asynchronous=False)
+        for producer in producers:
+            producer.init_transactions(PATIENCE)
+            producer.begin_transaction()
+        send_to_all(0)
+        cluster.cli("namespace", "update", "default", "--shards=3")
+        send_to_all(1)
+        producers.pop().abort_transaction(PATIENCE)
+        for producer in producers:
+            producer.commit_transaction(PATIENCE)
+        expected = [b"%d-%d" % (number, step) for number in range(3) for step in range(2)] * 6
+        assert sorted(values(take(reader, 36))) == sorted(expected)
+    assert sorted(values(read_all(cluster.bootstrap, topic, 6))) == sorted([*expected, b"first"])
+    [namespace] = cluster.http("GET", "namespaces")["namespaces"]
+    assert namespace["partition_shards"] == [0, 2, 1, 0, 2, 1]
 
 
 def test_dev_spreads_the_leaders_of_a_topic(tmp_path):

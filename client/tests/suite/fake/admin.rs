@@ -173,6 +173,22 @@ impl Cluster for Fake {
             .map(|()| Response::new(Default::default()))
     }
 
+    async fn split_shard(
+        &self,
+        _: Request<v1::SplitShardRequest>,
+    ) -> Result<Response<v1::SplitShardResponse>, Status> {
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
+    }
+
+    async fn cancel_split(
+        &self,
+        _: Request<v1::CancelSplitRequest>,
+    ) -> Result<Response<v1::CancelSplitResponse>, Status> {
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
+    }
+
     async fn set_voters(
         &self,
         _: Request<v1::SetVotersRequest>,

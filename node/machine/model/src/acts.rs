@@ -14,7 +14,8 @@ impl Naive {
         let (Some(by), Some(op)) = (&command.by, &command.op) else {
             return;
         };
-        if *outcome == Err(Refusal::AccessChanged) || validate(op).is_err() {
+        if matches!(outcome, Err(Refusal::AccessChanged | Refusal::Moved)) || validate(op).is_err()
+        {
             return;
         }
         let Some((act, namespace, subject)) = audit_target(op) else {
@@ -131,6 +132,7 @@ fn audit_target(op: &Op) -> Option<(Act, String, String)> {
         | Op::BeginEpoch(_) => return None,
         Op::PutLayout(_) | Op::ClosePlacement(_) | Op::SyncCatalogue(_) => return None,
         Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => return None,
+        Op::Import(_) | Op::EndSplit(_) => return None,
         Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {
             return None;
         }

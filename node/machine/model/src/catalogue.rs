@@ -81,6 +81,7 @@ impl Naive {
                 .all(|id| served(layout).contains(id)),
             "shards",
         )?;
+        self.record_split(layout)?;
         if self.progress.is_recovering {
             self.progress.is_recovering = false;
             self.progress.begun = self.progress.begun.max(self.numbers_from);
@@ -127,6 +128,7 @@ impl Naive {
             shards,
             is_closing: false,
             floor,
+            was_split: false,
         };
         self.placements.insert(name, placement);
         Ok(Reply::Updated { revision: 1 })
@@ -246,12 +248,16 @@ impl Naive {
         if let Some(layout) = &command.layout {
             self.layout = layout.clone();
             self.progress.complete = command.revision;
+            self.follow_layout();
         }
         Ok(Reply::Done)
     }
 
     fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
         let name = &placement.name;
+        if placement.was_split && placement.shards != [shard] && self.spaces.contains_key(name) {
+            self.release(&[name.clone()].into());
+        }
         let local = self.space(&placement.name).ok();
         if shard == 0 && local.is_some() {
             return;
@@ -259,6 +265,9 @@ impl Naive {
         self.placements.insert(name.clone(), placement.clone());
         self.placements
             .retain(|_, placement| !placement.shards.is_empty());
+        if self.splitting.importing.is_some() {
+            return;
+        }
         if placement.shards != [shard] || placement.is_closing {
             let _kept_if_in_use = local.map(|space| self.delete_space(name, space));
             return;

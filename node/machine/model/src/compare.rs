@@ -13,6 +13,7 @@ use quorate_machine::read::{
     UserInfo,
 };
 use quorate_machine::reply::Outcome;
+use quorate_machine::split;
 use quorate_machine::store::Read;
 use quorate_machine::tables::{EventKind, Table};
 
@@ -76,6 +77,10 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
     let mut from = vec![table];
     let end = [table + 1];
     naive.unswept = false;
+    naive.splitting.has_departed_rows = split::is_sweeping(store).map_err(read_error)?;
+    if !naive.splitting.has_departed_rows {
+        naive.splitting.forget_departed();
+    }
     naive
         .queues
         .values_mut()
@@ -87,6 +92,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
             .map(u64::from_be_bytes);
         let queue = naive.queues.values_mut().find(|queue| Some(queue.id) == id);
         match (key[1], queue) {
+            (19 | 20, _) => {}
             // A consumer that still had to migrate, end or be assigned messages may have detached
             // meanwhile.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
@@ -102,7 +108,16 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
 /// Compares when the next tick is due.
 pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
     let given = applied.next_deadline_ms;
+    if naive.splitting.importing.is_some() {
+        return check_equal("the next deadline of an import", &given, &None);
+    }
     let expected = view::next_deadline(naive);
+    // The timers of namespaces that have left are still stored, and so is that of their sweep.
+    if naive.splitting.has_departed_rows
+        && given.unwrap_or(u64::MAX) <= expected.unwrap_or(u64::MAX)
+    {
+        return Ok(());
+    }
     let is_at_once = given.is_some_and(|due_ms| due_ms <= naive.now_ms);
     let mut subs = naive.queues.values().flat_map(|queue| queue.subs.values());
     let is_behind = subs.any(|sub| !sub.following.is_empty() || sub.is_behind());

@@ -48,6 +48,7 @@ mod ready_limit;
 mod retain;
 mod sessions;
 mod settle;
+pub mod split;
 pub mod status;
 mod subs;
 mod time;

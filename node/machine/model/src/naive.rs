@@ -430,6 +430,8 @@ pub struct Naive {
     pub(crate) hint: Option<crate::hints::Hint>,
     /// The messages in transit between partitions.
     pub transit: crate::partitions::Transit,
+    /// The shard's part in splits.
+    pub splitting: crate::split::Splitting,
     /// The messages whose outcomes workflow runs wait for.
     pub calls: Vec<crate::workflows::Call>,
     /// Step outcomes that have not been sent to their workflow runs yet.

@@ -61,6 +61,7 @@ impl Naive {
                 revision: 1,
                 ..Space::default()
             }),
+            None if self.splitting.names.contains(name) => Err(Refusal::Moved),
             None => Err(Refusal::UnknownNamespace(name.into())),
         }
     }

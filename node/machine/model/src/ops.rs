@@ -1,6 +1,6 @@
 //! Applies a log entry to the reference model, dispatching each command to its handler.
 
-use quorate_machine::command::{Batch, Op};
+use quorate_machine::command::{Batch, Command, Op};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::work::Step;
 
@@ -13,7 +13,11 @@ impl Naive {
     /// Applies a log entry whose format the caller has checked. Returns a response for each
     /// command; the effects are in [`Naive::effects`].
     pub fn apply(&mut self, entry: &Batch) -> Vec<Outcome> {
-        self.begin(entry.format_version, entry.time_ms);
+        let is_release = |it: &Command| matches!(it.op, Some(Op::EndSplit(_)));
+        match &entry.commands[..] {
+            [only] if is_release(only) => self.begin_untrimmed(entry.format_version, entry.time_ms),
+            _ => self.begin(entry.format_version, entry.time_ms),
+        }
         let answers = entry
             .commands
             .iter()
@@ -25,19 +29,28 @@ impl Naive {
 
     /// Begins an entry of a format version.
     pub fn begin(&mut self, version: u32, time_ms: u64) {
+        self.begin_untrimmed(version, time_ms);
+        self.trim_all();
+    }
+
+    fn begin_untrimmed(&mut self, version: u32, time_ms: u64) {
         self.effects.clear();
         self.transit.movements.clear();
         self.queues_at_start = self.queues.values().map(|queue| queue.id).collect();
-        self.now_ms = self.now_ms.max(time_ms);
+        if self.splitting.importing.is_none() {
+            self.now_ms = self.now_ms.max(time_ms);
+        }
         self.is_first_version = version == 1;
         self.is_before_exchanges = version < 5;
         self.has_joins = version >= 7;
         self.has_outboxes = version >= 6;
-        self.trim_all();
     }
 
     /// Ends an entry, after its last command.
     pub fn end(&mut self) {
+        if std::mem::take(&mut self.splitting.has_just_activated) {
+            return;
+        }
         self.transit.placing = Placing::Local;
         self.forward_all();
         self.finish_workflows();
@@ -62,6 +75,9 @@ impl Naive {
     /// Applies one command. Call [`Naive::end`] after an entry's last command.
     pub fn carry_out(&mut self, op: &Op) -> Outcome {
         validate(op)?;
+        if self.splitting.is_elsewhere(op) {
+            return Err(Refusal::Moved);
+        }
         self.check_byte_quota(op)?;
         self.transit.placing = Placing::of(op);
         self.transit.span = None;
@@ -102,7 +118,12 @@ impl Naive {
             Op::RemoveExchange(command) => self.remove_exchange(command),
             Op::Bind(command) => self.bind(command),
             Op::SetSubOptions(command) => self.set_sub_options(command),
+            Op::Tick(_) if self.splitting.importing.is_some() => Ok(Reply::Done),
             Op::Tick(_) => self.tick(),
+            Op::Import(command) => self.import(command),
+            Op::EndSplit(command) => self.end_split(command),
+            Op::PutNamespace(command) if self.is_moving(&command.name) => Err(Refusal::Moved),
+            Op::PlaceNamespace(command) if self.is_moving(&command.name) => Err(Refusal::Moved),
             Op::PutUser(command) => self.change_catalogue(|own| own.put_user(command)),
             Op::PutLayout(command) => self.put_layout(&command.layout),
             Op::PlaceNamespace(command) => {

@@ -26,6 +26,12 @@ pub struct Outbox {
 }
 
 impl Outbox {
+    pub(crate) fn namespace(&self) -> Option<u32> {
+        self.copies.front().map(|copy| copy.namespace)
+    }
+}
+
+impl Outbox {
     /// Sets the time of the next retry. `others` is the number of the queue's other outboxes.
     fn schedule_retry(&mut self, now_ms: u64, blocked: Blocked, others: u64) {
         let wait_ms = (now_ms - self.since_ms).clamp(OUTBOX_RETRY_MS_MIN, OUTBOX_RETRY_MS_MAX);

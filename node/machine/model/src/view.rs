@@ -161,7 +161,7 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
                 each.push(*effect)
             }
             // These effects only wake a reader, which then reads the state.
-            Effect::StatusChanged { .. } | Effect::InTransit => {}
+            Effect::StatusChanged { .. } | Effect::InTransit | Effect::Moved => {}
         }
     }
     each.sort();

@@ -24,16 +24,21 @@ mod workflows;
 
 use std::collections::BTreeSet;
 
+use crate::split::Role;
 use crate::store::Read;
 use crate::tables::key::{Due, Fields};
 use crate::tables::{SubId, Table, key, row};
-pub use ownership::check_ownership;
+pub use ownership::{check_import, check_ownership, served_rows};
 use view::{View, ensure, failed, scan};
 
 /// Returns the first violated invariant, if any. Call it only between entries, when all deliverable
 /// messages have been leased.
 pub fn check(store: &impl Read) -> Result<(), String> {
-    check_rows(store)?;
+    match Role::read(store).map_err(failed)? {
+        Role::Ordinary => check_rows(store)?,
+        Role::Importing(_) => {}
+        Role::Departed(_) => check_rows(&ownership::served_rows(store)?)?,
+    }
     let digest = crate::read::digest(store).map_err(failed)?;
     let recount = crate::digest::recount(store).map_err(failed)?;
     ensure(digest == recount, || {

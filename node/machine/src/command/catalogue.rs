@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::{Grant, Quotas, User};
+use super::{Grant, Quotas, Split, User};
 
 /// The cluster's nodes and data shards.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -40,6 +40,9 @@ pub struct Layout {
     /// that shard. A new cluster stores this before the layout has a revision. Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
+    /// The latest split. Since version 7.
+    #[prost(message, optional, tag = "10")]
+    pub split: Option<Split>,
 }
 
 /// A node of the cluster.
@@ -114,6 +117,10 @@ pub struct ShardEntry {
     /// recovery. A replica whose history has a lower value missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
+    /// For a shard that a split has created: how many imports a replica must have applied before it
+    /// serves. Since version 7.
+    #[prost(uint64, tag = "9")]
+    pub imports: u64,
 }
 
 /// A namespace that is stored in a data shard.
@@ -138,6 +145,10 @@ pub struct Placement {
     /// The last position, lease token and KV version used by an earlier namespace of this name.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
+    /// Whether a split has moved it, so that its rows in other shards are outdated.
+    /// Since version 7.
+    #[prost(bool, tag = "7")]
+    pub was_split: bool,
 }
 
 /// The last position, lease token and KV version that a deleted namespace used. A new namespace of
@@ -263,6 +274,16 @@ impl SyncCatalogue {
 }
 
 impl Layout {
+    /// The split that is under way.
+    pub fn open_split(&self) -> Option<&Split> {
+        self.split.as_ref().filter(|split| split.is_open())
+    }
+
+    /// Whether this shard is the target of the split that is under way.
+    pub fn is_split_target(&self, id: u32) -> bool {
+        self.open_split().is_some_and(|split| split.target == id)
+    }
+
     /// The node of that name.
     pub fn node(&self, name: &str) -> Option<&NodeEntry> {
         self.nodes.iter().find(|node| node.name == name)

@@ -22,6 +22,7 @@ mod producer;
 mod queue;
 mod settings;
 mod size;
+mod split;
 mod subscription;
 mod table;
 mod topology;
@@ -54,6 +55,7 @@ pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
 pub use settings::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
+pub use split::{EndSplit, Import, ImportedRow, Split, SplitOutcome, SplitState};
 pub use subscription::{
     CreateSub, DeleteSub, Filter, Pause, Seek, SetSubOptions, Start, StartKind, SubOptions,
     UpdateSub,

@@ -24,7 +24,7 @@ use crate::reply::{
 use crate::store::{Read, Store};
 use crate::tx::Tx;
 use crate::weight::{self, INCREMENTAL, SMALL, WHOLE_ENTRY};
-use crate::{ops, precheck, transit, validate};
+use crate::{ops, precheck, split, transit, validate};
 
 operations! {
     |c, store, tx|
@@ -482,6 +482,24 @@ operations! {
         precheck: Ok(()),
         apply: ops::avoid_partitions(tx, c),
         weight: SMALL,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+    /// Stores rows in the target of a split.
+    47 Import {
+        validate: validate::import(c),
+        precheck: Ok(()),
+        apply: split::import(tx, c),
+        weight: INCREMENTAL + 4 * c.rows.len() as u64,
+        audit: None,
+        access: Access::ClusterAdmin,
+    }
+    /// Releases the namespaces of a split, or aborts it.
+    48 EndSplit {
+        validate: validate::end_split(c),
+        precheck: Ok(()),
+        apply: split::end(tx, &c),
+        weight: WHOLE_ENTRY,
         audit: None,
         access: Access::ClusterAdmin,
     }

@@ -154,6 +154,7 @@ impl Op {
             }
             Op::UpdateQueue(one) if one.queue.has_workflow_settings() => "a workflow",
             Op::AvoidPartitions(_) => "avoiding a partition",
+            Op::Import(_) | Op::EndSplit(_) => "splitting a shard",
             _ => return Ok(()),
         };
         let problem =

@@ -27,9 +27,12 @@ use crate::tables::{Key, LaneId, SubId, Table, chunk, key};
 use crate::tx::Tx;
 use crate::versions::{self, JOINS};
 use crate::work::{Kind, Step};
-use crate::workflows;
+use crate::{split, workflows};
 
 pub(crate) fn tick<S: Store>(tx: &mut Tx<'_, S>) -> Done {
+    if tx.role.is_importing() && !planted(Bug::ImporterTicks) {
+        return Ok(Reply::Done);
+    }
     tx.with_budget(TICK_ROWS, advance_time)
 }
 
@@ -60,6 +63,13 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         if time_ms > now_ms {
             break;
         }
+        if split::is_departed_row(tx, &row, &value)? {
+            tx.rows.remove(&Key::read(&row)?, &value)?;
+            if tx.is_full() {
+                break;
+            }
+            continue;
+        }
         match process_deadline(tx, &row, &value, due)? {
             Some(part) if part.first < part.end => {
                 tx.steps.extend(due.map(|due| part.into_step(time_ms, due)))
@@ -76,6 +86,7 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
         // Consumers that have not migrated yet still read the rows under a subscription's old id.
         garbage::sweep(tx)?;
     }
+    split::sweep(tx)?;
     Ok(Reply::Done)
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::error::ReadError;
 use super::rows;
+use crate::split::Role;
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Consumer};
 use crate::tables::{Key, SubId, Table, key};
@@ -42,12 +43,16 @@ pub struct ConsumerInfo {
 /// All consumer sessions, in order of first attachment. A new leader uses this to set its timers.
 /// Fails only if the store does.
 pub fn consumers(store: &impl Read) -> Result<Vec<ConsumerInfo>, StoreError> {
+    let role = Role::read(store)?;
     let mut from = key::all(Table::Consumer);
     let end = from.end();
     let mut found = Vec::new();
     while let Some((key, value)) = store.first(&from, &end)? {
         from = Key::read(&key)?.next();
         let row: Consumer = row::decode(&key, value)?;
+        if role.ignores(row.namespace) {
+            continue;
+        }
         // A consumer of a deleted subscription counts as ended.
         let Some(sub) = rows::current_sub(store, &row)? else {
             continue;

@@ -11,6 +11,7 @@ use crate::command::{Cargo, Parcel, Relay};
 use crate::limits::{DEFINITIONS_IN_TRANSIT_MAX, RELAY_BYTES, RELAY_PARCELS_MAX};
 use crate::message::{DELAYED, EXPIRES, KEYED, Message, PRIORITISED};
 use crate::reply::{Problem, Refusal, Span};
+use crate::split::Role;
 use crate::store::{Read, StoreError};
 use crate::tables::row::{self, StoredParcel, Transit};
 use crate::tables::{Key, QueueId, Table, key};
@@ -63,7 +64,12 @@ pub fn outboxes(store: &impl Read, namespace: Option<&str>) -> Result<Vec<Outbou
 pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>, ReadError> {
     let mut from = all.clone();
     let mut found = Vec::new();
+    let role = Role::read(store)?;
     while let Some((place, value)) = store.first(&from, &all.end())? {
+        from = Key::read(&place)?.next();
+        if role.ignores(key::namespace_of_transit(&place)?) {
+            continue;
+        }
         let row: Transit = row::decode(&place, value)?;
         let key = Bytes::copy_from_slice(&place);
         let cargo = row.cargo();
@@ -84,14 +90,19 @@ pub(super) fn outboxes_in(store: &impl Read, all: &Key) -> Result<Vec<Outbound>,
             queue,
             messages,
         });
-        from = Key::read(&place)?.next();
     }
     Ok(found)
 }
 
 /// Whether an outbox has parcels.
 pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
-    Ok(store.get(outbox)?.is_some())
+    Ok(store.get(outbox)?.is_some() && !is_ignored(store, outbox)?)
+}
+
+/// Whether a split is moving an outbox. Only some of its parcels may be here, and if the later ones
+/// were relayed, their target would take the earlier ones for duplicates.
+fn is_ignored(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
+    Ok(Role::read(store)?.ignores(key::namespace_of_transit(outbox)?))
 }
 
 /// The oldest parcels of an outbox: as many as one relay takes, or all definitions.
@@ -109,6 +120,9 @@ pub fn waiting_from(
     let Some(row) = row::get::<Transit>(store, &place)? else {
         return Ok(Vec::new());
     };
+    if is_ignored(store, outbox)? {
+        return Ok(Vec::new());
+    }
     let queue = QueueId {
         namespace: key::namespace_of_transit(&place)?,
         queue: row.queue_id,
@@ -167,7 +181,11 @@ pub fn relay(
     let row::Partitioning {
         origin, defined, ..
     } = row.and_then(|row| row.partitioning).unwrap_or_default();
-    for number in numbers.iter().take(RELAY_PARCELS_MAX) {
+    let count = match is_ignored(store, &outbox.key)? {
+        true => 0,
+        false => RELAY_PARCELS_MAX,
+    };
+    for number in numbers.iter().take(count) {
         let Some(stored) = row::get::<StoredParcel>(store, &key::parcel(*number))? else {
             continue;
         };

@@ -45,7 +45,8 @@ pub enum Table {
     /// are besides `default` (`row::Namespaces`), absent until the first such namespace is created;
     /// 7 = the key of the subscription that the next tick scans first, absent if the tick starts
     /// with the first subscription that has messages to scan; 8 = `catalogue::Progress` and 9 =
-    /// `command::Layout`, both absent until the cluster has a catalogue or a number of voters.
+    /// `command::Layout`, both absent until the cluster has a catalogue or a number of voters;
+    /// 10 = `command::SplitOutcome`, absent until the shard has been the source of a split.
     Meta = 1,
     /// Key: namespace. Value: `row::Namespace`, its counters and quotas. Absent while all are zero.
     Namespace = 2,
@@ -130,6 +131,8 @@ pub enum Table {
     /// - 16, a subscription over its limit on ready messages: namespace, queue, subscription.
     /// - 17, the outcome of a workflow's step: a number (u64) that grows by one per outcome.
     /// - 18, a journal to clean up: namespace, queue, position.
+    /// - 19, namespaces that have left in a split, and 20, an unfinished import: nothing. Either is
+    ///   the table's last row, so the lookup that tells whether the table is empty also finds it.
     ///
     /// The value is the key at which the sweep continues, or empty before it starts. Exceptions:
     ///
@@ -140,6 +143,7 @@ pub enum Table {
     /// - 14: `row::Unsent`.
     /// - 17: `command::StepOutcome`.
     /// - 18: the number of the entry at which the cleanup continues (u64).
+    /// - 19: `split::Departure`. 20: `split::Importing`.
     Garbage = 20,
     /// Key: namespace, queue, subscription. Value: `command::Filter`. Absent if it has no filter.
     Filter = 21,

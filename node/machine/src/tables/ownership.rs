@@ -1,12 +1,16 @@
 //! Determines which namespace each row belongs to, and so which rows move with a namespace to
 //! another shard.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::key::{self, Due};
-use super::row::{self, Consumer, Job, Producer, StoredParcel, Unsent};
+use super::row::{Consumer, Job, Producer, StoredParcel, Unsent, decode};
 use super::{Key, Table};
 use crate::command::StepOutcome;
+use crate::limits::KEY_BYTES_MAX;
+use crate::memory::MemoryStore;
 use crate::store::{Read, StoreError};
 
 /// What a row belongs to.
@@ -21,51 +25,141 @@ pub enum RowOwner {
     Any,
 }
 
+/// How the rows of a table name their owner.
+enum Rule {
+    Shard,
+    /// The key begins with the namespace.
+    Prefix,
+    Lookup(fn(&dyn Read, &[u8], Bytes) -> Result<RowOwner, StoreError>),
+}
+
+fn rule_of(table: Table) -> Rule {
+    use Rule::{Lookup, Prefix, Shard};
+    use Table as T;
+    fn owned(namespace: u32) -> Result<RowOwner, StoreError> {
+        Ok(RowOwner::Namespace(namespace))
+    }
+    match table {
+        T::Meta | T::NamespaceTombstone | T::Act => Shard,
+        T::User | T::Caller | T::Heir | T::Placement => Shard,
+        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => Prefix,
+        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => Prefix,
+        T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => Prefix,
+        T::MessageId | T::Latest | T::LatestIn | T::Trace => Prefix,
+        T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => Prefix,
+        T::SubConsumer | T::Waiting | T::Held | T::Failures | T::Status => Prefix,
+        T::Run | T::ReadyRun | T::ParkedRun => Prefix,
+        T::Lane | T::Queued | T::Next | T::ParkedLane => Prefix,
+        T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => Prefix,
+        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => Prefix,
+        T::Transit | T::TransitOrder | T::Tagged | T::Onward => Prefix,
+        T::Relayed | T::Passed | T::Avoided => Prefix,
+        T::Journal | T::JournalEntry | T::ReturnAddress => Prefix,
+        T::FinishedId | T::FinishedRun => Prefix,
+        T::BindingCount => Lookup(|_, key, _| namespace_at(key, 2)),
+        T::NamespaceName => Lookup(|_, _, value| namespace_at(&value, 0)),
+        T::Parcel => Lookup(|_, key, it| namespace_at(&decode::<StoredParcel>(key, it)?.outbox, 1)),
+        T::Consumer => Lookup(|_, key, value| owned(decode::<Consumer>(key, value)?.namespace)),
+        T::Producer => Lookup(|_, key, value| owned(decode::<Producer>(key, value)?.namespace)),
+        T::Job => Lookup(|_, key, value| owned(decode::<Job>(key, value)?.namespace)),
+        T::Pending => Lookup(|_, key, value| owned(decode::<Unsent>(key, value)?.namespace)),
+        T::ProducerRun | T::Receipt => Lookup(|store, key, _| producer_owner(store, key, 1)),
+        T::Deadline => Lookup(|store, key, _| timer_owner(store, key)),
+        T::Garbage => Lookup(|_, key, value| garbage_owner(key, value)),
+    }
+}
+
+fn rule_of_key(key: &[u8]) -> Option<Rule> {
+    Table::try_from(i32::from(*key.first()?)).ok().map(rule_of)
+}
+
 /// Finds the owner of a row of `store`.
 ///
 /// # Errors
 /// The row cannot be decoded, or the store fails.
-pub fn owner_of(store: &impl Read, key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
-    use Table as T;
-    let table = Table::try_from(i32::from(u8::from_be_bytes(field(key, 0)?)));
-    let of_value = |namespace| Ok(RowOwner::Namespace(namespace));
-    match table.map_err(|_| unknown_owner_error(key))? {
-        T::Meta | T::NamespaceTombstone | T::Act => Ok(RowOwner::Shard),
-        T::User | T::Caller | T::Heir | T::Placement => Ok(RowOwner::Shard),
-        T::Namespace | T::Kv | T::OpenJoin | T::ConsumerName | T::ProducerName => {
-            namespace_at(key, 1)
-        }
-        T::QueueName | T::Queue | T::Options | T::Tombstone | T::TombstoneOrder => {
-            namespace_at(key, 1)
-        }
-        T::Chunk | T::Body | T::BodySizes | T::Pin | T::Link | T::Log => namespace_at(key, 1),
-        T::MessageId | T::Latest | T::LatestIn | T::Trace => namespace_at(key, 1),
-        T::SubName | T::Sub | T::SubOptions | T::Filter | T::Forward => namespace_at(key, 1),
-        T::SubConsumer | T::Waiting | T::Held | T::Failures | T::Status => namespace_at(key, 1),
-        T::Run | T::ReadyRun | T::ParkedRun => namespace_at(key, 1),
-        T::Lane | T::Queued | T::Next | T::ParkedLane => namespace_at(key, 1),
-        T::Tenant | T::Throttled | T::Unthrottled | T::Bucket => namespace_at(key, 1),
-        T::Routes | T::Route | T::Exchange | T::Binding | T::Bound | T::Outbox => {
-            namespace_at(key, 1)
-        }
-        T::Transit | T::TransitOrder | T::Tagged | T::Onward => namespace_at(key, 1),
-        T::Relayed | T::Passed | T::Avoided => namespace_at(key, 1),
-        T::Journal | T::JournalEntry | T::ReturnAddress => namespace_at(key, 1),
-        T::FinishedId | T::FinishedRun => namespace_at(key, 1),
-        T::BindingCount => namespace_at(key, 2),
-        T::NamespaceName => namespace_at(&value, 0),
-        T::Parcel => namespace_at(&row::decode::<StoredParcel>(key, value)?.outbox, 1),
-        T::Consumer => of_value(row::decode::<Consumer>(key, value)?.namespace),
-        T::Producer => of_value(row::decode::<Producer>(key, value)?.namespace),
-        T::Job => of_value(row::decode::<Job>(key, value)?.namespace),
-        T::Pending => of_value(row::decode::<Unsent>(key, value)?.namespace),
-        T::ProducerRun | T::Receipt => producer_owner(store, key, 1),
-        T::Deadline => timer_owner(store, key),
-        T::Garbage => garbage_owner(key, value),
+pub fn owner_of(store: &dyn Read, key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
+    match rule_of_key(key).ok_or_else(|| unknown_owner_error(key))? {
+        Rule::Shard => Ok(RowOwner::Shard),
+        Rule::Prefix => namespace_at(key, 1),
+        Rule::Lookup(find) => find(store, key, value),
     }
 }
 
-fn timer_owner(store: &impl Read, key: &[u8]) -> Result<RowOwner, StoreError> {
+/// Whether a row with this key can belong to a namespace.
+pub(crate) fn can_move(key: &[u8]) -> bool {
+    let is_marker = *key == *key::departure() || *key == *key::importing();
+    let is_owned = matches!(rule_of_key(key), Some(Rule::Prefix | Rule::Lookup(_)));
+    is_owned && !is_marker && key.len() <= KEY_BYTES_MAX
+}
+
+/// The namespace of a row, if its key alone tells it.
+pub(crate) fn namespace_of_key(key: &[u8]) -> Option<u32> {
+    let owner = match rule_of_key(key)? {
+        Rule::Prefix => namespace_at(key, 1),
+        _ if key[0] == Table::Deadline as u8 => timer_owner(&MemoryStore::default(), key),
+        _ => return None,
+    };
+    match owner {
+        Ok(RowOwner::Namespace(id)) => Some(id),
+        _ => None,
+    }
+}
+
+/// One step of a scan for the rows of some namespaces.
+pub(crate) struct Scanned {
+    /// The key and value of a row that belongs to one of them, or to [any](RowOwner::Any).
+    pub(crate) row: Option<(Bytes, Bytes, RowOwner)>,
+    /// Where the scan continues.
+    pub(crate) next: Key,
+}
+
+/// Takes one step from the key `from` on, with at most one search of the store. It reads no row of
+/// another namespace whose key tells that. `None` after the last table.
+pub(crate) fn scan(
+    store: &dyn Read,
+    namespaces: &BTreeSet<u32>,
+    from: &Key,
+) -> Result<Option<Scanned>, StoreError> {
+    let table = Key::read(&from[..1])?;
+    let skip_to = |next| Ok(Some(Scanned { row: None, next }));
+    let range = match rule_of_key(from) {
+        None => return Ok(None),
+        Some(Rule::Shard) => return skip_to(table.end()),
+        Some(Rule::Lookup(_)) => table,
+        Some(Rule::Prefix) => {
+            let id = std::array::from_fn(|at| from.get(1 + at).copied().unwrap_or(0));
+            match namespaces.range(u32::from_be_bytes(id)..).next() {
+                Some(id) => Key::read(&[&table[..], &id.to_be_bytes()].concat())?,
+                None => return skip_to(table.end()),
+            }
+        }
+    };
+    let Some((key, value)) = store.first(std::cmp::max(&from[..], &range[..]), &range.end())?
+    else {
+        return skip_to(range.end());
+    };
+    let next = match Key::read(&key)? {
+        longest if longest.len() == KEY_BYTES_MAX => longest.end(),
+        other => other.next(),
+    };
+    let owner = owner_of(store, &key, value.clone())?;
+    let row = owner.goes_with(namespaces).then_some((key, value, owner));
+    Ok(Some(Scanned { row, next }))
+}
+
+impl RowOwner {
+    /// Whether a shard that has these namespaces needs the row.
+    pub fn goes_with(self, namespaces: &BTreeSet<u32>) -> bool {
+        self == Self::Any || self.is_among(namespaces)
+    }
+
+    /// Whether it is one of these namespaces.
+    pub fn is_among(self, namespaces: &BTreeSet<u32>) -> bool {
+        matches!(self, Self::Namespace(id) if namespaces.contains(&id))
+    }
+}
+
+fn timer_owner(store: &dyn Read, key: &[u8]) -> Result<RowOwner, StoreError> {
     /// Where the fields after the time and the kind begin.
     const FIELDS: usize = 10;
     match key::deadline(key)?
@@ -94,23 +188,22 @@ fn garbage_owner(key: &[u8], value: Bytes) -> Result<RowOwner, StoreError> {
         _ if *key == *key::unmeasured_logs() => Ok(RowOwner::Any),
         Some(2) => Ok(RowOwner::Any),
         Some(0 | 1 | 3..=7 | 9..=13 | 15 | 16 | 18) => namespace_at(key, 2),
+        Some(19 | 20) => Ok(RowOwner::Shard),
         Some(8) => namespace_at(key, 3),
-        Some(14) => row::decode(key, value).map(|it: Unsent| RowOwner::Namespace(it.namespace)),
-        Some(17) => {
-            row::decode(key, value).map(|it: StepOutcome| RowOwner::Namespace(it.namespace))
-        }
+        Some(14) => decode(key, value).map(|it: Unsent| RowOwner::Namespace(it.namespace)),
+        Some(17) => decode(key, value).map(|it: StepOutcome| RowOwner::Namespace(it.namespace)),
         _ => Err(unknown_owner_error(key)),
     }
 }
 
 /// The owner of the producer whose id is at `offset`.
-fn producer_owner(store: &impl Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
+fn producer_owner(store: &dyn Read, key: &[u8], offset: usize) -> Result<RowOwner, StoreError> {
     let producer = u64::from_be_bytes(field(key, offset)?);
     row_owner(store, &key::producer(producer))
 }
 
 /// The owner of another row, which may have been deleted.
-fn row_owner(store: &impl Read, key: &Key) -> Result<RowOwner, StoreError> {
+pub(crate) fn row_owner(store: &dyn Read, key: &Key) -> Result<RowOwner, StoreError> {
     let found = store.get(key)?;
     found.map_or(Ok(RowOwner::Any), |value| owner_of(store, key, value))
 }

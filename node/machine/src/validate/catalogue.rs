@@ -3,16 +3,33 @@
 use prost::Message as _;
 
 use super::field::{at_most, invalid};
-use crate::command::{ClosePlacement, Floor, Layout, PlaceNamespace, SyncCatalogue};
-use crate::limits::{GRANTS_MAX, LAYOUT_BYTES_MAX, SYNC_RECORDS_MAX};
+use crate::command::{
+    ClosePlacement, EndSplit, Floor, Import, Layout, PlaceNamespace, Placement, SyncCatalogue,
+};
+use crate::limits::{
+    GRANTS_MAX, IMPORT_ROWS_MAX, LAYOUT_BYTES_MAX, REASON_BYTES_MAX, SPLIT_NAMESPACES_MAX,
+    SYNC_RECORDS_MAX,
+};
 use crate::names::Name;
 use crate::reply::Refusal;
+use crate::tables::ownership::can_move;
+use crate::tables::row::Ids;
 
 /// The limit for ids, positions and tokens. It is far above any real value, and far from
 /// overflowing.
 const NUMBER_MAX: u64 = 1 << 62;
 
 pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {
+    if let Some(split) = &layout.split {
+        let count = split.placements.len() as u64;
+        at_most(
+            "namespaces",
+            count,
+            SPLIT_NAMESPACES_MAX as u64,
+            "namespaces",
+        )?;
+        split.placements.iter().try_for_each(check_placement)?;
+    }
     at_most(
         "layout",
         layout.encoded_len() as u64,
@@ -52,15 +69,18 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
             "grants",
         )?;
     }
-    for placement in &command.placements {
-        check_name(&placement.name)?;
-        check_number("revision", placement.revision)?;
-        check_floor(placement.floor)?;
-        if placement.shards.len() > 1 || placement.shards.contains(&0) {
-            return invalid("shards", "must be one data shard");
-        }
-    }
+    command.placements.iter().try_for_each(check_placement)?;
     command.layout.as_ref().map_or(Ok(()), layout)
+}
+
+fn check_placement(placement: &Placement) -> Result<(), Refusal> {
+    check_name(&placement.name)?;
+    check_number("revision", placement.revision)?;
+    check_floor(placement.floor)?;
+    if placement.shards.len() > 1 || placement.shards.contains(&0) {
+        return invalid("shards", "must be one data shard");
+    }
+    Ok(())
 }
 
 fn check_name(name: &str) -> Result<(), Refusal> {
@@ -86,4 +106,21 @@ fn check_floor(
     }: Floor,
 ) -> Result<(), Refusal> {
     at_most("floor", position.max(token).max(version), NUMBER_MAX, "")
+}
+
+pub(crate) fn import(command: &Import) -> Result<(), Refusal> {
+    let rows = command.rows.len() as u64;
+    at_most("rows", rows, IMPORT_ROWS_MAX as u64, "rows")?;
+    if Ids::decode(command.counters.clone()).is_err() {
+        return invalid("counters", "cannot be decoded");
+    }
+    match command.rows.iter().all(|row| can_move(&row.key)) {
+        true => Ok(()),
+        false => invalid("rows", "must belong to namespaces"),
+    }
+}
+
+pub(crate) fn end_split(command: &EndSplit) -> Result<(), Refusal> {
+    let reason = command.outcome.reason.len() as u64;
+    at_most("reason", reason, REASON_BYTES_MAX as u64, "bytes")
 }

@@ -17,7 +17,9 @@ mod transact;
 mod user;
 mod workflow;
 
-pub(crate) use catalogue::{close_placement, layout, place_namespace, sync_catalogue};
+pub(crate) use catalogue::{
+    close_placement, end_split, import, layout, place_namespace, sync_catalogue,
+};
 pub use content::admit;
 pub(crate) use content::deliver_at;
 pub(crate) use field::{queue, sub};

@@ -636,6 +636,9 @@ fn generated_command_sequences_cover_every_listed_edge_case() {
         "PlaceNamespace",
         "ClosePlacement",
         "SyncCatalogue",
+        // The simulator compares these with the model.
+        "Import",
+        "EndSplit",
     ];
     let is_drawn = |name: &&str| {
         tally.contains_key(name) || elsewhere.contains(name) || catalogue.contains(name)

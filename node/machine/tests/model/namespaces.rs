@@ -104,6 +104,8 @@ pub fn into_namespace(mut op: Op) -> Op {
         | Op::Relay(_)
         | Op::TrimRelayed(_)
         | Op::AvoidPartitions(_)
+        | Op::Import(_)
+        | Op::EndSplit(_)
         | Op::CreateLog(_)
         | Op::UpdateLog(_)
         | Op::Append(_)

@@ -447,7 +447,7 @@ pub fn count(naive: &Naive, tally: &mut Tally) {
             Effect::Attached { .. } => "session attached",
             Effect::Ended { .. } => "ended",
             Effect::KvChanged { .. } | Effect::StatusChanged { .. } => "kv changed",
-            Effect::InTransit => continue,
+            Effect::InTransit | Effect::Moved => continue,
         };
         add(tally, case, 1);
     }

@@ -435,7 +435,9 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
     let elsewhere = with_bindings
         .into_iter()
         .chain(ON_PARTITIONS)
-        .chain(ON_LOGS);
+        .chain(ON_LOGS)
+        // See `splits.rs`.
+        .chain(["Import", "EndSplit"]);
     let known: BTreeSet<&str> = cases
         .map(|op| op.name())
         .chain(FEW_ROWS)

@@ -14,7 +14,7 @@ use quorate_machine::tables::Table;
 use crate::both::Both;
 use crate::common::publish;
 
-fn layout(shards: u32) -> Layout {
+pub fn layout(shards: u32) -> Layout {
     let shard = |id| ShardEntry {
         id,
         is_active: true,
@@ -94,6 +94,7 @@ pub fn sample_ops() -> Vec<Op> {
         shards,
         is_closing: false,
         floor,
+        was_split: false,
     };
     let sync = SyncCatalogue {
         revision: 50,

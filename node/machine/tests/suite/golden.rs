@@ -138,8 +138,11 @@ fn entries_and_resulting_rows_match_the_golden_files() {
         let mut store = MemoryStore::new();
         for line in written.lines() {
             let applied = apply(&mut store, &unhex(line)).expect("memory works");
+            // Only the target of a split accepts an import.
+            let batch = Batch::decode(unhex(line)).expect("an entry");
+            let is_import = matches!(batch.commands[0].op, Some(Op::Import(_)));
             assert!(
-                applied.replies.iter().all(Result::is_ok),
+                applied.replies.iter().all(|it| it.is_ok() != is_import),
                 "{:?}",
                 applied.replies
             );
@@ -209,6 +212,8 @@ fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
     [
         crate::partitions::joins::sample_ops(),
         crate::logs::version_7_sample_ops(),
+        crate::splits::sample_ops(),
+        vec![crate::splits::sample_import()],
     ]
     .into_iter()
     .chain(

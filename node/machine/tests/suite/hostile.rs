@@ -262,6 +262,7 @@ fn valid_ops() -> Vec<Op> {
         ops_of_later_versions(),
         administrative_ops(),
         crate::catalogue::sample_ops(),
+        crate::splits::sample_ops(),
     ]
     .concat()
 }
@@ -346,7 +347,7 @@ fn sample_transaction() -> Transact {
 #[test]
 fn valid_sample_commands_cover_every_operation() {
     crate::common::op_names::assert_every(
-        valid_ops(),
+        [valid_ops(), vec![crate::splits::sample_import()]].concat(),
         "add one that finds what it names to `valid_ops` here",
     );
 }

@@ -42,6 +42,7 @@ mod queue_deletion;
 mod queue_options;
 mod retain;
 mod settle;
+mod splits;
 mod status;
 mod tombstone;
 mod total_order;

@@ -361,6 +361,30 @@ impl Cluster for Api {
         Ok(Response::new(v1::MoveShardResponse {}))
     }
 
+    async fn split_shard(
+        &self,
+        request: Request<v1::SplitShardRequest>,
+    ) -> Result<Response<v1::SplitShardResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::SplitShardRequest {
+            namespaces,
+            nodes,
+            force,
+        } = request.into_inner();
+        let split = self.0.split_shard(&context, &namespaces, nodes, force);
+        let shard = split.await.map_err(Failure::from)?;
+        Ok(Response::new(v1::SplitShardResponse { shard }))
+    }
+
+    async fn cancel_split(
+        &self,
+        request: Request<v1::CancelSplitRequest>,
+    ) -> Result<Response<v1::CancelSplitResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        self.0.cancel_split(&context).await.map_err(Failure::from)?;
+        Ok(Response::new(v1::CancelSplitResponse {}))
+    }
+
     async fn set_voters(
         &self,
         request: Request<v1::SetVotersRequest>,

@@ -3,7 +3,7 @@
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use prost::Message as _;
-use quorate_machine::command::Relay;
+use quorate_machine::command::{Import, Relay};
 use quorate_machine::limits::ENTRY_BYTES_MAX;
 use quorate_proto::peer::v1 as wire;
 use quorate_proto::peer::v1::directory_server::{Directory as Rpc, DirectoryServer};
@@ -149,6 +149,26 @@ impl Rpc for Api {
         answer
             .map(Response::new)
             .map_err(Status::failed_precondition)
+    }
+
+    async fn import(
+        &self,
+        request: Request<wire::ImportRequest>,
+    ) -> Result<Response<wire::ImportResponse>, Status> {
+        let wire::ImportRequest {
+            cluster_id,
+            shard,
+            command,
+        } = request.into_inner();
+        self.checked_directory(&cluster_id)?;
+        let command =
+            Import::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
+        let stopping = self.0.until_stopping();
+        let answer = stopping.run_until_cancelled(self.0.answer_import(shard, command));
+        let answer = answer
+            .await
+            .ok_or_else(|| Status::unavailable("this node is stopping"))?;
+        answer.map(Response::new).map_err(Status::unavailable)
     }
 
     async fn gateway(

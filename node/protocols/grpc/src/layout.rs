@@ -1,6 +1,6 @@
 //! Converts the overview of nodes and shards to its gRPC form.
 
-use quorate_machine::command::{NodeEntry, ShardEntry};
+use quorate_machine::command::{NodeEntry, ShardEntry, Split, SplitState};
 use quorate_proto::v1;
 use quorate_service::admin::layout::{Move, Overview, ShardInfo};
 
@@ -11,6 +11,7 @@ pub(super) fn overview_out(
         is_paused,
         voters,
         planned,
+        split,
     }: Overview,
 ) -> v1::ShardsResponse {
     let node = |(entry, reachable): (NodeEntry, bool)| {
@@ -80,6 +81,26 @@ pub(super) fn overview_out(
         shards: shards.into_iter().map(shard).collect(),
         paused: is_paused,
         voters,
+        split: split.map(split_out),
         planned: planned.into_iter().map(step).collect(),
+    }
+}
+
+fn split_out((split, target_bytes): (Split, u64)) -> v1::SplitInfo {
+    let state = match split.state() {
+        SplitState::Forming => v1::SplitState::Forming,
+        SplitState::Copying => v1::SplitState::Copying,
+        SplitState::Cancelling => v1::SplitState::Cancelling,
+        SplitState::Done => v1::SplitState::Done,
+        SplitState::Failed => v1::SplitState::Failed,
+    };
+    v1::SplitInfo {
+        source: split.source,
+        target: split.target,
+        namespaces: split.names().map(Into::into).collect(),
+        state: state.into(),
+        reason: split.reason,
+        bytes: split.bytes,
+        target_bytes,
     }
 }

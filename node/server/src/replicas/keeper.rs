@@ -14,7 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use quorate_machine::catalogue::Catalogue;
-use quorate_machine::command::ShardEntry;
+use quorate_machine::command::{ShardEntry, Split, SplitState};
 use quorate_net::listen::descriptors::Budget;
 use quorate_raft::types::Peer;
 use quorate_raft::{End, Fatal, Joiner, TakenIn};
@@ -422,6 +422,10 @@ impl Keeper {
                 }
                 let _ = known.changed().await;
                 continue;
+            }
+            let has_failed = |it: &Split| it.target == id && it.state() == SplitState::Failed;
+            if catalogue.layout.split.as_ref().is_some_and(has_failed) {
+                return Disposal::Delete;
             }
             let is_superseded = match catalogue.layout.shard(id) {
                 None => id <= catalogue.layout.last_shard,

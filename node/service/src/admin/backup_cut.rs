@@ -12,6 +12,7 @@ use futures::future::try_join_all;
 use futures::stream::BoxStream;
 use futures::{Stream, StreamExt as _};
 use quorate_machine::command::TrimRelayed;
+use quorate_machine::{read, split};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::backup::Backup;
 use tokio::sync::mpsc;
@@ -92,7 +93,7 @@ impl Service {
             match opened.await {
                 Ok(()) => return Ok(parts),
                 Err(e) if attempts == ATTEMPTS_MAX => return Err(e),
-                Err(_) => {}
+                Err(_) => sleep(LEADER_POLL).await,
             }
         }
     }
@@ -180,6 +181,10 @@ async fn open_paused(
     let backup = Backup::of(shard.state(), cluster_id)
         .await
         .map_err(|e| QueryError::Internal(e.to_string()))?;
+    // The namespaces of a split must be in exactly one part.
+    if shard.is_importing() || has_unpublished_release(shard)? {
+        return Err(Unavailable::NoQuorum.into());
+    }
     confirm_and_wait(pieces, steps).await?;
     // Check that the term is unchanged: another leader would not have paused its relays.
     shard.read(|_| ()).await?;
@@ -189,6 +194,12 @@ async fn open_paused(
     } else {
         Err(Unavailable::NoQuorum.into())
     }
+}
+
+fn has_unpublished_release(shard: &Shard) -> Result<bool, QueryError> {
+    let state = shard.state().read();
+    let outcome = split::outcome(&state)?;
+    Ok(outcome.imports > 0 && read::layout(&state)?.is_split_target(outcome.target))
 }
 
 async fn confirm_and_wait(

@@ -1,6 +1,6 @@
 //! Shard administration: where namespaces, replicas and leaders are, and moving them.
 
-use quorate_machine::command::{Act, Layout, NodeEntry, ShardEntry};
+use quorate_machine::command::{Act, Layout, NodeEntry, ShardEntry, Split};
 use quorate_machine::reply::Refusal;
 use quorate_raft::ReplicaStatus;
 
@@ -27,6 +27,9 @@ pub struct Overview {
     pub voters: u32,
     /// The moves planned after those in progress.
     pub planned: Vec<Move>,
+    /// The latest split, with the namespaces in which the caller has a permission, and the disk
+    /// space that its target uses.
+    pub split: Option<(Split, u64)>,
 }
 
 /// A shard and its condition.
@@ -98,6 +101,13 @@ impl Service {
                 .map(|it| it.reason)
                 .unwrap_or_default();
         }
+        let split = layout.split.clone().map(|mut split| {
+            let principal = context.principal();
+            let placements = &mut split.placements;
+            placements.retain(|it| principal.permit(&it.name, Need::Something).is_ok());
+            let target_bytes = view.shards.get(&split.target).map_or(0, |it| it.bytes);
+            (split, target_bytes)
+        });
         Ok(Overview {
             nodes: layout
                 .nodes
@@ -107,6 +117,7 @@ impl Service {
             shards,
             is_paused: layout.is_paused,
             voters: layout.voters,
+            split,
             planned: view.plan(layout),
         })
     }
@@ -201,7 +212,7 @@ impl Service {
         .await
     }
 
-    async fn apply_admin_change(
+    pub(crate) async fn apply_admin_change(
         &self,
         context: &Context,
         act: Act,

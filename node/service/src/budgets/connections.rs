@@ -30,7 +30,7 @@ impl Service {
         Ok(async move {
             tokio::select! {
                 biased;
-                why = shard.lost_leadership() => why,
+                why = shard.lost_namespace(context.namespace()) => why,
                 why = service.access_changed(&context) => why,
                 () = service.0.stopping.cancelled() => Unavailable::ShuttingDown,
             }

@@ -50,6 +50,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::UserExists(_) => Reason::UserExists,
         Refusal::LastAdmin => Reason::LastAdmin,
         Refusal::AccessChanged => Reason::AccessChanged,
+        Refusal::Moved => Reason::NoQuorum,
         Refusal::RevisionChanged { .. } => Reason::RevisionChanged,
         Refusal::LastSubscription => Reason::LastSubscription,
         Refusal::OutOfRange { .. } => Reason::OutOfRange,
@@ -175,6 +176,7 @@ fn details(refusal: &Refusal) -> Details {
         | Refusal::Postponed
         | Refusal::LastAdmin
         | Refusal::AccessChanged
+        | Refusal::Moved
         | Refusal::UnknownProducer
         | Refusal::UnknownConsumer
         | Refusal::StaleLease

@@ -229,7 +229,7 @@ macro_rules! from {
 from! {
     AdmitError: Unauthenticated(Unauthenticated), Unavailable(Unavailable), Overload(Overload);
     CommandError: Catalogue(CatalogueError), Denied(Denied), Unavailable(Unavailable), NoSpace(NoSpace), Overload(Overload);
-    QueryError: Refused(Refusal), Denied(Denied), Unavailable(Unavailable), Overload(Overload);
+    QueryError: Denied(Denied), Unavailable(Unavailable), Overload(Overload);
     RemoveMemberError: Denied(Denied), Unavailable(Unavailable);
     RaiseVersionError: Denied(Denied), Unavailable(Unavailable);
     LeadError: Unfit(Unfit), Denied(Denied), Unavailable(Unavailable);
@@ -241,6 +241,17 @@ impl From<Refusal> for CommandError {
             // Report this as retriable: the command itself is valid, and the user's updated
             // permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
+            Refusal::Moved => Self::Unavailable(Unavailable::NoQuorum),
+            refusal => Self::Refused(refusal),
+        }
+    }
+}
+
+impl From<Refusal> for QueryError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            // Clients retry this, and then learn the namespace's new shard.
+            Refusal::Moved => Self::Unavailable(Unavailable::NoQuorum),
             refusal => Self::Refused(refusal),
         }
     }
@@ -297,7 +308,7 @@ impl From<StoreError> for QueryError {
 impl From<quorate_machine::read::ReadError> for QueryError {
     fn from(e: quorate_machine::read::ReadError) -> Self {
         match e {
-            quorate_machine::read::ReadError::Refused(refusal) => Self::Refused(refusal),
+            quorate_machine::read::ReadError::Refused(refusal) => refusal.into(),
             quorate_machine::read::ReadError::Store(e) => e.into(),
         }
     }

@@ -154,7 +154,8 @@ impl Service {
         shard: ShardId,
         prefix: &str,
     ) -> Result<Vec<String>, QueryError> {
-        let served = self.served(shard).ok_or(Unavailable::NoQuorum)?;
+        let served = self.served(shard).filter(|it| !it.shard.is_importing());
+        let served = served.ok_or(Unavailable::NoQuorum)?;
         let mut found = Vec::new();
         let mut after = String::new();
         loop {
@@ -182,7 +183,7 @@ impl Service {
     pub fn term(&self, context: &Context) -> Result<u64, Unavailable> {
         let shard = self.shard(context)?;
         let now = shard.leadership.borrow().clone();
-        if now.mine && shard.replica.is_in_touch() {
+        if now.mine && shard.replica.is_in_touch() && !shard.has_left(context.namespace()) {
             Ok(now.term)
         } else {
             Err(Unavailable::NoQuorum)
@@ -194,7 +195,7 @@ impl Service {
         if let Ok(shard) = self.shard(context) {
             self.0
                 .stopping
-                .run_until_cancelled(shard.lost_leadership())
+                .run_until_cancelled(shard.lost_namespace(context.namespace()))
                 .await;
         }
     }

@@ -179,7 +179,7 @@ impl<E> Session<E> {
         let (ended, is_leaving) = tokio::select! {
             biased;
             ended = &mut write => (ended, false),
-            why = self.shard.lost_leadership() => (Err(why.into()), true),
+            why = self.shard.lost_namespace(self.context.namespace()) => (Err(why.into()), true),
             why = self.service.access_changed(&self.context) => (Err(why.into()), false),
             () = self.service.0.stopping.cancelled() => (Err(Unavailable::ShuttingDown.into()), true),
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),

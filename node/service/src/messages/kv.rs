@@ -167,7 +167,7 @@ impl Service {
                 biased;
                 () = changed => {}
                 () = tokio::time::sleep_until(deadline) => {}
-                why = shard.lost_leadership() => return Err(why.into()),
+                why = shard.lost_namespace(context.namespace()) => return Err(why.into()),
                 () = self.0.stopping.cancelled() => return Err(Unavailable::ShuttingDown.into()),
             }
         }

@@ -168,7 +168,7 @@ impl Service {
             let ended = tokio::select! {
                 biased;
                 ended = write => ended,
-                why = shard.lost_leadership() => Some(CommandError::from(why).into()),
+                why = shard.lost_namespace(context.namespace()) => Some(CommandError::from(why).into()),
                 why = service.access_changed(&context) => Some(CommandError::from(why).into()),
                 () = service.0.stopping.cancelled() => Some(CommandError::from(Unavailable::ShuttingDown).into()),
                 ended = async { read.await; std::future::pending().await } => ended,

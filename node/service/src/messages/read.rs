@@ -112,7 +112,7 @@ impl Service {
             let ended = tokio::select! {
                 biased;
                 ended = reader.run(first) => ended.err(),
-                why = shard.lost_leadership() => Some(why.into()),
+                why = shard.lost_namespace(context.namespace()) => Some(why.into()),
                 why = service.access_changed(&context) => Some(why.into()),
                 () = service.0.stopping.cancelled() => Some(Unavailable::ShuttingDown.into()),
                 () = parts.closed() => None,

@@ -76,7 +76,7 @@ impl Service {
             tokio::select! {
                 biased;
                 () = self.0.stopping.cancelled() => return Err(Unavailable::ShuttingDown.into()),
-                why = shard.lost_leadership() => return Err(why.into()),
+                why = shard.lost_namespace(context.namespace()) => return Err(why.into()),
                 () = sleep_until(deadline) => {}
                 () = sleep_until(retry_at), if ready.is_some() => {}
                 _ = futures::future::join(changed, sleep(READ_INTERVAL_MIN)) => {}

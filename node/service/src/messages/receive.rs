@@ -184,7 +184,7 @@ impl Call {
             biased;
             () = reply.closed() => Err(CommandError::Unknown),
             result = Box::pin(self.receive(notifications, deadline, lease_ms)) => result,
-            why = self.shard.lost_leadership() => Err(why.into()),
+            why = self.shard.lost_namespace(self.context.namespace()) => Err(why.into()),
             why = self.service.access_changed(&self.context) => Err(why.into()),
             () = self.service.0.stopping.cancelled() => Err(Unavailable::ShuttingDown.into()),
         };

@@ -86,7 +86,7 @@ impl Service {
                 biased;
                 () = changed => {}
                 () = tokio::time::sleep_until(deadline.min(Instant::now() + RECHECK)) => {}
-                why = shard.lost_leadership() => return Err(why.into()),
+                why = shard.lost_namespace(context.namespace()) => return Err(why.into()),
                 () = self.0.stopping.cancelled() => return Err(Unavailable::ShuttingDown.into()),
             }
         }

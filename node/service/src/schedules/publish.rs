@@ -45,6 +45,7 @@ pub(crate) async fn publish_while_leader(service: Service, served: Arc<Served>) 
     let shard = &served.shard;
     let mut leadership = served.shard.leadership.clone();
     let set_late = |count| served.schedules.late.store(count, Ordering::Relaxed);
+    let mut moves = shard.hub.moves();
     while leadership.wait_for(|now| now.mine).await.is_ok() {
         let mut round = publish_all_due(&service, &served).await;
         if let Ok(round) = &mut round {
@@ -70,6 +71,7 @@ pub(crate) async fn publish_while_leader(service: Service, served: Arc<Served>) 
             biased;
             _ = leadership.changed() => set_late(0),
             () = served.schedules.changed.notified() => {}
+            _ = moves.changed() => {}
             () = sleep_until_ms(shard, next_ms) => {}
         }
     }
@@ -124,6 +126,9 @@ struct Round {
 async fn publish_all_due(service: &Service, served: &Arc<Served>) -> Result<Round, ReadError> {
     let shard = &served.shard;
     let mut round = Round::default();
+    if shard.is_importing() {
+        return Ok(round);
+    }
     let mut after = String::new();
     loop {
         let (namespaces, more) = read::namespaces(&shard.state().read(), &after, PAGE_MAX)?;

@@ -4,18 +4,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use quorate_machine::command::{Measured, Op};
+use quorate_machine::command::{Batch, Measured, Op};
 use quorate_machine::reply::Refusal;
+use quorate_machine::{read, split};
 use quorate_raft::{Leadership, Member, NotDone, Replica};
 use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::state::{State, StateReader};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 use super::ShardId;
 use super::delivery::Hub;
 use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
-use super::proposal::{LeaderTime, Pending, Permit, Proposer, Urgency};
+use super::proposal::{Answer, LeaderTime, Pending, Permit, Proposer, Urgency};
 
 /// How long a request waits while no leader is known. An election is usually shorter, and a client
 /// that had to retry instead would find the new leader later.
@@ -119,6 +120,51 @@ impl Shard {
             .await
             .map_or(None, |l| l.leader);
         self.not_leader(leader)
+    }
+
+    /// Returns when this node no longer serves a namespace, because it has lost the leadership or a
+    /// split has moved the namespace.
+    pub async fn lost_namespace(&self, name: &str) -> Unavailable {
+        tokio::select! {
+            biased;
+            why = self.lost_leadership() => why,
+            () = self.await_departure(name) => Unavailable::NoQuorum,
+        }
+    }
+
+    /// Returns when a split has taken a namespace from this shard.
+    pub(crate) async fn await_departure(&self, name: &str) {
+        let mut moves = self.hub.moves();
+        while *moves.borrow_and_update() == 0 || !self.has_left(name) {
+            // The hub has the sender.
+            let _ = moves.changed().await;
+        }
+    }
+
+    /// Whether a split has taken a namespace from this shard, and its rows are not swept yet.
+    pub fn has_left(&self, name: &str) -> bool {
+        let name = quorate_terms::partitions::stored(name);
+        let state = self.state().read();
+        split::has_left(&state, name).unwrap_or(false) && read::namespace(&state, name).is_err()
+    }
+
+    /// Whether the shard is the target of a split, and must not serve yet.
+    pub fn is_importing(&self) -> bool {
+        self.time.is_importing(&self.state().read())
+    }
+
+    /// Proposes a command in an entry of its own, even during a [hold](Proposer::hold).
+    pub(crate) async fn propose_alone(&self, op: Op) -> Answer {
+        let entry = Batch {
+            format_version: self.replica.written_version(),
+            time_ms: self.time.now_ms(),
+            commands: vec![op.into()],
+        };
+        let (sender, result) = oneshot::channel();
+        let answer = move |result| drop(sender.send(result));
+        self.replica.propose(entry.encode(), 1, answer).await;
+        let outcomes = result.await.unwrap_or(Err(NotDone::Unknown))?;
+        outcomes.into_iter().next().ok_or(NotDone::Unknown)
     }
 
     /// Converts a proposal error to the error for the caller.

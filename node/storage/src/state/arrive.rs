@@ -113,6 +113,7 @@ impl Flusher {
     fn switch_environment(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
+        self.core.changes.lock().upgrade().inspect(|it| it.fail());
         self.core.gaps.lock().forget();
         if levels.map.is_stopping() {
             map.stop_waiting_for_space();

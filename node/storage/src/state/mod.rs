@@ -12,6 +12,7 @@
 pub(crate) mod applied;
 mod arrive;
 mod bodies;
+pub(crate) mod changes;
 pub(crate) mod chunk;
 mod compact;
 mod decompressed;
@@ -43,6 +44,7 @@ mod upkeep_tests;
 
 pub use crate::map::MapSize;
 pub use applied::Applied;
+pub use changes::Changes;
 pub use install::{Arrived, Installer};
 pub use options::StateOptions;
 pub use reader::StateReader;
@@ -128,6 +130,7 @@ impl State {
                 ..Levels::new(map)
             }),
             gaps: Mutex::default(),
+            changes: Mutex::default(),
             decompressed: Default::default(),
             stopped: OnceLock::new(),
             bodies: Bodies::new(log.clone()),

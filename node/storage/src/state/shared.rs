@@ -31,6 +31,8 @@ pub(crate) struct Core {
     /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when
     /// it commits.
     pub gaps: Mutex<Gaps>,
+    /// Where commits report the keys that they change, if anyone collects them.
+    pub changes: Mutex<std::sync::Weak<super::changes::Collected>>,
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
     pub decompressed: super::decompressed::Decompressed,

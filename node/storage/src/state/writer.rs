@@ -124,6 +124,9 @@ impl<'a> StateWriter<'a> {
         drop(disk);
         let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
+        if let Some(collected) = state.core.changes.lock().upgrade() {
+            collected.add(&mine);
+        }
         now.active.absorb(mine, &hides_nothing);
         *state.core.gaps.lock() = gaps.into_inner();
         now.applied.last = Some(applied);

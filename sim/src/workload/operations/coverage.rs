@@ -22,8 +22,12 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::SetSubOptions", &[]),
     ("rpc Locate", &[]),       // the client learns shards from errors
     ("rpc RefoundShard", &[]), // in `operator.rs`
-    ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next seven
+    ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next twelve
     ("rpc MoveShard", &[]),
+    ("rpc SplitShard", &[]),
+    ("rpc CancelSplit", &[]),
+    ("Op::Import", &[]),
+    ("Op::EndSplit", &[]),
     ("rpc SetBalancing", &[]),
     ("rpc SetVoters", &[]),
     ("rpc SetLeaving", &[]),

@@ -95,6 +95,7 @@ export const admin = {
   'move.ofReplica': 'Replica',
   'move.planned': 'Planned',
   'move.replica': 'Move a replica',
+  'move.split': 'Splitting {names} from shard {source} into shard {target}: about {total} to copy, {used} in use.',
   'move.title': 'Move a replica of shard {shard}',
   'move.to': 'To',
   'move.underWay': 'Under way',

@@ -99,6 +99,7 @@ export const admin: typeof english = {
   'move.ofReplica': 'Реплика',
   'move.planned': 'Запланирован',
   'move.replica': 'Перенести реплику',
+  'move.split': 'Выделение {names} из шарда {source} в шард {target}: нужно скопировать около {total}, занято {used}.',
   'move.title': 'Перенести реплику шарда {shard}',
   'move.to': 'Куда',
   'move.underWay': 'Идёт',

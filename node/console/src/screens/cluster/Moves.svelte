@@ -3,6 +3,7 @@
   import type { Layout } from '../../api/types';
   import Table from '../../components/Table.svelte';
   import { t } from '../../i18n';
+  import { bytes } from '../../i18n/format';
   import { isMoving } from '../../lib/shards';
   import { ask } from '../../state/feedback.svelte';
   import { isAdmin } from '../../state/session.svelte';
@@ -41,6 +42,18 @@
   </div>
   {#if isAdmin()}<button class="small" onclick={toggle}>{verb}</button>{/if}
 </div>
+{#if layout.split}
+  {const split = $derived(layout.split)}
+  <p role="status">
+    {t('move.split', {
+      names: split.namespaces.join(', '),
+      source: split.source,
+      target: split.target,
+      total: bytes(split.bytes),
+      used: bytes(split.target_bytes),
+    })}
+  </p>
+{/if}
 <Table
   label={t('move.all')}
   columns={[t('shard.one'), t('move.what'), t('move.from'), t('move.to'), t('shard.state')]}

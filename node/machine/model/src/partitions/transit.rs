@@ -259,3 +259,15 @@ impl Naive {
         Ok(Reply::Done)
     }
 }
+
+impl Transit {
+    /// Keeps the outboxes and markers of some partitions.
+    pub(crate) fn retain(&mut self, has_way: &dyn Fn(&Way) -> bool, has_id: &dyn Fn(&u32) -> bool) {
+        self.parcels.retain(|_, parcel| has_way(&parcel.way));
+        self.progress_ms.retain(|way, _| has_way(way));
+        self.markers.retain(|(id, ..), _| has_id(id));
+        self.passed.retain(|(id, ..), _| has_id(id));
+        self.floors.retain(|(id, _), _| has_id(id));
+        self.avoided.retain(|id, _| has_id(id));
+    }
+}

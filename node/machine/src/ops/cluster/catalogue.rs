@@ -6,7 +6,8 @@
 use super::put_namespace::{check_limit, store_tombstone, take_tombstone};
 use crate::catalogue::Progress;
 use crate::command::{
-    ClosePlacement, PlaceNamespace, Placement, PutLayout, PutNamespace, ShardEntry,
+    ClosePlacement, Layout, PlaceNamespace, Placement, PutLayout, PutNamespace, ShardEntry,
+    SplitState,
 };
 use crate::error::{Done, Stop};
 use crate::names::Name;
@@ -15,7 +16,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Ends, Ids, Namespaces};
 use crate::tx::Tx;
-use crate::{lookup, read};
+use crate::{lookup, read, split};
 
 /// Refuses a change unless this shard owns the catalogue and is not recovering it.
 pub(crate) fn check_writable<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop> {
@@ -79,6 +80,7 @@ pub(crate) fn put_layout<S: Store>(
         }
         .into());
     }
+    record_split(tx, &before, &layout)?;
     if std::mem::take(&mut progress.is_recovering) {
         // Catalogue copies that were unreachable during the recovery may have higher revisions and
         // user ids.
@@ -95,9 +97,47 @@ pub(crate) fn put_layout<S: Store>(
     })
 }
 
+/// Checks the placements of a split that begins, and stores those of one that is done.
+fn record_split<S: Store>(tx: &mut Tx<'_, S>, before: &Layout, after: &Layout) -> Result<(), Stop> {
+    let Some(split) = &after.split else {
+        return Ok(());
+    };
+    let was_open = before.is_split_target(split.target);
+    for placement in &split.placements {
+        let name = Name::stored_namespace("name", &placement.name)?;
+        if was_open && split.state() == SplitState::Done {
+            super::sync_catalogue::store_placement(tx, name, placement)?;
+        } else if !was_open && split.is_open() {
+            let current = match (find(tx, name)?, lookup::find_namespace(&tx.rows, name)?) {
+                (Some(it), _) if it.shards == [split.source] && !it.is_closing => it.revision,
+                (None, Some(id)) if split.source == 0 => tx.namespace(id)?.revision.max(1),
+                _ => return Err(Refusal::UnknownNamespace(placement.name.clone()).into()),
+            };
+            let given = placement.revision - 1;
+            if given != current {
+                return Err(Refusal::RevisionChanged { given, current }.into());
+            }
+        }
+    }
+    if was_open && split.state() == SplitState::Done && split.source == 0 {
+        split::schedule_sweep(tx)?;
+    }
+    Ok(())
+}
+
+/// Refuses a change of a namespace that a split is moving.
+pub(crate) fn check_not_moving<S: Store>(tx: &Tx<'_, S>, name: &str) -> Result<(), Stop> {
+    let layout = read::layout(tx.rows.uncounted())?;
+    match layout.open_split() {
+        Some(split) if split.names().any(|moving| moving == name) => Err(Refusal::Moved.into()),
+        _ => Ok(()),
+    }
+}
+
 pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNamespace) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
     let progress = check_writable(tx)?;
+    check_not_moving(tx, name.as_str())?;
     if lookup::find_namespace(&tx.rows, name)?.is_some() || find(tx, name)?.is_some() {
         return Err(Refusal::NamespaceExists(command.name.clone()).into());
     }
@@ -125,6 +165,7 @@ pub(crate) fn place_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PlaceNames
         shards,
         is_closing: false,
         floor,
+        was_split: false,
     };
     store_placement(tx, name, &placement, progress)
 }

@@ -24,6 +24,7 @@ use crate::{lookup, read};
 pub(crate) fn put_namespace<S: Store>(tx: &mut Tx<'_, S>, command: &PutNamespace) -> Done {
     let name = Name::stored_namespace("name", &command.name)?;
     let given = command.revision;
+    catalogue::check_not_moving(tx, name.as_str())?;
     if tx.version >= OUTBOXES
         && let Some(placement) = catalogue::find(tx, name)?
     {

@@ -13,7 +13,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Access, Caller, Ends, Heir, Ids, Namespaces};
 use crate::tx::Tx;
-use crate::{lookup, read};
+use crate::{lookup, read, split};
 
 pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogue) -> Done {
     let SyncCatalogue {
@@ -65,6 +65,7 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     };
     if let Some(layout) = layout {
         tx.put_message(&key::layout(), &layout)?;
+        split::follow_layout(tx, shard, &layout)?;
         progress.complete = revision;
     }
     tx.put_message(&key::catalogue(), &progress)?;
@@ -150,7 +151,17 @@ fn put_placement<S: Store>(
     floor: Ends,
 ) -> Result<(), Stop> {
     let name = Name::stored_namespace("name", &placement.name)?;
-    let local = lookup::find_namespace(&tx.rows, name)?;
+    let mut local = lookup::find_namespace(&tx.rows, name)?;
+    let is_importing = tx.role.is_importing();
+    if placement.was_split && !placement.shards.contains(&shard) && !is_importing {
+        // A recovery or restore has brought back rows from before the split.
+        if local.take().is_some() {
+            split::depart(tx, [name.as_str()])?;
+        }
+        if split::has_left(&tx.rows, name.as_str())? {
+            split::schedule_sweep(tx)?;
+        }
+    }
     // A recovered shard 0 keeps the namespaces that it stores itself.
     if shard == 0 && local.is_some() {
         return Ok(());
@@ -161,6 +172,7 @@ fn put_placement<S: Store>(
         Some(id) if is_wanted => {
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas)
         }
+        _ if is_importing => {}
         None if is_wanted => {
             let id = create(tx, name, floor.max(placement.floor.into()))?;
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas);
@@ -175,7 +187,7 @@ fn put_placement<S: Store>(
     Ok(())
 }
 
-fn store_placement<S: Store>(
+pub(super) fn store_placement<S: Store>(
     tx: &mut Tx<'_, S>,
     name: Name<'_>,
     placement: &Placement,

@@ -75,6 +75,22 @@ struct Shards {
     paused: bool,
     /// The moves that would follow those under way.
     planned: Vec<PlannedMove>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    split: Option<RunningSplit>,
+}
+
+/// A move of namespaces to a new shard.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(utoipa::ToSchema))]
+struct RunningSplit {
+    source: u32,
+    target: u32,
+    /// Those in which the user has a permission.
+    namespaces: Vec<String>,
+    /// Their size when the split began.
+    bytes: u64,
+    /// The disk space that a replica of the target uses.
+    target_bytes: u64,
 }
 
 /// List nodes, shards and moves
@@ -88,6 +104,7 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         shards,
         is_paused,
         planned,
+        split,
         ..
     } = caller.service().overview(&caller.context).await?;
     let node = |(
@@ -150,7 +167,15 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         to: unless_default(to),
         leadership: is_leadership,
     };
+    let running = split.filter(|(split, _)| split.is_open());
     caller.json_response(&Shards {
+        split: running.map(|(split, target_bytes)| RunningSplit {
+            source: split.source,
+            target: split.target,
+            namespaces: split.names().map(Into::into).collect(),
+            bytes: split.bytes,
+            target_bytes,
+        }),
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.into_iter().map(shard).collect(),
         paused: is_paused,

@@ -248,7 +248,7 @@ fn find_node<'a>(layout: &'a Layout, name: &str) -> Result<&'a NodeEntry, Catalo
         .ok_or_else(|| CatalogueError::UnknownNode(name.into()))
 }
 
-fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), CatalogueError> {
+pub(super) fn check_target(layout: &Layout, view: &View, name: &str) -> Result<(), CatalogueError> {
     let problem = if find_node(layout, name)?.is_leaving {
         "is leaving the cluster"
     } else if !view.nodes.get(name).is_some_and(|node| node.is_up) {

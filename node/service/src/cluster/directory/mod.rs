@@ -17,6 +17,7 @@ mod error;
 mod leaders;
 mod placements;
 mod report;
+mod splits;
 mod sync;
 
 use std::collections::BTreeMap;

@@ -30,15 +30,7 @@ impl Directory {
     ) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
         let chosen = async {
             let placing = self.0.placing.lock().await;
-            let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
-            let mut reports = self.reports();
-            drop(
-                timeout(
-                    REPORTS_TIMEOUT,
-                    reports.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name))),
-                )
-                .await,
-            );
+            self.await_first_reports().await?;
             let id = self.edit(|layout| self.find_or_add_shard(layout)).await?;
             let is_forming =
                 |layout: &Layout| layout.shard(id).is_some_and(|entry| !entry.is_active);
@@ -58,6 +50,15 @@ impl Directory {
         timeout(FORM_TIMEOUT, chosen).await.map_err(late)?
     }
 
+    /// Starts the catalogue if necessary, and waits briefly until every node has reported.
+    pub(super) async fn await_first_reports(&self) -> Result<(), CatalogueError> {
+        let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
+        let mut reports = self.reports();
+        let reported = reports.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name)));
+        drop(timeout(REPORTS_TIMEOUT, reported).await);
+        Ok(())
+    }
+
     fn find_or_add_shard(&self, layout: &mut Layout) -> Result<ShardId, CatalogueError> {
         let catalogue = self.refresh();
         let view = View::from_reports(self, layout, None);
@@ -71,6 +72,7 @@ impl Directory {
         let usable = layout
             .shards
             .iter()
+            .filter(|entry| !layout.is_split_target(entry.id))
             .filter(|entry| !entry.has_served() || view.leader(entry.id).is_some());
         let emptiest = usable.map(|entry| (namespaces(entry.id), entry.id)).min();
         let nodes = layout.nodes.iter().filter(|node| !node.is_leaving).count();

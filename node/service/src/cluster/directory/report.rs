@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::catalogue::Catalogue;
-use quorate_machine::read;
+use quorate_machine::{read, split};
 use quorate_raft::Fatal;
 use quorate_raft::directory::{
     NodeReport, NodeSpace, REPORT_INTERVAL, ReplicaReport, ReportResponse, ShardSize,
@@ -327,6 +327,7 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
     leadership.mine &= shard.replica.is_in_touch();
     let revision = read::catalogue_progress(&shard.state().read()).map_or(0, |copy| copy.complete);
     let numbers_from = read::numbers_from(&shard.state().read()).unwrap_or(0);
+    let outcome = split::outcome(&shard.state().read()).unwrap_or_default();
     let settled_at = || {
         let membership = shard.replica.membership();
         Wanted::of(&shard.replica, &membership)
@@ -341,5 +342,6 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
         leads_in: if leadership.mine { leadership.term } else { 0 },
         settled_at: leadership.mine.then(settled_at).flatten().unwrap_or(0),
         bytes: shard.disk_bytes(),
+        split_outcome: outcome.encode_to_vec().into(),
     }
 }

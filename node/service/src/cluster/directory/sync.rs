@@ -94,7 +94,11 @@ impl Directory {
                 .applied()
                 .last
                 .is_some_and(|last| last.term >= term);
-            if copy >= revision && has_applied && !self.has_unrecorded_recovery(shard)
+            let is_importing = shard.is_importing();
+            if copy >= revision
+                && has_applied
+                && !is_importing
+                && !self.has_unrecorded_recovery(shard)
                 || planted(Bug::ServesBeforeSync)
             {
                 return Ok(());

@@ -13,7 +13,7 @@ impl View {
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
-        if layout.is_paused {
+        if layout.is_paused || layout.open_split().is_some() {
             return all;
         }
         loop {

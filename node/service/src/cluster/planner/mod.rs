@@ -10,6 +10,7 @@
 mod blocked;
 mod leaders;
 mod replicas;
+mod split;
 mod task;
 #[cfg(test)]
 mod tests;

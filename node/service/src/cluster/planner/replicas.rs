@@ -52,7 +52,8 @@ impl View {
     /// Starts the next moves in `layout`: at most one for each shard and node.
     pub fn start_moves(&self, layout: &mut Layout) -> Vec<Move> {
         let mut round = Round::new(self, layout);
-        let is_paused = layout.is_paused;
+        // A new leader of its source would abort a split.
+        let is_paused = layout.is_paused || layout.open_split().is_some();
         let nodes = layout.nodes.clone();
         // Without a leader, nobody could change a shard's members.
         let mut led: Vec<_> = layout

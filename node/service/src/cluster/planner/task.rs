@@ -6,13 +6,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
-use quorate_machine::command::{Layout, ShardEntry};
+use prost::Message as _;
+use quorate_machine::command::{Layout, ShardEntry, SplitOutcome};
 use quorate_machine::read;
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::ReplicaReport;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::{Instant, sleep, timeout};
 
+use super::split::{self, Seen};
 use super::{Move, NodeView, ShardView, View};
 use crate::cluster::directory::{CatalogueError, Directory, LastReport};
 use crate::shards::{FIRST, Shard, ShardId};
@@ -132,6 +134,21 @@ impl Planner {
         Ok(())
     }
 
+    /// How a shard's latest split has ended. Only its leader is believed, because another replica
+    /// may have been left out by a recovery.
+    fn split_outcome(
+        &self,
+        layout: &Layout,
+        id: ShardId,
+        reports: &BTreeMap<String, LastReport>,
+    ) -> Option<SplitOutcome> {
+        if id == FIRST {
+            return quorate_machine::split::outcome(&self.first.state().read()).ok();
+        }
+        let (_, report) = leader_of(layout.shard(id)?, reports)?;
+        SplitOutcome::decode(report.split_outcome.clone()).ok()
+    }
+
     fn is_warm(&self) -> bool {
         self.leads_since.elapsed() >= WARM_UP
     }
@@ -141,6 +158,8 @@ impl Planner {
     fn advance(&mut self, layout: &mut Layout) -> Vec<Move> {
         let reports = self.directory.reports().borrow().clone();
         let revision = layout.revision;
+        let importer = layout.open_split().map(|split| split.target);
+        let mut has_formed = false;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
                 let founded = founded_replica(
@@ -156,7 +175,9 @@ impl Planner {
             if layout.version >= JOINS {
                 entry.numbers_from = report.numbers_from;
             }
-            if report.settled_at == revision {
+            if Some(entry.id) == importer {
+                has_formed = report.settled_at == revision;
+            } else if report.settled_at == revision {
                 entry.is_active = true;
                 entry.from = String::new();
                 entry.to = String::new();
@@ -166,6 +187,7 @@ impl Planner {
             .retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
         let is_warm = self.is_warm();
         let is_down = |name: &String| is_warm && !reports.get(name).is_some_and(LastReport::is_up);
+        let mut cannot_form = false;
         layout.shards.retain(|entry| {
             let mut is_in_time = || {
                 self.forming
@@ -174,8 +196,20 @@ impl Planner {
                     .elapsed()
                     < FORM_TIMEOUT
             };
-            entry.has_served() || is_in_time() && !entry.nodes.iter().any(is_down)
+            let is_viable = entry.has_served() || is_in_time() && !entry.nodes.iter().any(is_down);
+            cannot_form |= !is_viable && Some(entry.id) == importer;
+            is_viable || Some(entry.id) == importer
         });
+        if let Some(source) = layout.open_split().map(|split| split.source) {
+            let seen = Seen {
+                outcome: self
+                    .split_outcome(layout, source, &reports)
+                    .unwrap_or_default(),
+                has_formed,
+                cannot_form,
+            };
+            split::advance(layout, seen);
+        }
         if !self.is_warm() {
             return Vec::new();
         }

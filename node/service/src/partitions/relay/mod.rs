@@ -111,9 +111,17 @@ impl Service {
         patience: Duration,
     ) -> Result<(), CommandError> {
         match span.filter(|_| !planted(Bug::ConfirmedBeforeRelay)) {
-            Some(span) => Box::pin(context.served()?.await_relayed(span, patience))
-                .await
-                .map_err(|e| context.to_client_error(e)),
+            Some(span) => {
+                let served = context.served()?;
+                let moved = served.shard.await_departure(context.namespace());
+                // After a split, the parcels here are swept whether or not they have arrived.
+                let arrived = tokio::select! {
+                    biased;
+                    () = Box::pin(moved) => Err(CommandError::Unknown),
+                    arrived = Box::pin(served.await_relayed(span, patience)) => arrived,
+                };
+                arrived.map_err(|e| context.to_client_error(e))
+            }
             None => Ok(()),
         }
     }

@@ -76,7 +76,8 @@ impl Service {
                 .await?;
         }
         Op::Relay(command.clone()).validate()?;
-        match purpose {
+        let namespace = command.namespace.clone();
+        let answer = match purpose {
             Purpose::Store => self.take_relay(&served, command).await,
             Purpose::Probe if command.cargo() == Cargo::Joins => {
                 joins::answer(&served, &command).await
@@ -95,6 +96,11 @@ impl Service {
                     ..RelayResponse::default()
                 })
             }
+        };
+        // The rows of a partition that has left say nothing about its parcels.
+        match shard.has_left(&namespace) {
+            true => Err(Unavailable::NoQuorum.into()),
+            false => answer,
         }
     }
 

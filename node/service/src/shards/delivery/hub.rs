@@ -34,6 +34,7 @@ pub struct Hub {
     watches: Arc<Watches>,
     pub(super) queue_watches: Arc<Watches>,
     transit: tokio::sync::watch::Sender<()>,
+    moves: tokio::sync::watch::Sender<u64>,
 }
 
 struct Session {
@@ -88,6 +89,11 @@ impl Session {
 }
 
 impl Hub {
+    /// Counts how often namespaces have left the shard or arrived in it, since the replica started.
+    pub fn moves(&self) -> tokio::sync::watch::Receiver<u64> {
+        self.moves.subscribe()
+    }
+
     /// Watches a KV key for changes. `None` if the owner has too many watches.
     pub fn watch(&self, owner: &str, key: &str) -> Option<Watch> {
         self.watches
@@ -201,6 +207,7 @@ impl Hub {
                 return self.watches.tell(key);
             }
             Effect::InTransit => return self.transit.send_replace(()),
+            Effect::Moved => return self.moves.send_modify(|count| *count += 1),
         };
         let mut consumers = self.consumers.lock();
         let Some(session) = consumers.get_mut(&consumer) else {

@@ -31,6 +31,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(5);
 /// the replica leads.
 pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
     let mut leadership = replica.leadership();
+    let mut moves = hub.moves();
     loop {
         let Ok(term) = leadership.wait_for(|l| l.mine).await.map(|l| l.term) else {
             return;
@@ -46,6 +47,10 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         // Compare terms: if leadership was lost and regained between two checks, sessions may have
         // attached elsewhere.
         while leads_in(&leadership, term) {
+            if moves.has_changed().unwrap_or(false) {
+                moves.mark_unchanged();
+                adopt_sessions(&hub, &replica);
+            }
             // Pause deliveries with a credit of 0; the next attach sets a new credit. If the
             // proposal fails, the session still expires later.
             let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();

@@ -23,7 +23,7 @@ use quorate_machine::reply::Outcome;
 use quorate_machine::versions::{JOINS, OUTBOXES};
 use quorate_raft::{NotDone, Replica};
 use quorate_simpoint::{Bug, Component, Holding, buggify, planted, spend, touched};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{OwnedRwLockWriteGuard, RwLock, Semaphore, mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -52,6 +52,7 @@ const SMALL_IN_FLIGHT_MAX: usize = 2;
 pub struct Proposer {
     queue: mpsc::Sender<QueuedCommand>,
     answer_timeout: Duration,
+    gate: Arc<RwLock<()>>,
 }
 
 impl Proposer {
@@ -65,7 +66,9 @@ impl Proposer {
         stop: CancellationToken,
     ) -> (Self, JoinHandle<()>) {
         let (queue, waiting) = mpsc::channel(limits.waiting_commands_max);
+        let gate = Arc::new(RwLock::new(()));
         let packer = Packer {
+            gate: gate.clone(),
             replica,
             time,
             entry_bytes: limits.entry_bytes,
@@ -84,6 +87,7 @@ impl Proposer {
             Self {
                 queue,
                 answer_timeout: limits.answer_timeout,
+                gate,
             },
             task,
         )
@@ -115,6 +119,12 @@ impl Proposer {
             deadline: tokio::time::Instant::now() + self.answer_timeout,
             rewrite: None,
         }
+    }
+
+    /// Waits until the entries in flight are applied, and proposes no others until the guard is
+    /// dropped. Commands queue up meanwhile.
+    pub async fn hold(&self) -> OwnedRwLockWriteGuard<()> {
+        self.gate.clone().write_owned().await
     }
 
     /// Submits an internal command and waits for its result.
@@ -171,6 +181,8 @@ impl Pending {
 
 /// Packs waiting commands into entries.
 struct Packer {
+    /// Each entry in flight holds it for reading; see [`Proposer::hold`].
+    gate: Arc<RwLock<()>>,
     replica: Replica,
     time: Arc<LeaderTime>,
     entry_bytes: usize,
@@ -244,6 +256,7 @@ impl Packer {
             if buggify("node/proposal/wait") {
                 tokio::time::sleep(SIMULATED_DELAY).await;
             }
+            let open = self.gate.clone().read_owned().await;
             let first = if is_new {
                 first_version(&self.replica)
             } else {
@@ -272,7 +285,7 @@ impl Packer {
             self.replica
                 .propose(entry, count, move |result| {
                     answer_all(callers, result);
-                    drop((permit, small, held));
+                    drop((permit, small, held, open));
                 })
                 .await;
             if buggify("node/proposal/hand_over") {

@@ -34,16 +34,19 @@
 //!   hears from enough other voters: when two clocks differ, the earlier one is the safer choice.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use quorate_machine::read;
+use quorate_machine::{read, split};
 use quorate_raft::{AgreedTime, Leadership, Replica};
 use quorate_simpoint::{Bug, planted};
+use quorate_storage::state::StateReader;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::clock::Clock;
+use crate::shards::FIRST;
 
 /// A leader writes a timestamp at least this often.
 pub const STAMP_AGE_MS_MAX: u64 = 10_000;
@@ -73,6 +76,8 @@ pub struct LeaderTime {
     /// The origin of monotonic time.
     begun: Instant,
     leader_clock: Mutex<LeaderClock>,
+    /// Set once the state shows that the shard will never import again.
+    is_settled: AtomicBool,
 }
 
 impl LeaderTime {
@@ -86,7 +91,21 @@ impl LeaderTime {
             leadership,
             begun: Instant::now(),
             leader_clock,
+            is_settled: AtomicBool::new(false),
         }
+    }
+
+    /// Whether the shard is the target of a split. Its time is then the source's.
+    pub(crate) fn is_importing(&self, state: &StateReader<'_>) -> bool {
+        if self.replica.me().shard == FIRST || self.is_settled.load(Ordering::Relaxed) {
+            return false;
+        }
+        let is_importing = split::is_importing(state).unwrap_or(true);
+        // An import begins with the shard's first catalogue.
+        let has_catalogue = read::catalogue_progress(state).is_ok_and(|it| it.complete > 0);
+        self.is_settled
+            .fetch_or(has_catalogue && !is_importing, Ordering::Relaxed);
+        is_importing
     }
 
     /// Milliseconds since 1970 by replicated time, if an entry were applied now.
@@ -115,6 +134,7 @@ impl LeaderTime {
             at,
         );
         if before != leader_clock.led_term()
+            && !seen.is_importing
             && leadership.mine
             && now_ms.abs_diff(wall_ms) > CLOCK_DIFFERENCE_MS_MAX
         {
@@ -186,6 +206,7 @@ impl LeaderTime {
         AppliedStamp {
             stamp_ms,
             term: state.applied().last.map_or(0, |id| id.term),
+            is_importing: self.is_importing(&state),
         }
     }
 }
@@ -197,6 +218,8 @@ struct AppliedStamp {
     stamp_ms: u64,
     /// The term of the last entry.
     term: u64,
+    /// The timestamp comes from the source of a split, and may be earlier than the last one.
+    is_importing: bool,
 }
 
 /// The rules for replicated time, as a state machine that reads no clock itself.
@@ -234,6 +257,14 @@ struct Leading {
 impl LeaderClock {
     /// Records the latest applied timestamp. `term` is the current term.
     fn observe(&mut self, seen: AppliedStamp, term: u64, at: Duration) {
+        if seen.is_importing {
+            // Continue from the source's time, as its next leader would.
+            self.leading = None;
+            if seen.stamp_ms != self.stamp_ms {
+                self.stamp_ms = 0;
+                self.floor_us = 0;
+            }
+        }
         if seen.stamp_ms > self.stamp_ms {
             self.floor_us = self
                 .lower_bound_us(at)
@@ -410,6 +441,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN - 10_000,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(0),
@@ -418,6 +450,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(10),
@@ -493,6 +526,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN - 1000,
                 term: 4,
+                is_importing: false,
             },
             5,
             s(0),
@@ -501,6 +535,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN,
                 term: 4,
+                is_importing: false,
             },
             6,
             s(1),
@@ -509,6 +544,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN,
                 term: 6,
+                is_importing: false,
             },
             6,
             s(2),
@@ -523,6 +559,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN,
                 term: 4,
+                is_importing: false,
             },
             5,
             s(0),
@@ -537,6 +574,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: 0,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(0),
@@ -546,6 +584,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(1),
@@ -562,6 +601,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN + 5000,
                 term: 1,
+                is_importing: false,
             },
             2,
             s(11),
@@ -597,7 +637,11 @@ mod tests {
                 .max()
                 .unwrap_or_default();
             leader_clock.observe(
-                AppliedStamp { stamp_ms, term: 1 },
+                AppliedStamp {
+                    stamp_ms,
+                    term: 1,
+                    is_importing: false,
+                },
                 1,
                 Duration::from_millis(look_ms),
             );
@@ -641,6 +685,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN + 1000,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(15),
@@ -659,6 +704,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: THEN + HOUR,
                 term: 1,
+                is_importing: false,
             },
             1,
             s(91),
@@ -676,6 +722,7 @@ mod tests {
             AppliedStamp {
                 stamp_ms: u64::MAX,
                 term: u64::MAX,
+                is_importing: false,
             },
             0,
             s(5),

@@ -1,0 +1,217 @@
+//! Splits in the reference model. It has no rows to copy, so whoever replays both shards hands the
+//! source's [`Splitting::released`] part to the target.
+
+use std::collections::BTreeSet;
+
+use quorate_machine::command::{EndSplit, Import, Layout, Op, Split, SplitState};
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_terms::partitions::bind;
+
+use crate::naive::Naive;
+use crate::namespaces::{parts, stored};
+
+/// A shard's part in splits.
+#[derive(Clone, Default)]
+pub struct Splitting {
+    /// The namespaces that the last release took, until they are handed to the target.
+    pub released: Option<Box<Naive>>,
+    /// The namespaces that the target takes over when it becomes active.
+    pub arriving: Option<Box<Naive>>,
+    /// Set while the shard is a target: the sender and the number of its imports.
+    pub importing: Option<(u64, u64)>,
+    /// The target of the last split that has ended here.
+    ended: u32,
+    /// What has left the shard. The machine refuses it as moved until it has swept the rows.
+    pub(crate) names: BTreeSet<String>,
+    consumers: BTreeSet<u64>,
+    producers: BTreeSet<u64>,
+    parcels: BTreeSet<u64>,
+    /// Whether the machine still has rows of them. Set from its state.
+    pub has_departed_rows: bool,
+    /// The current entry has made the target active, and so does no background work.
+    pub(crate) has_just_activated: bool,
+    /// The machine has put the current release off, for its digest or its garbage.
+    pub is_release_postponed: bool,
+}
+
+impl Splitting {
+    /// The machine has swept the rows of the namespaces that have left.
+    pub fn forget_departed(&mut self) {
+        self.names.clear();
+        self.consumers.clear();
+        self.producers.clear();
+        self.parcels.clear();
+    }
+
+    pub(crate) fn is_elsewhere(&self, op: &Op) -> bool {
+        match op {
+            Op::Import(_) | Op::SyncCatalogue(_) | Op::RaiseVersion(_) => false,
+            Op::Tick(_) | Op::GiveNodeIds(_) | Op::BeginEpoch(_) => false,
+            _ if self.importing.is_some() => true,
+            Op::Publish(it) => self.producers.contains(&it.producer),
+            Op::Transact(it) => self.producers.contains(&it.producer),
+            Op::CloseProducer(it) => self.producers.contains(&it.producer),
+            Op::Credit(it) => self.consumers.contains(&it.consumer),
+            Op::Detach(it) => self.consumers.contains(&it.consumer),
+            Op::Settle(it) => self.consumers.contains(&it.consumer),
+            Op::TrimRelayed(it) => it.numbers.iter().any(|it| self.parcels.contains(it)),
+            _ => false,
+        }
+    }
+}
+
+impl Naive {
+    pub(crate) fn import(&mut self, command: &Import) -> Outcome {
+        let (sender, count) = self.splitting.importing.ok_or(Refusal::Postponed)?;
+        if command.number > count || count > 0 && sender != command.sender {
+            return Err(Refusal::RevisionChanged {
+                given: command.number,
+                current: count,
+            });
+        }
+        if command.number == count {
+            self.splitting.importing = Some((command.sender, count + 1));
+            self.now_ms = command.time_ms;
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn end_split(&mut self, command: &EndSplit) -> Outcome {
+        let target = command.outcome.target;
+        let is_it = |it: &&Split| (it.source, it.target) == (self.progress.shard, target);
+        let split = self.layout.open_split().filter(is_it).cloned();
+        let Some(split) = split.filter(|_| self.splitting.ended != target) else {
+            return Err(Refusal::RevisionChanged {
+                given: target.into(),
+                current: self.splitting.ended.into(),
+            });
+        };
+        if command.outcome.imports > 0 {
+            if self.splitting.is_release_postponed || split.state() != SplitState::Copying {
+                return Err(Refusal::Postponed);
+            }
+            self.release(&split.names().map(Into::into).collect());
+        }
+        self.splitting.ended = target;
+        Ok(Reply::Done)
+    }
+
+    pub(crate) fn release(&mut self, names: &BTreeSet<String>) {
+        let ids = BTreeSet::from_iter(names.iter().map(|name| self.spaces[name].id));
+        let mut released = self.clone();
+        released.splitting = Splitting::default();
+        released.retain_namespaces(names, &ids, true);
+        self.retain_namespaces(names, &ids, false);
+        let own = &mut self.splitting;
+        own.names.extend(names.iter().cloned());
+        own.consumers
+            .extend(released.consumers.keys().chain(released.ending.keys()));
+        own.producers.extend(released.producers.keys());
+        own.parcels.extend(released.transit.parcels.keys());
+        own.released = Some(released.into());
+    }
+
+    /// Checks the placements of a split that begins, and stores those of one that is done.
+    pub(crate) fn record_split(&mut self, layout: &Layout) -> Result<(), Refusal> {
+        let Some(split) = &layout.split else {
+            return Ok(());
+        };
+        let was_open = self.layout.is_split_target(split.target);
+        for new in &split.placements {
+            if was_open && split.state() == SplitState::Done {
+                self.placements.insert(new.name.clone(), new.clone());
+            } else if !was_open && split.is_open() {
+                let current = match (self.placements.get(&new.name), self.spaces.get(&new.name)) {
+                    (Some(it), _) if it.shards == [split.source] && !it.is_closing => it.revision,
+                    (None, Some(space)) if split.source == 0 => space.revision,
+                    _ => return Err(Refusal::UnknownNamespace(new.name.clone())),
+                };
+                let given = new.revision - 1;
+                if given != current {
+                    return Err(Refusal::RevisionChanged { given, current });
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether a split is moving this namespace, so that it must not change.
+    pub(crate) fn is_moving(&self, name: &str) -> bool {
+        let split = self.layout.open_split();
+        split.is_some_and(|split| split.names().any(|moving| moving == stored(name)))
+    }
+
+    /// Begins or ends an import, as a data shard's new layout says.
+    pub(crate) fn follow_layout(&mut self) {
+        let shard = self.progress.shard;
+        let entry = self.layout.shard(shard).filter(|entry| entry.is_active);
+        match self.splitting.importing {
+            None if self.layout.is_split_target(shard) => self.splitting.importing = Some((0, 0)),
+            Some((_, count)) if entry.is_some_and(|it| (1..=count).contains(&it.imports)) => {
+                match self.splitting.arriving.take() {
+                    Some(arriving) => self.take_over(*arriving),
+                    None => {
+                        self.wrong = Some("a target is active, but nothing was released".into())
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Becomes the released part of the source, but keeps what belongs to the shard.
+    fn take_over(&mut self, released: Self) {
+        let own = std::mem::replace(self, released);
+        self.now_ms = own.now_ms;
+        self.users = own.users;
+        self.had_users = own.had_users;
+        self.heirs = own.heirs;
+        self.progress = own.progress;
+        self.layout = own.layout;
+        self.placements = own.placements;
+        self.former_spaces = own.former_spaces;
+        self.acts = own.acts;
+        self.last_node = own.last_node;
+        self.last_user = own.last_user;
+        self.raised_to = own.raised_to;
+        self.told = own.told;
+        self.hints = own.hints;
+        self.effects = own.effects;
+        self.wrong = own.wrong;
+        self.splitting.has_just_activated = true;
+        for placement in self.placements.values() {
+            if let Some(space) = self.spaces.get_mut(&placement.name) {
+                space.revision = placement.revision;
+                space.quotas = placement.quotas;
+            }
+        }
+    }
+
+    /// Keeps either these namespaces or all others.
+    fn retain_namespaces(&mut self, names: &BTreeSet<String>, ids: &BTreeSet<u32>, keeps: bool) {
+        let by_name = |name: &str| names.contains(stored(name)) == keeps;
+        let by_id = |id: &u32| ids.contains(id) == keeps;
+        self.spaces.retain(|name, _| by_name(name));
+        self.queues.retain(|path, _| by_name(parts(path).0));
+        self.former.retain(|path, _| by_name(parts(path).0));
+        self.kv.retain(|path, _| by_name(parts(path).0));
+        self.consumers.retain(|_, it| by_id(&it.namespace));
+        self.ending.retain(|_, it| by_id(&it.namespace));
+        self.producers.retain(|_, it| by_id(&it.namespace));
+        self.topologies.retain(|id, _| by_id(id));
+        self.old_bindings.retain(|(id, _)| by_id(id));
+        self.unsent.retain(|it| by_id(&it.namespace));
+        self.outboxes
+            .retain(|_, it| it.namespace().is_some_and(|id| by_id(&id)));
+        self.outcomes.retain(|it| by_id(&it.namespace));
+        let queues = BTreeSet::from_iter(self.queues.values().map(|queue| queue.id));
+        self.leaving.retain(|_, (queue, ..)| queues.contains(queue));
+        self.unassigned.retain(|(queue, _)| queues.contains(queue));
+        self.passed_over
+            .retain(|(queue, _), _| queues.contains(queue));
+        self.jobs.retain(|_, job| queues.contains(&job.queue));
+        self.calls.retain(|call| queues.contains(&call.queue));
+        self.transit
+            .retain(&|way| by_name(&bind(&way.namespace, way.source)), &by_id);
+    }
+}

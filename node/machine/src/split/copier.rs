@@ -1,0 +1,156 @@
+//! Builds the imports of a split from the source's state, which keeps changing meanwhile.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
+
+use crate::command::{Import, ImportedRow, Split};
+use crate::limits::IMPORT_ROWS_MAX;
+use crate::lookup;
+use crate::read::{self, ReadError};
+use crate::store::{Read, StoreError};
+use crate::tables::ownership::{Scanned, can_move, namespace_of_key, owner_of, scan};
+use crate::tables::{Key, Table, key};
+
+/// The size of an import, unless a single row is larger.
+const IMPORT_BYTES: usize = 512 << 10;
+/// The most searches for one import. The caller holds up the shard's commits meanwhile.
+const SEARCHES_MAX: usize = 4 * IMPORT_ROWS_MAX;
+
+/// Scans the rows of the moving namespaces once, and sends again those that change afterwards.
+pub struct Copier {
+    namespaces: BTreeSet<u32>,
+    sender: u64,
+    imports: u64,
+    /// Where the scan continues; `None` once it is complete.
+    cursor: Option<Key>,
+    /// The keys before the cursor that have changed since they were sent.
+    changed: BTreeSet<Bytes>,
+    changed_bytes: usize,
+}
+
+/// The rows of one import.
+#[derive(Default)]
+struct Rows {
+    all: Vec<ImportedRow>,
+    bytes: usize,
+}
+
+impl Rows {
+    /// Adds a row, unless the import is full.
+    fn try_add(&mut self, key: Bytes, value: Option<Bytes>) -> bool {
+        let bytes = self.bytes + key.len() + value.as_ref().map_or(0, Bytes::len);
+        let fits = self.all.len() < IMPORT_ROWS_MAX && bytes <= IMPORT_BYTES;
+        let is_added = fits || self.all.is_empty();
+        if is_added {
+            self.all.push(ImportedRow { key, value });
+            self.bytes = bytes;
+        }
+        is_added
+    }
+}
+
+impl Copier {
+    /// Begins a copy. `sender` must differ from that of any earlier copier of this split.
+    ///
+    /// # Errors
+    /// A namespace is not in this shard, or the store failed.
+    pub fn new(store: &impl Read, split: &Split, sender: u64) -> Result<Self, ReadError> {
+        let namespaces = split.names().map(|name| lookup::namespace(store, name));
+        Ok(Self {
+            namespaces: namespaces.collect::<Result<_, _>>()?,
+            sender,
+            imports: 0,
+            cursor: Some(key::all(Table::Meta)),
+            changed: BTreeSet::new(),
+            changed_bytes: 0,
+        })
+    }
+
+    /// Notes keys that entries have written or deleted. All of them up to the state of the next
+    /// import must be noted before it is built.
+    pub fn note_changes(&mut self, keys: impl IntoIterator<Item = Bytes>) {
+        for key in keys {
+            let is_scanned = self.cursor.as_ref().is_none_or(|at| key[..] < at[..]);
+            let may_move = namespace_of_key(&key).is_none_or(|id| self.namespaces.contains(&id));
+            let bytes = key.len();
+            if is_scanned && may_move && can_move(&key) && self.changed.insert(key) {
+                self.changed_bytes += bytes;
+            }
+        }
+    }
+
+    /// Builds the next import.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub fn next_import(&mut self, store: &impl Read) -> Result<Import, StoreError> {
+        let mut rows = Rows::default();
+        // Changes and the scan take turns at going first, so that neither starves.
+        if self.imports.is_multiple_of(2) {
+            self.add_scanned(store, &mut rows)?;
+        }
+        self.add_changed(store, &mut rows)?;
+        if !self.imports.is_multiple_of(2) {
+            self.add_scanned(store, &mut rows)?;
+        }
+        self.imports += 1;
+        Ok(Import {
+            sender: self.sender,
+            number: self.imports - 1,
+            time_ms: read::now_ms(store)?,
+            counters: store.get(&key::ids())?.unwrap_or_default(),
+            rows: rows.all,
+        })
+    }
+
+    fn add_changed(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
+        while let Some(key) = self.changed.first().cloned() {
+            let mut value = store.get(&key)?;
+            // Some keys are only numbers, which another namespace may have taken since.
+            if let Some(found) = &value
+                && !owner_of(store, &key, found.clone())?.goes_with(&self.namespaces)
+            {
+                value = None;
+            }
+            let is_skipped = value.is_none() && planted(Bug::DeletionNotCopied);
+            if !is_skipped && !rows.try_add(key.clone(), value) {
+                break;
+            }
+            self.changed.remove(&key);
+            self.changed_bytes -= key.len();
+        }
+        Ok(())
+    }
+
+    fn add_scanned(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
+        for _ in 0..SEARCHES_MAX {
+            let Some(from) = &self.cursor else { break };
+            let Some(Scanned { row, next }) = scan(store, &self.namespaces, from)? else {
+                self.cursor = None;
+                break;
+            };
+            if row.is_some_and(|(key, value, _)| !rows.try_add(key, Some(value))) {
+                break;
+            }
+            self.cursor = Some(next);
+        }
+        Ok(())
+    }
+
+    /// The number of imports that were built.
+    pub fn imports(&self) -> u64 {
+        self.imports
+    }
+
+    /// The number of changed rows that are left to send; `None` until the scan is complete.
+    pub fn rows_left(&self) -> Option<usize> {
+        self.cursor.is_none().then_some(self.changed.len())
+    }
+
+    /// The total size of the keys of those rows, also during the scan.
+    pub fn changed_bytes(&self) -> usize {
+        self.changed_bytes
+    }
+}

@@ -1,0 +1,111 @@
+//! Fills the target of a split, and activates it.
+
+use quorate_simpoint::{Bug, planted};
+
+use super::{Importing, Role, is_body, remove_row};
+use crate::command::{Import, ImportedRow, Layout};
+use crate::effect::Effect;
+use crate::error::Done;
+use crate::reply::{Refusal, Reply};
+use crate::store::{Read as _, Store, StoreError};
+use crate::tables::row::{self, Ids, Namespaces};
+use crate::tables::{Key, Table, key};
+use crate::tx::Tx;
+
+/// Begins or ends the import, as a new layout of the shard's catalogue says.
+pub(crate) fn follow_layout<S: Store>(
+    tx: &mut Tx<'_, S>,
+    shard: u32,
+    layout: &Layout,
+) -> Result<(), StoreError> {
+    let entry = layout.shard(shard).filter(|entry| entry.is_active);
+    match tx.role {
+        Role::Ordinary if layout.is_split_target(shard) => store_progress(tx, Importing::default()),
+        // A replica that was recovered without the last imports must never serve.
+        Role::Importing(done) if entry.is_some_and(|it| (1..=done.count).contains(&it.imports)) => {
+            tx.role = Role::Ordinary;
+            tx.effects.extend([Effect::Moved, Effect::InTransit]);
+            tx.rows.delete(&key::importing())
+        }
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn import<S: Store>(tx: &mut Tx<'_, S>, command: Import) -> Done {
+    let Role::Importing(Importing { sender, count }) = tx.role else {
+        return Err(Refusal::Postponed.into());
+    };
+    if command.number > count || count > 0 && command.sender != sender {
+        return Err(Refusal::RevisionChanged {
+            given: command.number,
+            current: count,
+        }
+        .into());
+    }
+    if command.number < count {
+        return Ok(Reply::Done);
+    }
+    command
+        .rows
+        .into_iter()
+        .try_for_each(|it| store_row(tx, it))?;
+    inherit_counters(tx, row::decode(&key::ids(), command.counters)?)?;
+    // The shard's own clock could be ahead of the source's, and would then end leases early.
+    if !planted(Bug::ImporterUsesOwnClock) {
+        tx.now_ms = command.time_ms;
+        tx.rows.put(&key::now(), row::of_u64(command.time_ms))?;
+    }
+    let progress = Importing {
+        sender: command.sender,
+        count: count + 1,
+    };
+    store_progress(tx, progress)?;
+    Ok(Reply::Done)
+}
+
+fn store_row<S: Store>(tx: &mut Tx<'_, S>, row: ImportedRow) -> Result<(), StoreError> {
+    let key = Key::read(&row.key)?;
+    // Bodies are not in the digest, so the old one need not be read.
+    let old = match is_body(&key) {
+        true => None,
+        false => tx.rows.get(&key)?,
+    };
+    if key[0] == Table::NamespaceName as u8 {
+        let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
+        all.count += u64::from(row.value.is_some());
+        all.count = all.count.saturating_sub(old.is_some().into());
+        tx.put_message(&key::namespaces(), &all)?;
+    }
+    match row.value {
+        Some(value) => tx.rows.replace(&key, old.as_deref(), value),
+        None if old.is_some() || is_body(&key) => remove_row(tx, &key, &old.unwrap_or_default()),
+        None => Ok(()),
+    }
+}
+
+/// Continues the source's numbering, which keys, values and clients refer to.
+fn inherit_counters<S: Store>(tx: &mut Tx<'_, S>, source: Ids) -> Result<(), StoreError> {
+    let own: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
+    let ids = Ids {
+        last_node: own.last_node,
+        last_user: own.last_user,
+        last_act: own.last_act,
+        // A recovery of either shard may have raised these.
+        last_producer: own.last_producer.max(source.last_producer),
+        last_consumer: own.last_consumer.max(source.last_consumer),
+        data_loss_epoch: own.data_loss_epoch.max(source.data_loss_epoch),
+        numbers_from: own.numbers_from.max(source.numbers_from),
+        last_relayed: match planted(Bug::ParcelNumbersRestart) {
+            true => 0,
+            false => source.last_relayed,
+        },
+        ..source
+    };
+    tx.invalidate_numbers_from();
+    tx.put_message(&key::ids(), &ids)
+}
+
+fn store_progress<S: Store>(tx: &mut Tx<'_, S>, progress: Importing) -> Result<(), StoreError> {
+    tx.role = Role::Importing(progress);
+    tx.put_message(&key::importing(), &progress)
+}

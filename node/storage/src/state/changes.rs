@@ -1,0 +1,81 @@
+//! Collects the keys that entries change, for a reader that copies the state while it is in use.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::State;
+use super::overlay::Overlay;
+
+/// The keys that were written or deleted since they were last taken. Dropping it ends the
+/// collection.
+pub struct Changes(Arc<Collected>);
+
+/// `None` once keys have been missed.
+pub(crate) struct Collected(Mutex<Option<Keys>>);
+
+struct Keys {
+    all: BTreeSet<Bytes>,
+    bytes_left: usize,
+    bytes_max: usize,
+}
+
+impl State {
+    /// Starts collecting changed keys, up to `bytes_max` at a time. An earlier collection fails.
+    pub fn collect_changes(&self, bytes_max: usize) -> Changes {
+        let collected = Arc::new(Collected(Mutex::new(Some(Keys::new(bytes_max)))));
+        let earlier = std::mem::replace(&mut *self.core.changes.lock(), Arc::downgrade(&collected));
+        earlier.upgrade().inspect(|it| it.fail());
+        Changes(collected)
+    }
+}
+
+impl Changes {
+    /// Takes the keys. While the caller holds a reader, they are exactly those up to its entry.
+    /// `None` if there were too many, or if a snapshot has replaced the state.
+    pub fn take(&self) -> Option<BTreeSet<Bytes>> {
+        let mut keys = self.0.0.lock();
+        let keys = keys.as_mut()?;
+        Some(std::mem::replace(keys, Keys::new(keys.bytes_max)).all)
+    }
+}
+
+impl Collected {
+    pub(super) fn add(&self, changes: &Overlay) {
+        let mut collected = self.0.lock();
+        let Some(keys) = collected.as_mut() else {
+            return;
+        };
+        if changes
+            .iter()
+            .try_for_each(|(key, _)| keys.add(key))
+            .is_none()
+        {
+            *collected = None;
+        }
+    }
+
+    pub(super) fn fail(&self) {
+        *self.0.lock() = None;
+    }
+}
+
+impl Keys {
+    fn new(bytes_max: usize) -> Self {
+        Self {
+            all: BTreeSet::new(),
+            bytes_left: bytes_max,
+            bytes_max,
+        }
+    }
+
+    fn add(&mut self, key: &[u8]) -> Option<()> {
+        if !self.all.contains(key) {
+            self.bytes_left = self.bytes_left.checked_sub(key.len())?;
+            self.all.insert(Bytes::copy_from_slice(key));
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,177 @@
+//! Splits shards under load: while nodes lose power, with a cancellation, and with relays between
+//! partitions. The ordinary runs split too, and compare the rows and the reference model.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use quorate_client::{Client, Error, Message, QueueSpec};
+use quorate_machine::Versions;
+use quorate_machine::command::SplitState;
+use quorate_machine::{read, split};
+
+use super::{SLOW, Tenant, add_tenant, audit, hosts, layout, replica, settle, work};
+use crate::drills::harness::{Outcome, Shape, Stage, ms};
+
+pub(in crate::drills) const SHAPE: Shape = Shape {
+    data_nodes: 1,
+    format: Versions::OWN.writes,
+    is_sharded: true,
+    keeps_voters: true,
+};
+const QUEUE: &str = "events";
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    let Tenant { name, shard, .. } = add_tenant(stage)?;
+    let relayed = start_relaying(stage)?;
+    settle(stage)?;
+
+    cancel(stage, name)?;
+    let first = split_until_done(stage, name, shard, false)?;
+    split_until_done(stage, name, first, true)?;
+    split_until_done(stage, "default@1", 0, true)?;
+    let goal = relayed.get() + 5;
+    stage.until("messages are relayed", |_| relayed.get() >= goal)?;
+    check_relayed(stage, relayed.get())?;
+    audit(stage)
+}
+
+fn begin(stage: &mut Stage, name: &'static str) -> Outcome<u32> {
+    stage.operator_call("begin a split", async move |client| {
+        let cluster = client.with_timeout(SLOW).cluster();
+        cluster.split_shard(&[name.into()], &[], true).await
+    })
+}
+
+/// Waits for the end of a split, and returns whether the namespaces have moved.
+fn await_end(stage: &mut Stage, target: u32) -> Outcome<bool> {
+    let state = |stage: &Stage| {
+        let split = layout(stage).split;
+        let ended = split.filter(|it| it.target == target && !it.is_open());
+        ended.map(|it| it.state())
+    };
+    stage
+        .until("the split ends", |stage| state(stage).is_some())
+        .map_err(|why| format!("{why}; {:?}", layout(stage)))?;
+    Ok(state(stage) == Some(SplitState::Done))
+}
+
+fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
+    let target = stage.operator_call("cancel a split", async move |client| {
+        let cluster = client.with_timeout(SLOW).cluster();
+        let names = [name.into()];
+        let cancel = async {
+            while cluster.layout().await?.split.is_none() {
+                tokio::time::sleep(ms(1)).await;
+            }
+            cluster.cancel_split().await
+        };
+        let begin = cluster.split_shard(&names, &[], true);
+        Ok(futures::try_join!(begin, cancel)?.0)
+    })?;
+    if await_end(stage, target)? {
+        return Err("a split was cancelled before its copy, but has completed".into());
+    }
+    stage.until("the target's replicas are deleted", |stage| {
+        (0..stage.world.nodes.len()).all(|node| replica(stage, node, target).is_none())
+    })?;
+    work(stage)
+}
+
+/// Repeats a split until it succeeds, and waits until its source has deleted the rows.
+fn split_until_done(
+    stage: &mut Stage,
+    name: &'static str,
+    source: u32,
+    has_faults: bool,
+) -> Outcome<u32> {
+    let mut attempts = 0;
+    let target = loop {
+        let target = begin(stage, name)?;
+        attempts += 1;
+        for node in 0..stage.world.nodes.len() {
+            if has_faults && attempts <= 2 && stage.rng.percent(50) {
+                stage.fail_power_within(node, 300);
+            }
+        }
+        if await_end(stage, target)? {
+            break target;
+        }
+        if !has_faults || attempts > 3 {
+            return Err(format!("the split has failed: {:?}", layout(stage).split));
+        }
+        settle(stage)?;
+    };
+    settle(stage)?;
+    let is_only_in_target = |stage: &Stage| {
+        let has_rows = |node, id| {
+            let shard = replica(stage, node, id)?;
+            let state = shard.state().read();
+            Some(read::namespace(&state, name).is_ok() || split::is_sweeping(&state).ok()?)
+        };
+        let mut nodes = 0..stage.world.nodes.len();
+        nodes.all(|node| has_rows(node, source) != Some(true))
+            && hosts(stage, target)
+                .into_iter()
+                .all(|node| has_rows(node, target) == Some(true))
+    };
+    stage.until("the source is swept", is_only_in_target)?;
+    work(stage)?;
+    Ok(target)
+}
+
+/// Sends numbers from partition 1 to partition 2, both in shard 0. Returns how many are confirmed.
+fn start_relaying(stage: &mut Stage) -> Outcome<Rc<Cell<u32>>> {
+    stage.operator_call("create the queue", async |client| {
+        let spec = QueueSpec::new().partitions(3).shards(1);
+        client
+            .with_timeout(SLOW)
+            .queues()
+            .create_from(QUEUE, &spec)
+            .await
+    })?;
+    let confirmed = Rc::<Cell<u32>>::default();
+    let count = Rc::clone(&confirmed);
+    stage.add_load(move |client| {
+        let count = Rc::clone(&count);
+        async move {
+            loop {
+                if let Ok(sent) = send_next(&client).await {
+                    count.set(sent);
+                }
+                tokio::time::sleep(ms(100)).await;
+            }
+        }
+    });
+    Ok(confirmed)
+}
+
+/// Sends the number that partition 1 has stored, and counts it in the same transaction.
+async fn send_next(client: &Client) -> Result<u32, Error> {
+    let source = client.partition(1);
+    let seen = source.kv().get("sent").await?;
+    let sent: u32 = seen.as_ref().map_or(Ok(0), |entry| entry.json())?;
+    let counted = source
+        .transaction()
+        .require_unchanged("sent", seen.as_ref())
+        .put_json("sent", &(sent + 1));
+    let message = Message::new(sent).partition(2);
+    counted
+        .publish(&client.queue::<u32>(QUEUE), message)
+        .commit()
+        .await?;
+    Ok(sent + 1)
+}
+
+fn check_relayed(stage: &mut Stage, count: u32) -> Outcome {
+    let bodies = stage.operator_call("read the relayed messages", async |client| {
+        crate::drills::orders::bodies(&client.partition(2), QUEUE).await
+    })?;
+    let expected = (0..bodies.len().max(count as usize)).map(|number| number.to_string());
+    match expected.eq(bodies.iter().map(|body| String::from_utf8_lossy(body))) {
+        true => Ok(()),
+        false => Err(format!(
+            "{count} messages were confirmed, but {bodies:?} arrived"
+        )),
+    }
+}

@@ -1,0 +1,91 @@
+//! Namespaces move to new shards while they are in use.
+
+use serde_json::json;
+
+use super::{place, run, start};
+use crate::harness::{Cluster, Load};
+
+fn shard_of(cluster: &Cluster, name: &str) -> serde_json::Value {
+    let shown = run(cluster, &format!("namespace show {name} -o json"));
+    shown.ok().json()["shard"].clone()
+}
+
+#[test]
+fn busy_namespace_moves_twice_and_survives_a_restart() {
+    let mut cluster = start(1, &[]);
+    run(&cluster, "namespace create shop").ok();
+    run(&cluster, "namespace create mail").ok();
+    cluster.use_namespace("shop");
+    let load = Load::start(&cluster, &cluster.endpoints());
+    for (arguments, shard) in [("mail --to n1,n2,n3", 1), ("--to n2,n3,n4", 2)] {
+        let gap = load.measure_gap(|| {
+            let moved = run(&cluster, &format!("shard split shop {arguments} -o json")).ok();
+            assert_eq!(moved.json(), json!({ "shard": shard, "moved": true }));
+        });
+        println!("longest gap: {gap:?}");
+        assert_eq!(shard_of(&cluster, "shop"), shard);
+    }
+    load.measure_gap(|| {
+        cluster.kill_all();
+        (0..4).for_each(|index| cluster.node(index).start());
+        (0..4).for_each(|index| cluster.node(index).wait_ready());
+    });
+    load.verify(&cluster);
+}
+
+#[test]
+fn existing_partitions_are_spread_with_their_messages() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "queue create q --partitions 4 --shards 1").ok();
+    let keys = Vec::from_iter((10..30).map(|key| key.to_string()));
+    for key in &keys {
+        run(&cluster, &format!("publish q {key} --key {key}")).ok();
+    }
+    for _ in 0..2 {
+        run(&cluster, "namespace update default --shards 2").ok();
+        let shown = run(&cluster, "namespace show default -o json").ok().json();
+        assert_eq!(shown["partition_shards"], json!([0, 1, 0, 1]));
+    }
+    let received = run(&cluster, "receive q --count 20 --body").ok().stdout;
+    let mut received = Vec::from_iter(received.lines());
+    received.sort_unstable();
+    assert_eq!(received, keys);
+}
+
+#[test]
+fn namespace_moves_with_all_its_partitions_and_only_once() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "namespace create shop").ok();
+    run(&cluster, "namespace update shop --partitions 3 --shards 1").ok();
+    for moved in [true, false] {
+        let split = run(&cluster, "shard split shop -o json").ok();
+        assert_eq!(split.json(), json!({ "shard": 1, "moved": moved }));
+        let shown = run(&cluster, "namespace show shop -o json").ok().json();
+        assert_eq!(shown["partition_shards"], json!([1, 1, 1]));
+    }
+    let refused = run(&cluster, "namespace update shop --shards 4");
+    assert!(refused.stderr.contains("too few partitions"));
+}
+
+#[test]
+fn impossible_splits_are_refused() {
+    let cluster = Cluster::start(1, &[]);
+    place(&cluster, "shop");
+    run(&cluster, "namespace create mail").ok();
+    for (arguments, cause) in [
+        ("default", "always stays in shard 0"),
+        ("shop mail", "must be in one shard"),
+        ("shpo", "shpo"),
+        ("shop@1", "shop"),
+        ("mail --to n9", "n9"),
+        ("shop --to n9", "shard move 1"),
+    ] {
+        let refused = run(&cluster, &format!("shard split {arguments}"));
+        assert!(
+            refused.code != 0 && refused.stderr.contains(cause),
+            "{}",
+            refused.stderr
+        );
+    }
+    assert_eq!(super::shards(&cluster).len(), 2);
+}
