@@ -52,7 +52,7 @@ pub(super) struct History {
     burst: usize,
     /// The messages blamed since the last successful request, with the time of each.
     blamed: VecDeque<(String, Instant)>,
-    /// The last status that both a message and a probe have got, and when a probe first got another.
+    /// The last status that both a message and a probe got, and when a probe first got another.
     outage: Option<(StatusCode, Option<Instant>)>,
 }
 
