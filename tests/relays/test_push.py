@@ -191,6 +191,23 @@ def test_the_command_ends_if_its_subscription_begins_to_acknowledge_on_delivery(
     relay.await_log("would lose its messages")
 
 
+def test_an_empty_body_has_a_length(commands, endpoint):
+    queue = commands.create("q")
+    commands.run("publish", "q", "")
+    push(commands, endpoint)
+    drained(queue)
+    assert endpoint.requests[0].headers["content-length"] == "0"
+
+
+def test_a_proxy_error_with_retry_after_counts_attempts_while_others_succeed(commands, endpoint):
+    queue = commands.create("q", "--max-attempts=1")
+    refusal = Response(502, headers={"retry-after": "1"})
+    endpoint.respond = lambda request: Response() if request.value else refusal
+    queue.publish_many(range(3))
+    push(commands, endpoint, "--concurrency=1")
+    parked(queue)
+
+
 def test_refused_messages_take_turns_with_untried_ones(commands, endpoint):
     queue = commands.create("q", "--order=key")
     endpoint.respond = lambda request: Response(429 if request.value < 5 else 200)

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use http::header::{CONTENT_TYPE, RETRY_AFTER};
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, RETRY_AFTER};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use quorate_terms::limits::RESULT_BYTES_MAX;
 use reqwest::{Response, Url, redirect, retry};
@@ -45,7 +45,7 @@ pub(super) enum Reply {
     Unreachable(String),
     /// The endpoint asks for a pause.
     Busy(String, Option<Duration>),
-    /// The credentials or the URL are wrong, probably for all messages.
+    /// The credentials, the URL or a proxy are at fault, probably for all messages.
     Denied(String, Option<Duration>),
     /// No handler has answered. Either the endpoint or the message is the cause.
     Unanswered(String),
@@ -110,6 +110,8 @@ impl Endpoint {
     pub(super) async fn post(&self, headers: HeaderMap, body: Bytes) -> Reply {
         let request = self.client.post(self.url.clone()).timeout(self.timeout);
         let request = request.headers(headers).headers(self.headers.clone());
+        // An empty body would get no length, and some servers require one.
+        let request = request.header(CONTENT_LENGTH, body.len());
         match request.body(body).send().await {
             Ok(response) => self.read_reply(response).await,
             Err(error) if error.is_connect() => Reply::Unreachable(describe(error)),
@@ -172,8 +174,8 @@ fn classify(status: StatusCode, given: Option<Duration>, body: &[u8]) -> Reply {
         (300..400, _) => {
             Reply::Denied(format!("{status}: redirects are not followed"), retry_after)
         }
-        (401 | 407, _) => Reply::Denied(reason, retry_after),
-        (429 | 503, _) | (502 | 504, Some(_)) => Reply::Busy(reason, retry_after),
+        (401 | 407, _) | (502 | 504, Some(_)) => Reply::Denied(reason, retry_after),
+        (429 | 503, _) => Reply::Busy(reason, retry_after),
         // The codes from 520 are Cloudflare's.
         (502 | 504 | 520..=530, _) => Reply::Unanswered(reason),
         (408 | 425, _) => Reply::Failed(reason, retry_after),
