@@ -407,3 +407,9 @@ def test_rows_start_and_signal_runs(commands, database, relay, options):
     assert "RUN_FINISHED" in late
     assert "must be JSON" in not_json
     assert checkout.show("next").state == "queued"
+
+    database.sql("DELETE FROM quorate_outbox")
+    for number in range(6):
+        for id in ("s", "new"):  # only a repeat is accepted
+            database.insert("checkout", id=id, run=f"o-{number}", event="paid", body="5")
+    assert all("RUN_FINISHED" in error for error in held(database, 6))

@@ -128,7 +128,12 @@ impl<T> Delivery<T> {
         // A workflow may publish a step again, at another position.
         if self.step_subscription().is_some() {
             let step = self.meta.header(SEED_HEADER).unwrap_or(id.as_bytes());
-            return format!("{place}/{}", String::from_utf8_lossy(step));
+            let step = String::from_utf8_lossy(step);
+            // As for a local step, so that a step can move to a queue.
+            return match self.is_step() {
+                true => step.into(),
+                false => format!("{place}/{step}"),
+            };
         }
         let partition = self.partition().unwrap_or(0);
         format!(

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use quorate_proto::v1;
 use quorate_terms::failure;
 use tokio::time::timeout;
 
 use super::{Transaction, settles_delivery};
 use crate::consumer::Delivery;
+use crate::core::Core;
 use crate::error::{Error, Reason, Refusal};
 use crate::message::{Encoder, Message, decode_outgoing};
 use crate::partitioned::destination;
@@ -163,8 +164,7 @@ impl Transaction {
         if certain == Some(own) || certain.is_some() && self.has_only_one_signal() {
             return Ok(certain.unwrap_or(own));
         }
-        // A finished run still accepts the repeat of a signal with an id.
-        let found = locate(&self.core, workflow, &signal.run, address.id.is_empty());
+        let found = locate_receiver(&self.core, workflow, &signal.run, &address.id);
         let may_wait = self.leases.is_empty() && self.parts.arrival() != v1::Arrival::Skip;
         if certain.is_none() && may_wait {
             return Ok(found.await?.unwrap_or(0));
@@ -206,4 +206,43 @@ fn held_up_error(workflow: &str, run: &RunId) -> Error {
         details: [("what", "steps in transit")].into_iter().collect(),
         unmet: None,
     })
+}
+
+/// Finds the partition of a run that accepts a signal with this id, which may be empty.
+pub(crate) fn locate_receiver<'a>(
+    core: &'a Core,
+    workflow: &'a str,
+    run: &'a RunId,
+    signal_id: &'a str,
+) -> BoxFuture<'a, Result<Option<u32>, Error>> {
+    Box::pin(async move {
+        match locate(core, workflow, run, true).await {
+            Err(error) if error.reason() == Some(&Reason::RunFinished) && !signal_id.is_empty() => {
+                confirm_repeat(core, workflow, run, signal_id).await
+            }
+            found => found,
+        }
+    })
+}
+
+/// A finished run accepts only the repeat of a signal, and stores nothing. Asks it directly,
+/// because the refusal of a relayed signal would go unnoticed.
+async fn confirm_repeat(
+    core: &Core,
+    workflow: &str,
+    run: &RunId,
+    signal_id: &str,
+) -> Result<Option<u32>, Error> {
+    let partition = locate(core, workflow, run, false).await?;
+    let core = partition.map_or_else(|| core.unbound(), |it| core.partition(it));
+    let message = Message::new(Bytes::new()).partition(partition.unwrap_or(0));
+    let address = v1::RunAddress {
+        kind: v1::RunAddressKind::Signal.into(),
+        run: run.id.clone(),
+        name: "repeat".into(),
+        id: signal_id.into(),
+        ..v1::RunAddress::default()
+    };
+    let repeat = Transaction::new(core).push_addressed(workflow, message, JSON, address);
+    repeat.commit().await.map(|_| partition)
 }

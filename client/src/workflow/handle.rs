@@ -24,7 +24,7 @@ use crate::queue::Queue;
 use crate::queues::Queues;
 use crate::runs::{self, RunDetails, RunId, RunPage, RunState};
 use crate::settings::QueueSpec;
-use crate::transaction::Transaction;
+use crate::transaction::{Transaction, locate_receiver};
 
 /// Maximum number of workflows whose existence a client caches.
 const KNOWN_MAX: usize = 1024;
@@ -391,9 +391,9 @@ impl<I, O> Workflow<I, O> {
 
     /// Finds the partition of a run, so that a commit with a signal for it need not search.
     #[doc(hidden)]
-    pub async fn locate(&self, mut run: RunId, unfinished: bool) -> Result<RunId, Error> {
+    pub async fn locate(&self, mut run: RunId, signal_id: &str) -> Result<RunId, Error> {
         if self.core.counts().get(&self.core.calls, &self.name).await? > 0 {
-            run.partition = runs::locate(&self.core, &self.name, &run, unfinished).await?;
+            run.partition = locate_receiver(&self.core, &self.name, &run, signal_id).await?;
         }
         Ok(run)
     }

@@ -189,9 +189,11 @@ export abstract class Message<T = unknown> {
     const [position, , , publishedAt] = this.#fields;
     const namespace = this.held()[0].callNow<string>('namespace', null).value;
     const place = `${namespace}/${queue}/${subscription}`;
-    // A workflow may publish a step again.
-    if (this.stepSubscriptionIn(queue) !== undefined) return `${place}/${this.#text(SEED) ?? this.id}`;
-    return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+    const serving = this.stepSubscriptionIn(queue);
+    if (serving === undefined) return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
+    // A workflow may publish a step again, or have run it locally before.
+    const step = this.#text(SEED) ?? this.id ?? '';
+    return serving === subscription ? step : `${place}/${step}`;
   }
 
   /** @internal If it is a step's own message, and no copy: the subscription that serves the step. */

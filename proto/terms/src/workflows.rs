@@ -21,6 +21,9 @@ pub const SIGNAL_HEADER: &str = "quorate-signal";
 /// The words by which `quorate chaos` recognizes that a run does not match its journal.
 pub const MISMATCH: &str = ": the journal has ";
 
+/// How the error of a step begins if its message was removed without a handler's verdict.
+pub const UNHANDLED_PREFIX: &str = "its message ";
+
 /// Maximum size of an input, a result or a signal's value, in bytes.
 pub const VALUE_BYTES_MAX: usize = 1 << 20;
 /// Longest name of a step, an event or a patch, in bytes.

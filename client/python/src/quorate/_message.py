@@ -174,7 +174,8 @@ class Received(BaseMessage[T]):
         place = f"{namespace}/{self.queue}/{self.subscription}"
         if self._step_subscription is not None:  # a workflow may publish a step again
             seed = self.headers.get(SEED)
-            return f"{place}/{self.id if seed is None else seed.decode(errors='replace')}"
+            step = str(self.id) if seed is None else seed.decode(errors="replace")
+            return step if self._is_step else f"{place}/{step}"  # as for a local step
         return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
 
     @property

@@ -282,8 +282,8 @@ async fn build_part(
     }
     if let Ok(Part::Signal(_)) = part {
         let workflow = client.workflow_ref::<(), ()>(&row.queue);
-        // A finished run still accepts the repeat of a signal with an id.
-        let located = Box::pin(workflow.locate(row.run_id(), row.message_id.is_empty()));
+        let signal_id = row.message_id.clone();
+        let located = Box::pin(workflow.locate(row.run_id(), &signal_id));
         tokio::select! {
             biased;
             located = located => match located {

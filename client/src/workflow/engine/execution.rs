@@ -267,7 +267,7 @@ impl Execution {
         self.replay.lock().patched(name)
     }
 
-    /// Accepts a journal with or without the patch.
+    /// Takes the new branch of a patch that no run may have passed by.
     ///
     /// # Errors
     /// The name is invalid.

@@ -230,7 +230,7 @@ impl Replay {
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
-        let is_new = !may_be_old && !self.has_got_further();
+        let is_new = !may_be_old && self.entry_ahead().is_none();
         if is_new && !self.is_stopped {
             self.notes.push_back(new_entry(JournalKind::Patched, name));
         }
@@ -238,26 +238,34 @@ impl Replay {
         Ok(is_new)
     }
 
-    /// Accepts a journal with or without the patch. Its entry keeps workers that still call
-    /// `patched` on the new branch, but later code need not ask about it.
+    /// Takes the new branch, and refuses a run that has taken the old one. Its entry keeps workers
+    /// that still call `patched` on the new branch, but later code need not ask about it.
     pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);
-        if !self.patches.contains_key(name) && !self.is_stopped && !self.has_got_further() {
-            self.notes.push_back(JournalEntry {
+        if self.patches.contains_key(name) || self.is_stopped {
+            return Ok(());
+        }
+        self.patches.insert(name.into(), true);
+        match self.entry_ahead() {
+            Some(entry) => {
+                let problem = format!("{:?} without the deprecated patch {name:?}", entry.name);
+                let advice = "Use run.patched() until the run has ended, then";
+                self.fail_execution(self.mismatch_message(entry, &problem, advice));
+            }
+            None => self.notes.push_back(JournalEntry {
                 argument: DEPRECATED.into(),
                 ..new_entry(JournalKind::Patched, name)
-            });
+            }),
         }
-        self.patches.entry(name.into()).or_insert(true);
         Ok(())
     }
 
-    /// Whether the journal has an operation or a patch that the code has not reached yet.
-    fn has_got_further(&self) -> bool {
+    /// The first operation or patch in the journal that the code has not reached yet.
+    fn entry_ahead(&self) -> Option<&JournalEntry> {
         let is_issued =
             |name: &String| self.by_name.contains_key(name) || self.closed_early.contains(name);
-        self.pending.iter().any(|entry| match entry.kind() {
+        self.pending.iter().find(|entry| match entry.kind() {
             JournalKind::Patched => self.unasked_patches.contains(&entry.name),
             _ => is_progress(entry) && !is_issued(&entry.name),
         })

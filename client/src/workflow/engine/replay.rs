@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use quorate_proto::v1::{JournalEntry, JournalKind};
 use quorate_terms::failure;
-use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX};
+use quorate_terms::workflows::{MISMATCH, RECORD_ENTRIES_MAX, UNHANDLED_PREFIX};
 
 use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
@@ -340,11 +340,15 @@ impl Replay {
             return None;
         }
         let is_early = step.stage != Stage::Called;
-        if entry.kind() == JournalKind::Missing {
+        // The loss of a repeat does not show that the first message had no effect.
+        let is_repeat_lost = step.may_have_returned
+            && step.spec.has_undo
+            && entry.error.starts_with(UNHANDLED_PREFIX);
+        if entry.kind() == JournalKind::Missing || is_repeat_lost {
             // A handler may have had the message.
             step.may_have_returned = true;
             step.stage = Stage::Stuck(format!(
-                "the message of {} is missing: it was purged, skipped or removed while leased, or its queue or subscription is gone",
+                "the message of {} is missing: it was purged, skipped or dropped, or its queue or subscription is gone",
                 entry.name
             ));
             return None;
@@ -450,7 +454,12 @@ impl Replay {
         self.broken = Some(failure::join(&problem, &problem));
     }
 
-    fn mismatch_message(&self, entry: &JournalEntry, problem: &str, advice: &str) -> String {
+    pub(super) fn mismatch_message(
+        &self,
+        entry: &JournalEntry,
+        problem: &str,
+        advice: &str,
+    ) -> String {
         let Identity { workflow, id, .. } = &self.identity;
         let short_id = shorten(id, LABEL_ID_BYTES);
         let number = entry.number;

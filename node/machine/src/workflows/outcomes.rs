@@ -10,6 +10,7 @@ use prost::Message as _;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::failure::cut_reason;
 use quorate_terms::partitions::split;
+use quorate_terms::workflows::UNHANDLED_PREFIX;
 
 use super::journal::{self, OpenJournal};
 use crate::command::{Address, Cargo, Entry, EntryKind, Parcel, RunRef, StepOutcome};
@@ -225,8 +226,11 @@ pub(crate) fn on_completion<S: Store>(
         let failures = key::failures(sub, key::last_u64(&place)?);
         let Failures { failures, .. } = row::get(&tx.rows, &failures)?.unwrap_or_default();
         let error = match failures.last() {
-            Some(last) => format!("its message {what} after this failure: {}", last.reason),
-            None => format!("its message {what}"),
+            Some(last) => format!(
+                "{UNHANDLED_PREFIX}{what} after this failure: {}",
+                last.reason
+            ),
+            None => format!("{UNHANDLED_PREFIX}{what}"),
         };
         reject(tx, address, &error)?;
     }

@@ -267,6 +267,53 @@ async fn a_step_with_a_chosen_id_has_an_idempotency_key_of_its_own() -> Result<(
 }
 
 #[tokio::test]
+async fn a_step_that_its_handler_publishes_again_gets_another_idempotency_key() -> Result<(), Error>
+{
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    create(&client, "bank").await?;
+    let bank = client.queue::<u32>("bank");
+    let mut consumer = bank.consumer().attach().await?;
+    let target = bank.clone();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.call(&target, 1).await
+    });
+    let _worker = workflow.worker().start();
+    workflow.start(()).await?;
+    let step = consumer.next().await.expect("a step")?;
+    assert_eq!(step.idempotency_key(), step.meta.id);
+    let mut next = Message::new(2);
+    next.meta = step.meta.clone();
+    let transaction = client.transaction().ack(&step).publish(&bank, next);
+    transaction.commit().await?;
+    let next = consumer.next().await.expect("its continuation")?;
+    assert_ne!(next.idempotency_key(), step.idempotency_key());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_step_that_may_have_succeeded_is_not_failed_by_a_later_drop() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    create(&client, "bank").await?;
+    let bank = client.queue::<u32>("bank");
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        let refund = Calls::default().step("refund");
+        run.call(&bank, 1).timeout(DAY).undo(refund).await
+    });
+    suspend(&workflow).await?;
+    let _worker = workflow.worker().start();
+    client.queues().delete("bank").await?;
+    assert_eq!(state(&workflow, "a").await?, RunState::Parked);
+    create(&client, "bank").await?;
+    workflow.resume("a").await?;
+    await_suspension(&workflow, "a").await?;
+    cluster.advance(2 * DAY).await;
+    assert_eq!(state(&workflow, "a").await?, RunState::Parked);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_sleep_does_not_take_the_deadline_of_a_concurrent_one() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let sleeping = |days: &'static [u32]| {

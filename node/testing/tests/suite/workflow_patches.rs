@@ -86,6 +86,19 @@ async fn a_deprecated_patch_is_true_for_earlier_code_and_optional_for_later() ->
 }
 
 #[tokio::test]
+async fn a_patch_cannot_be_deprecated_while_a_run_is_on_its_old_branch() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    interrupt(&client, "a", |run| assert!(run.patched("later"))).await?;
+    let early = returning(&client, |run| {
+        run.deprecate_patch("fee");
+        run.patched("later")
+    });
+    assert_eq!(early.check().await?.len(), 1);
+    Ok(())
+}
+
+#[tokio::test]
 async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
