@@ -106,11 +106,14 @@ impl Replay {
         let was_interrupted = self.was_interrupted && !planted(Bug::CancelSkipsInterruptedStep);
         // Steps start in order, so later ones without a failure cannot have started.
         let mut first_attempts = 0;
+        // After a cancel, a step is repeated only so that it, or this child, can be undone.
+        let needs_every_step = !self.is_cancelled || self.is_child;
         for step in self.steps_mut() {
             if was_interrupted && step.spec.call.is_none() && step.is_ready(clock_ms) {
                 let is_first = step.failures == 0 && step.postponements == 0;
                 first_attempts += usize::from(is_first);
-                step.must_run = !is_first || first_attempts <= RUNNING_MAX;
+                let is_needed = needs_every_step || step.spec.has_undo || step.is_undo;
+                step.must_run = is_needed && (!is_first || first_attempts <= RUNNING_MAX);
                 step.may_have_returned |= step.must_run;
             }
         }

@@ -99,6 +99,23 @@ async fn a_patch_cannot_be_deprecated_while_a_run_is_on_its_old_branch() -> Resu
 }
 
 #[tokio::test]
+async fn a_cancel_does_not_begin_an_interrupted_step_without_an_undo() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    interrupt(&client, "a", |_| ()).await?;
+    let calls = Calls::default();
+    let own = calls.clone();
+    let workflow = client.workflow("w", move |run: Run, (): ()| async move {
+        run.step("charge", own.step("charge"), 1).await
+    });
+    workflow.cancel("a").await?;
+    let _worker = workflow.worker().start();
+    assert!(workflow.result("a").await.is_err());
+    assert!(calls.all().is_empty());
+    Ok(())
+}
+
+#[tokio::test]
 async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Error> {
     let cluster = TestCluster::start().await;
     let client = cluster.client();
