@@ -93,9 +93,14 @@ impl History {
         wait
     }
 
+    /// Notes that the endpoint's handler has answered, which ends a series of failures.
+    pub(super) fn record_verdict(&mut self, sent: Instant) {
+        self.blamed.retain(|(_, at)| *at > sent);
+    }
+
     pub(super) fn record_success(&mut self, sent: Instant) {
         self.success = self.success.max(Some(sent));
-        self.blamed.retain(|(_, at)| *at > sent);
+        self.record_verdict(sent);
         if self.postponed.is_empty() {
             self.refused.clear();
             self.forgotten.clear();

@@ -208,6 +208,10 @@ impl Pusher {
                 history.postpone(id.into(), place_of(job), before.times, false);
                 Reply::Failed(reason, after)
             }
+            reply @ Reply::Declined(_) => {
+                self.history.lock().record_verdict(sent);
+                reply
+            }
             reply => reply,
         }
     }
