@@ -976,6 +976,9 @@ pub struct Revoked {
     pub count: u32,
     #[prost(uint64, tag = "3")]
     pub first_token: u64,
+    /// The messages were cancelled or dropped instead, and later leases remain.
+    #[prost(bool, tag = "4")]
+    pub is_removed: bool,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

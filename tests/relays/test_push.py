@@ -165,6 +165,7 @@ def test_a_cancelled_message_does_not_reorder_those_that_were_leased_with_it(com
     gate.set()
     drained(queue)
     assert [request.value for request in endpoint.requests][-4:] == [2, 3, 4, 5]
+    assert endpoint.requests[-1].headers["quorate-token"] == "6", "none was leased twice"
 
 
 def test_a_step_is_a_plain_message_to_other_subscriptions(commands, endpoint):

@@ -336,11 +336,11 @@ impl SessionBuffer {
     ///
     /// In `total` order the later ones go too: the server reports a revoked tail one run at a time,
     /// and none may be delivered in between. The caller must release those, because they are still
-    /// leased if the revoked message was cancelled or dropped.
+    /// leased if the revoked message was discarded, or if an older node reports a removal.
     pub(super) fn revoke(&self, revoked: &v1::Revoked) -> Dropped {
         let tokens = revoked_tokens(revoked);
         let mut state = self.state.lock();
-        let total = state.order == v1::Order::Total;
+        let total = state.order == v1::Order::Total && !revoked.is_removed;
         state.mark_lost(tokens.clone());
         let mut later = Dropped::new();
         state.ready.retain(|Prefetched { delivery, .. }| {

@@ -76,6 +76,7 @@ fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
         first_position: 2,
         count: 2,
         first_token: 11,
+        is_removed: false,
     });
     assert_eq!(pop(&shared), Some(10));
     assert!(pop(&shared).is_none());
@@ -114,6 +115,7 @@ fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
         first_position: 2,
         count: 1,
         first_token: 11,
+        is_removed: false,
     });
     assert_eq!(released, [(3, 12), (4, 13)]);
     push(&shared, vec![delivery(5, 14)]);
@@ -121,6 +123,19 @@ fn revoked_lease_on_a_totally_ordered_queue_drops_later_buffered_messages() {
     shared.on_settle_answered(12);
     shared.on_settle_answered(13);
     assert_eq!(pop_all(&shared), [14]);
+}
+
+#[test]
+fn removed_message_of_a_totally_ordered_queue_leaves_later_ones_buffered() {
+    let shared = total_order_buffer();
+    let released = shared.revoke(&v1::Revoked {
+        first_position: 2,
+        count: 1,
+        first_token: 11,
+        is_removed: true,
+    });
+    assert!(released.is_empty());
+    assert_eq!(pop_all(&shared), [10, 12, 13]);
 }
 
 #[test]
@@ -136,6 +151,7 @@ fn revoked_lease_on_a_totally_ordered_queue_keeps_earlier_buffered_messages() {
         first_position: 8,
         count: 1,
         first_token: 11,
+        is_removed: false,
     });
     assert_eq!(pop_all(&shared), [12]);
 }
@@ -155,6 +171,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
         first_position,
         count,
         first_token,
+        is_removed: false,
     };
     shared.revoke_with(&[gone(3, 2, 12), gone(5, 1, 14)]);
     shared.on_settle_answered(11);
@@ -326,6 +343,7 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
         first_position,
         count,
         first_token,
+        is_removed: false,
     };
     shared.revoke_with(&[gone(2, 4, 11), gone(6, 1, 15)]);
     push(
@@ -352,6 +370,7 @@ async fn totally_ordered_delivery_waits_for_lease_revocation_after_a_rejected_re
         first_position,
         count,
         first_token,
+        is_removed: false,
     };
     for news_first in [false, true] {
         let shared = total_order_buffer();
@@ -434,6 +453,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
                     first_position: 1,
                     count: 1,
                     first_token: 10,
+                    is_removed: false,
                 });
             },
             &[21],

@@ -64,6 +64,8 @@ pub enum Effect {
         consumer: u64,
         /// The revoked leases.
         lease: Lease,
+        /// The messages were cancelled or dropped, which revokes no later lease.
+        is_removed: bool,
     },
     /// A KV key was written, was deleted or has expired: wake its watchers.
     KvChanged {

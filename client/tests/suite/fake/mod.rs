@@ -355,6 +355,7 @@ impl State {
                 first_position,
                 count: 1,
                 first_token,
+                is_removed: false,
             })
         };
         let mut news: Vec<_> = behind.iter().map(revoked).collect();

@@ -148,6 +148,7 @@ impl Sub {
             effects.push(Effect::Revoked {
                 consumer,
                 lease: self.lease(position),
+                is_removed: false,
             });
             self.trace(position, EventKind::Revoked, "");
             self.requeue(position, At::Ready, now_ms);

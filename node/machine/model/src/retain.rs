@@ -16,6 +16,7 @@ impl Sub {
             effects.push(Effect::Revoked {
                 consumer,
                 lease: self.lease(position),
+                is_removed: true,
             });
             self.row_mut(position).was_interrupted = true;
         }

@@ -161,7 +161,11 @@ impl Naive {
             match at(sub) {
                 At::Leased { consumer, .. } => {
                     let lease = sub.lease(position);
-                    effects.push(Effect::Revoked { consumer, lease });
+                    effects.push(Effect::Revoked {
+                        consumer,
+                        lease,
+                        is_removed: true,
+                    });
                     sub.row_mut(position).was_interrupted = true;
                 }
                 At::Parked { .. } => drop(sub.parked_keys.remove(&sub.row(position).key.clone())),

@@ -212,11 +212,11 @@ impl Sub {
             |step: &Step| (step.kind, step.queue, step.sub) == (Kind::Followed, queue, number);
         if told.is_none() {
             for (consumer, leases) in std::mem::take(&mut self.following) {
-                effects.extend(
-                    leases
-                        .into_iter()
-                        .map(|lease| Effect::Revoked { consumer, lease }),
-                );
+                effects.extend(leases.into_iter().map(|lease| Effect::Revoked {
+                    consumer,
+                    lease,
+                    is_removed: false,
+                }));
             }
         }
         while let Some(step) = take_step(told, is_here) {
@@ -227,10 +227,11 @@ impl Sub {
             let (lost, left): (Vec<Lease>, Vec<Lease>) = leases
                 .into_iter()
                 .partition(|lease| lease.first_position < end);
-            effects.extend(
-                lost.into_iter()
-                    .map(|lease| Effect::Revoked { consumer, lease }),
-            );
+            effects.extend(lost.into_iter().map(|lease| Effect::Revoked {
+                consumer,
+                lease,
+                is_removed: false,
+            }));
             if end != u64::MAX {
                 self.following.insert(consumer, left);
             }

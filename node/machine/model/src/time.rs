@@ -598,6 +598,7 @@ impl Sub {
             effects.push(Effect::Revoked {
                 consumer,
                 lease: self.lease(position),
+                is_removed: false,
             });
         }
         self.trace(position, EventKind::LeaseExpired, "");

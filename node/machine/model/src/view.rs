@@ -151,8 +151,13 @@ pub fn effects(effects: &[Effect]) -> Vec<Effect> {
                     lease,
                 }));
             }
-            Effect::Revoked { consumer, lease } => {
+            Effect::Revoked {
+                consumer,
+                lease,
+                is_removed,
+            } => {
                 each.extend(singles(lease).into_iter().map(|lease| Effect::Revoked {
+                    is_removed: *is_removed,
                     consumer: *consumer,
                     lease,
                 }));

@@ -43,7 +43,11 @@ pub(crate) fn drop_part<S: Store>(
     to: u64,
 ) -> Result<(), StoreError> {
     if let Some((consumer, lease)) = run.part(from, to).lease(sub) {
-        tx.effects.push(Effect::Revoked { consumer, lease });
+        tx.effects.push(Effect::Revoked {
+            consumer,
+            lease,
+            is_removed: true,
+        });
     }
     remove_and_complete(tx, sub, run, from, to, Why::Dropped)?;
     tx.touch(sub);

@@ -152,7 +152,11 @@ fn revoke_old_leases<S: Store>(
         runs::check_holder(&run, former, consumer)?;
         runs::erase_abandoned(tx, former, &run)?;
         if let Some((consumer, lease)) = run.lease(former) {
-            tx.effects.push(Effect::Revoked { consumer, lease });
+            tx.effects.push(Effect::Revoked {
+                consumer,
+                lease,
+                is_removed: false,
+            });
         }
         tx.set_consumer(consumer, |row| {
             if let Some(row) = row {

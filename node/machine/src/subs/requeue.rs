@@ -291,7 +291,11 @@ fn revoke<S: Store>(
         return Ok(());
     };
     let taken = runs::take(tx, sub, &run, part.first, part.end())?;
-    tx.effects.push(Effect::Revoked { consumer, lease });
+    tx.effects.push(Effect::Revoked {
+        consumer,
+        lease,
+        is_removed: false,
+    });
     let mut behind = Behind::default(); // unused: the caller visits all later leases
     let kind = if over {
         EventKind::LeaseExpired
@@ -338,7 +342,11 @@ pub(crate) fn expire<S: Store>(
         return Ok(());
     };
     let taken = runs::take(tx, sub, run, run.first, to)?;
-    tx.effects.push(Effect::Revoked { consumer, lease });
+    tx.effects.push(Effect::Revoked {
+        consumer,
+        lease,
+        is_removed: false,
+    });
     let mut behind = Behind::default();
     trace::record(tx, sub, &taken, EventKind::LeaseExpired, "")?;
     handle_expired(tx, sub, consumer, taken, &mut behind)?;

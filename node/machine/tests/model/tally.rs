@@ -240,7 +240,10 @@ impl Before {
         for effect in &naive.effects[self.effects..] {
             let is_expiry = matches!((op, effect), (Op::Tick(_), Effect::KvChanged { .. }));
             add(tally, "key expired", is_expiry.into());
-            let Effect::Revoked { consumer, lease } = effect else {
+            let Effect::Revoked {
+                consumer, lease, ..
+            } = effect
+            else {
                 continue;
             };
             revoked = true;

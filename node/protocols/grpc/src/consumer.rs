@@ -142,7 +142,10 @@ fn event_out(event: Event) -> Res {
             now_ms,
         } => Res::Settled(convert::settled_out(id, settled, now_ms)),
         Event::Credit(credit) => Res::Credit(v1::CreditSet { credit }),
-        Event::Revoked(lease) => Res::Revoked(convert::revoked_out(&lease)),
+        Event::Revoked { lease, is_removed } => Res::Revoked(v1::Revoked {
+            is_removed,
+            ..convert::revoked_out(&lease)
+        }),
         Event::Detached => Res::Detached(v1::Detached {}),
     }
 }

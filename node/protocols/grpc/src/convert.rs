@@ -106,6 +106,7 @@ pub fn revoked_out(lease: &Lease) -> v1::Revoked {
         first_position,
         count,
         first_token,
+        is_removed: false,
     }
 }
 

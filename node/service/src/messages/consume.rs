@@ -357,10 +357,10 @@ impl<E> Session<E> {
                     Some(Notification::Assigned(lease)) => self.deliver(lease, settings.auto_ack, &revoked).await?,
                     // Skip a revocation that happened before the state was read: `held` already
                     // reflects the revocation and any later changes.
-                    Some(Notification::Revoked(lease)) if !held.may_hold(lease.first_token) => {}
-                    Some(Notification::Revoked(lease)) => {
+                    Some(Notification::Revoked { lease, .. }) if !held.may_hold(lease.first_token) => {}
+                    Some(Notification::Revoked { lease, is_removed }) => {
                         revoked.forget(&lease);
-                        self.send(Event::Revoked(lease)).await?;
+                        self.send(Event::Revoked { lease, is_removed }).await?;
                     }
                     Some(Notification::Ended) => {
                         // If a detach from this stream ended the session, send its response first.

@@ -128,10 +128,12 @@ pub(crate) fn cancel_in_sub<S: Store>(
     position: u64,
 ) -> Result<(), StoreError> {
     let part = run.part(position, position + 1);
-    tx.effects.extend(
-        part.lease(sub)
-            .map(|(consumer, lease)| Effect::Revoked { consumer, lease }),
-    );
+    tx.effects
+        .extend(part.lease(sub).map(|(consumer, lease)| Effect::Revoked {
+            consumer,
+            lease,
+            is_removed: true,
+        }));
     let may_park_key =
         matches!(run.state, State::Parked | State::Blocked) && tx.sub(sub)?.is_keyed();
     let lane = if may_park_key {

@@ -322,8 +322,10 @@ impl World {
         let effects = &self.last.as_ref().expect("an entry was applied").effects;
         let mut each = Vec::new();
         for effect in effects.iter().filter(|effect| wanted(effect)) {
-            let (Effect::Assigned { consumer, lease } | Effect::Revoked { consumer, lease }) =
-                effect
+            let (Effect::Assigned { consumer, lease }
+            | Effect::Revoked {
+                consumer, lease, ..
+            }) = effect
             else {
                 continue;
             };

@@ -77,7 +77,12 @@ pub enum Event {
     /// The credit in force.
     Credit(u32),
     /// A lease that the consumer no longer holds.
-    Revoked(Lease),
+    Revoked {
+        /// The lease.
+        lease: Lease,
+        /// Its messages were cancelled or dropped, which revokes no later lease.
+        is_removed: bool,
+    },
     /// The session is over.
     Detached,
 }

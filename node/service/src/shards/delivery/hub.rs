@@ -22,7 +22,12 @@ pub enum Notification {
     /// The consumer now holds these leases.
     Assigned(Lease),
     /// The consumer no longer holds these leases.
-    Revoked(Lease),
+    Revoked {
+        /// The leases.
+        lease: Lease,
+        /// See [`Effect::Revoked`].
+        is_removed: bool,
+    },
     /// The consumer's session has ended.
     Ended,
 }
@@ -201,7 +206,11 @@ impl Hub {
                 return;
             }
             Effect::Assigned { consumer, lease } => (consumer, Notification::Assigned(lease)),
-            Effect::Revoked { consumer, lease } => (consumer, Notification::Revoked(lease)),
+            Effect::Revoked {
+                consumer,
+                lease,
+                is_removed,
+            } => (consumer, Notification::Revoked { lease, is_removed }),
             Effect::Ended { consumer } => (consumer, Notification::Ended),
             Effect::KvChanged { key, .. } | Effect::StatusChanged { id: key } => {
                 return self.watches.tell(key);
