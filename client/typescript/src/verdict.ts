@@ -58,8 +58,7 @@ export function ifUndecodable(engine: Engine, jobs: Job[], policy = 'park'): Ver
     if (jobs.length > 1) return split(reason);
     engine.warn(`${reason}; ${policy}ing message ${jobs[0]!.position}`);
     // An acknowledgement would tell the run that its step has succeeded.
-    if (policy === 'discard' && jobs[0]!.isStep)
-      return ofFail(engine, jobs[0]!, new Fail(reason));
+    if (policy === 'discard' && jobs[0]!.isStep) return ofFail(engine, jobs[0]!, new Fail(reason));
     return { finished: { settle: policy === 'discard' ? 'ack' : { [policy]: { reason, stack } } }, reason };
   }
 }
