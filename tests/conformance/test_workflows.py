@@ -45,7 +45,7 @@ def steps(worker, count):
 
 
 @pytest.mark.outage
-@everywhere(quota=Needs("start_run", "signal_run"))
+@everywhere(quota=Needs("start_run"))
 def test_a_checkout_continues_in_another_language(layout, start, language):
     shop, key = Shop(layout, start, language), layout.keys[-1]
     assert shop.order("o", key, skus=["tea", "jam"]) is False
