@@ -126,6 +126,8 @@ class Bench(ExitStack):
                 if self.is_worn:
                     # This also ends the threads that still wait.
                     self.neighbour.node.process.kill()
+                # The next request must not meet a running split, or a cluster with data shards.
+                self.is_worn |= request.root.name == "Cluster.SplitShard"
             cost.refusal = "" if cost.failure else sent[0].result()
         return cost
 

@@ -23,6 +23,8 @@ VALUES: dict[str, Any] = {
     "Queues.Update.name": lambda it: Names([it.queue]),
     "Subscriptions.Update.name": "default",
     "Users.Update.name": lambda it: Names([it.user_name]),
+    "Cluster.SplitShard.namespaces": lambda it: Names([it.name]),
+    "Cluster.SplitShard.nodes": lambda it: Names([it.node.name]),
     "messages": True,
     "messages.id": lambda it: Names([it.named("id", 128)]),
     "body": "body",
