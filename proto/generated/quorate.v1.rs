@@ -787,6 +787,9 @@ pub struct Attach {
     /// other queue.
     #[prost(bool, tag = "12")]
     pub executes_runs: bool,
+    /// Refuse with INVALID, before any delivery, if the subscription has auto_ack.
+    #[prost(bool, tag = "13")]
+    pub needs_leases: bool,
 }
 /// Sets the session's credit (prefetch limit); 0 stops new deliveries.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -76,6 +76,7 @@ pub struct ConsumerBuilder<T, C> {
     priority: i32,
     discards: bool,
     executes_runs: bool,
+    needs_leases: bool,
     limit: Option<Arc<dyn BufferLimit>>,
     floor: u32,
     of: PhantomData<fn() -> T>,
@@ -97,6 +98,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             priority: 0,
             discards: false,
             executes_runs: false,
+            needs_leases: false,
             limit: None,
             floor: 1,
             of: PhantomData,
@@ -192,6 +194,12 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
+    /// Makes it fail if the subscription acknowledges on delivery, now or later.
+    pub(crate) fn needs_leases(mut self) -> Self {
+        self.needs_leases = true;
+        self
+    }
+
     /// Sets the minimum credit per partition, so that a batch can fill.
     pub(crate) fn credit_floor(mut self, messages: u32) -> Self {
         self.floor = messages.max(1);
@@ -231,6 +239,7 @@ impl<T, C> ConsumerBuilder<T, C> {
             priority: self.priority,
             discards: self.discards,
             executes_runs: self.executes_runs,
+            needs_leases: self.needs_leases,
         };
         let settings = Settings {
             calls: self.calls,

@@ -184,6 +184,14 @@ impl<T, C> Worker<T, C> {
         self
     }
 
+    /// Makes it fail with reason `INVALID` if the subscription acknowledges on delivery, now or
+    /// later.
+    #[doc(hidden)]
+    pub fn needs_leases(mut self) -> Self {
+        self.consumer = self.consumer.needs_leases();
+        self
+    }
+
     /// Makes it a worker of a workflow. Its handler must open an execution.
     #[doc(hidden)]
     pub fn executes_runs(mut self) -> Self {

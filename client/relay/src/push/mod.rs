@@ -41,7 +41,7 @@ pub struct Settings {
 /// Pushes messages until `stop` is cancelled, and then waits for the open requests.
 ///
 /// # Errors
-/// The subscription is missing, or may not be consumed.
+/// The subscription is missing, may not be consumed, or acknowledges on delivery.
 pub async fn run(
     client: &Client,
     settings: Settings,
@@ -69,16 +69,13 @@ async fn push(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let settings = &pusher.settings;
-    let checked = stop.run_until_cancelled(check_subscription(client, settings));
-    if checked.await.transpose()?.is_none() {
-        return Ok(());
-    }
     let worker = client
         .raw_queue(&settings.queue)
         .worker()
         .name("quorate push")
         .subscription(&settings.subscription)
         .concurrency(settings.concurrency)
+        .needs_leases()
         // Rate limits count leases, so each request must follow its lease at once.
         .prefetch(0)
         .grace(settings.endpoint.timeout + GRACE_MARGIN);
@@ -98,32 +95,8 @@ async fn subscription_settings(
     Ok(own.map(|it| it.settings).unwrap_or_default())
 }
 
-/// Refuses a subscription that could lose messages. Waits for the cluster.
-async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
-    // All partitions have the same settings, and the others may be down.
-    let first = client.partition(0);
-    let own = loop {
-        match subscription_settings(&first, settings).await {
-            Err(error) if error.is_transient() => tracing::warn!("{error}; retrying"),
-            other => break other?,
-        }
-        sleep(READINESS_INTERVAL).await;
-    };
-    refuse_auto_ack(&own)
-}
-
-fn refuse_auto_ack(settings: &SubscriptionSettings) -> Result<(), Error> {
-    if settings.auto_ack {
-        return Err(Error::Config(
-            "the subscription acknowledges on delivery, so an outage would lose its messages"
-                .into(),
-        ));
-    }
-    Ok(())
-}
-
 /// Tracks changes to the subscription, and reports the relay as ready while the cluster responds.
-/// Returns if a change could lose messages.
+/// Returns after a change that the next reconnection would refuse.
 async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> Error {
     let settings = &pusher.settings;
     let client = client.with_timeout(READINESS_INTERVAL);
@@ -134,8 +107,11 @@ async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> E
         if let Ok(all) = &options
             && let Ok(current) = subscription_settings(&first, settings).await
         {
-            if let Err(error) = refuse_auto_ack(&current) {
-                return error;
+            if current.auto_ack {
+                return Error::Config(
+                    "the subscription acknowledges on delivery, so an outage would lose its messages"
+                        .into(),
+                );
             }
             let own = all.get(&settings.subscription).cloned();
             pusher.set_rate_limit(

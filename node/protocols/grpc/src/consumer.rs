@@ -35,11 +35,12 @@ impl Consumer for Api {
             );
         };
         let context = self.admit(&caller, attach.namespace.clone()).await?;
+        let needs_leases = attach.needs_leases;
         let attach = attach_in(attach);
         let share = self.count_connection(&context, connection)?;
         let events = self
             .0
-            .consume(&context, attach, requests(stream, request_in))
+            .consume_with(&context, attach, needs_leases, requests(stream, request_in))
             .await;
         let responses = events.map_err(Failure::from)?.map(move |event| {
             let _held = &share;

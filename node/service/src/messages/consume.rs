@@ -15,7 +15,7 @@ use quorate_machine::command::{Attach, Credit, Detach, Order, Outcome, Settle, S
 use quorate_machine::effect::Lease;
 use quorate_machine::limits::{SESSION_TIMEOUT_MS_DEFAULT, SETTLE_MESSAGES_MAX};
 use quorate_machine::read::{self, Held};
-use quorate_machine::reply::{Attached, NotSettled, Settled};
+use quorate_machine::reply::{Attached, NotSettled, Refusal, Settled};
 use quorate_machine::store::StoreError;
 use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::{Bug, buggify, planted};
@@ -110,6 +110,20 @@ impl Service {
         attach: Attach,
         requests: impl Stream<Item = Result<Request, E>> + Send + Unpin + 'static,
     ) -> Result<Events<E>, CommandError> {
+        self.consume_with(context, attach, false, requests).await
+    }
+
+    /// Like [`Self::consume`].
+    ///
+    /// # Errors
+    /// With `needs_leases`, a subscription that acknowledges on delivery is refused too.
+    pub async fn consume_with<E: Send + 'static>(
+        &self,
+        context: &Context,
+        attach: Attach,
+        needs_leases: bool,
+        requests: impl Stream<Item = Result<Request, E>> + Send + Unpin + 'static,
+    ) -> Result<Events<E>, CommandError> {
         let shard = self.shard(context)?.clone();
         let session_timeout = Duration::from_millis(match attach.session_timeout_ms {
             0 => SESSION_TIMEOUT_MS_DEFAULT,
@@ -137,6 +151,9 @@ impl Service {
         if buggify("node/consume/lose_attached") {
             return Err(CommandError::Unknown);
         }
+        if needs_leases && attached.settings.auto_ack {
+            return Err(self.refuse_auto_ack(context, &attached).await);
+        }
         let (events, ready) = Ready::new(EVENTS_WAITING_MAX);
         let Attached {
             consumer,
@@ -161,6 +178,22 @@ impl Service {
         };
         self.0.streams.spawn(session.run(attached, requests));
         Ok(ready)
+    }
+
+    /// Ends a session before its stream has acknowledged anything, which releases its leases.
+    async fn refuse_auto_ack(&self, context: &Context, attached: &Attached) -> CommandError {
+        let detach = Detach {
+            consumer: attached.consumer,
+            generation: attached.generation,
+            died: false,
+        };
+        // If this fails, the session times out instead.
+        let _ = self.propose(context, detach).await;
+        let refusal = Refusal::Invalid {
+            field: "subscription",
+            problem: "it acknowledges on delivery, so an outage would lose its messages".into(),
+        };
+        refusal.into()
     }
 }
 

@@ -55,3 +55,26 @@ async fn auto_ack_consumer_can_detach_while_it_has_unread_messages() -> Outcome 
     assert_eq!(client.queues().stat("q", "").await?.consumers, 0);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_worker_that_needs_leases_takes_nothing_from_an_auto_ack_subscription() -> Outcome {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let settings = SubscriptionSettings {
+        auto_ack: true,
+        ..Default::default()
+    };
+    client.queues().create("q", settings).await?;
+    let queue = client.queue::<u32>("q");
+    client.transaction().publish(&queue, 7).commit().await?;
+
+    let worker = queue.worker().needs_leases().run(|_| async {});
+    let ended = tokio::time::timeout(Duration::from_secs(20), worker).await?;
+    let error = ended.err().ok_or("no error")?;
+    assert_eq!(error.reason(), Some(&Reason::Invalid));
+    assert_eq!(client.queues().stat("q", "").await?.consumers, 0);
+    let mut consumer = queue.consumer().attach().await?;
+    let delivery = consumer.next().await.ok_or("no message")??;
+    assert_eq!((delivery.value, delivery.attempt), (7, 1));
+    Ok(())
+}
