@@ -19,6 +19,8 @@ from harness import postgres as databases
 from harness.commands import Commands
 
 BLOCKED = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
+BACKLOG = "INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 1000)"
+OTHER_SESSIONS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 
 
 def values(queue):
@@ -203,12 +205,47 @@ def test_rows_wait_at_a_quota(commands, database, relay):
     assert commands.run("receive", "orders", "--count=30", "--body").split() == list(map(str, range(1, 31)))
 
 
+def limit_rate(commands, per_second):
+    namespace = commands.environment["QUORATE_NAMESPACE"]
+    commands.run("namespace", "update", namespace, f"--max-messages-per-second={per_second}")
+
+
+def overdraw_rate(commands, queue):
+    """Publishes 200 messages, which makes the next publish wait for about 9 s."""
+    limit_rate(commands, 20)
+    transaction = commands.client.transaction()
+    for _ in range(200):
+        transaction.publish(queue, 0)
+    transaction.commit()
+
+
+def test_a_backlog_leaves_other_publishers_a_share_of_the_rate(commands, database):
+    orders = commands.create("orders")
+    limit_rate(commands, 4)
+    database.sql(BACKLOG)
+    commands.outbox(database.url)
+    until("the first rows", lambda: orders.stats().length)
+    commands.run("publish", "orders", "1")
+    assert values(orders).index(1) < 1000
+
+
+def test_a_slow_consumer_of_a_full_queue_costs_few_deletions(commands, database):
+    commands.create("orders", "--max-length=1")
+    database.sql(BACKLOG)
+    relay = commands.outbox(database.url)
+    until("the refusal", database.errors)
+    commands.run("receive", "orders", "--count=10")
+    relay.stop()
+    # A session reports its counts when it ends, with those of rolled-back transactions.
+    until("the disconnection", lambda: not database.sql(f"SELECT {OTHER_SESSIONS}"))
+    [(deletions,)] = database.sql("SELECT pg_stat_get_tuples_deleted('quorate_outbox'::regclass)")
+    # The first read is halved down to one row, which takes 2,000.
+    assert 2000 < deletions < 3000
+
+
 def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
     orders = commands.create("orders")
-    namespace = commands.environment["QUORATE_NAMESPACE"]
-    commands.run("namespace", "update", namespace, "--max-messages-per-second=20")
-    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 200)")
-    database.await_rows(0)
+    overdraw_rate(commands, orders)
     database.insert("orders", body="1")
     until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
     assert database.sql("UPDATE quorate_outbox SET body = '2' RETURNING body") == []
@@ -217,10 +254,7 @@ def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
 
 def test_a_migration_does_not_wait_for_a_slow_publish(commands, database, relay):
     orders = commands.create("orders")
-    namespace = commands.environment["QUORATE_NAMESPACE"]
-    commands.run("namespace", "update", namespace, "--max-messages-per-second=20")
-    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 200)")
-    database.await_rows(0)
+    overdraw_rate(commands, orders)
     database.insert("orders", body="1")
     until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
     database.sql("ALTER TABLE quorate_outbox ADD note text")

@@ -40,13 +40,19 @@ pub(super) struct Batch {
     stopped: HashSet<List>,
     /// Maximum rows per transaction. Halved after a rejection, to find the row that causes it.
     size: usize,
+    size_max: usize,
     pub(super) holds: Vec<Hold>,
 }
 
 impl Batch {
-    pub(super) fn new(rows: Vec<(Row, Result<Part, String>)>, existing: HashSet<List>) -> Self {
+    pub(super) fn new(
+        rows: Vec<(Row, Result<Part, String>)>,
+        existing: HashSet<List>,
+        size_max: usize,
+    ) -> Self {
         Self {
-            size: rows.len(),
+            size: size_max,
+            size_max,
             rows: rows.into(),
             existing,
             stopped: HashSet::new(),
@@ -76,7 +82,7 @@ impl Batch {
     }
 
     pub(super) fn double_size(&mut self) {
-        self.size = self.size.saturating_mul(2);
+        self.size = self.size_max.min(2 * self.size);
     }
 
     /// Requeues the rows of a rejected transaction, and halves the transaction size.

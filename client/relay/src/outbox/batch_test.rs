@@ -48,7 +48,8 @@ impl Table {
             let part = row.take_part();
             (row, part)
         });
-        let mut batch = Batch::new(rows.collect(), self.held_lists().into_iter().collect());
+        let existing = self.held_lists().into_iter().collect();
+        let mut batch = Batch::new(rows.collect(), existing, 8);
         loop {
             let rows = batch.next();
             match (&rows[..], draw()) {

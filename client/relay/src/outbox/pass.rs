@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::row::List;
+use super::table::ROWS_MAX;
 
 /// The pause between two passes, and between pages with nothing due.
 const PASS_PAUSE: Duration = Duration::from_millis(200);
@@ -20,13 +21,24 @@ pub(super) struct Pass {
     /// When the next page is due; `None` while the range has no rows.
     pub(super) due: Option<Instant>,
     has_published: bool,
+    /// How many rows to read from a list whose first row has not failed. It grows from 1, because a
+    /// full queue may have space for only a few, and each refused row costs a deletion.
+    pub(super) rows_per_list: usize,
+}
+
+/// What became of the rows of one read.
+#[derive(Default)]
+pub(super) struct Progress {
+    pub(super) has_published: bool,
+    /// Whether a row has failed for the first time.
+    pub(super) has_new_failure: bool,
 }
 
 /// The result of retrying one page of lists.
 pub(super) struct Page {
     pub(super) is_empty: bool,
     pub(super) had_due_rows: bool,
-    pub(super) has_published: bool,
+    pub(super) progress: Progress,
     /// The page's last list; `None` if the page reaches the end of the range.
     pub(super) last: Option<List>,
 }
@@ -38,6 +50,7 @@ impl Pass {
             range,
             due: Some(Instant::now()),
             has_published: false,
+            rows_per_list: 1,
         }
     }
 
@@ -53,7 +66,12 @@ impl Pass {
     }
 
     pub(super) fn advance(&mut self, page: &Page) {
-        self.has_published |= page.has_published;
+        self.has_published |= page.progress.has_published;
+        if page.progress.has_new_failure {
+            self.rows_per_list = 1;
+        } else if page.progress.has_published {
+            self.rows_per_list = ROWS_MAX.min(2 * self.rows_per_list);
+        }
         let pause = match page.last {
             None if page.is_empty && self.from == self.range.start => None,
             Some(_) if !page.had_due_rows => Some(PAGE_PAUSE),

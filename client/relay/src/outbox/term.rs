@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::Metrics;
 use super::batch::{Batch, Scope};
 use super::marker::{KEY_PREFIX, Marker};
-use super::pass::{Page, Pass};
+use super::pass::{Page, Pass, Progress};
 use super::row::{FRESH, KEY_LISTS, List, Part, QUEUE_LISTS, Row};
 use super::table::{LISTS_MAX, ROWS_MAX, Table};
 use crate::Error;
@@ -23,7 +23,7 @@ use crate::postgres::Connection;
 /// to the configured one, because concurrent commits send only one notification.
 const POLL_FIRST: Duration = Duration::from_millis(2);
 const POLL_LAST: Duration = Duration::from_millis(128);
-const BACKLOG_INTERVAL: Duration = Duration::from_secs(5);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest pause between two checks of the locked rows.
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a partition that is down can delay a batch with a signal for it.
@@ -39,6 +39,8 @@ pub(super) struct Term<'a> {
     /// Separate retry scans for queue lists and key lists, because any number of keys may be held
     /// back forever.
     passes: [Pass; 2],
+    /// Maximum rows per transaction.
+    rows_max: usize,
 }
 
 impl<'a> Term<'a> {
@@ -55,6 +57,7 @@ impl<'a> Term<'a> {
             metrics,
             table,
             passes: [QUEUE_LISTS, KEY_LISTS].map(Pass::new),
+            rows_max: ROWS_MAX,
         })
     }
 
@@ -65,9 +68,13 @@ impl<'a> Term<'a> {
         stop: &CancellationToken,
     ) -> Result<(), Error> {
         let mut pause = POLL_FIRST;
-        let mut backlog_due = Instant::now();
+        let mut refresh_due = Instant::now();
         let mut release_due = Instant::now();
         while !stop.is_cancelled() {
+            if refresh_due <= Instant::now() {
+                self.refresh().await?;
+                refresh_due = Instant::now() + REFRESH_INTERVAL;
+            }
             let begun = Instant::now();
             if self.table.has_notes && release_due <= begun {
                 release_due = match self.table.release_unlocked().await? {
@@ -75,23 +82,15 @@ impl<'a> Term<'a> {
                     false => Instant::now() + RELEASE_PAUSE + 4 * begun.elapsed(),
                 };
             }
-            let rows = self.table.read(&[(FRESH, ROWS_MAX)]).await?;
+            let rows = self.table.read(&[(FRESH, self.rows_max)]).await?;
             let is_idle = rows.is_empty();
             self.relay(rows).await?;
             for index in 0..self.passes.len() {
                 if let Some(lists) = self.passes[index].remaining_if_due() {
-                    let page = self.retry_page(lists).await?;
+                    let rows_per_list = self.passes[index].rows_per_list;
+                    let page = self.retry_page(lists, rows_per_list).await?;
                     self.passes[index].advance(&page);
                 }
-            }
-            if backlog_due <= Instant::now() {
-                let backlog = self.table.backlog().await?;
-                self.metrics.set_backlog(&backlog);
-                // An operator may have put a held row back.
-                if backlog.held > 0 {
-                    self.passes.iter_mut().for_each(Pass::wake);
-                }
-                backlog_due = Instant::now() + BACKLOG_INTERVAL;
             }
             if !is_idle {
                 pause = POLL_FIRST;
@@ -114,14 +113,38 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    async fn retry_page(&mut self, lists: Range<List>) -> Result<Page, Error> {
+    /// Updates the metrics, and reads the namespace's rate limit.
+    async fn refresh(&mut self) -> Result<(), Error> {
+        let backlog = self.table.backlog().await?;
+        self.metrics.set_backlog(&backlog);
+        // An operator may have put a held row back.
+        if backlog.held > 0 {
+            self.passes.iter_mut().for_each(Pass::wake);
+        }
+        // A transaction may overdraw the limit, and then other publishers wait until it is repaid.
+        let first = format!("{}@0", self.client.namespace());
+        let namespaces = self.client.with_timeout(REFRESH_INTERVAL).namespaces();
+        if let Ok(namespace) = namespaces.show(&first).await {
+            self.rows_max = match namespace.quotas.messages_per_second {
+                0 => ROWS_MAX,
+                rate => rate.div_ceil(2).min(ROWS_MAX as u64) as usize,
+            };
+        }
+        Ok(())
+    }
+
+    async fn retry_page(
+        &mut self,
+        lists: Range<List>,
+        rows_per_list: usize,
+    ) -> Result<Page, Error> {
         let is_of_keys = KEY_LISTS.contains(&lists.start);
         let heads = self.table.list_heads(lists).await?;
         let due = Vec::from_iter(heads.iter().filter(|head| head.is_due));
         let mut page = Page {
             is_empty: heads.is_empty(),
             had_due_rows: !due.is_empty(),
-            has_published: false,
+            progress: Progress::default(),
             last: heads.get(LISTS_MAX - 1).map(|head| head.list),
         };
         let Some(last_due) = due.last() else {
@@ -129,7 +152,10 @@ impl<'a> Term<'a> {
         };
         let wanted = due.iter().map(|head| match head.has_failed {
             true => (head.list, 1),
-            false => (head.list, ROWS_MAX / due.len()),
+            false => (
+                head.list,
+                rows_per_list.min(self.rows_max / due.len()).max(1),
+            ),
         });
         let mut rows = self.table.read(&Vec::from_iter(wanted)).await?;
         // The size of the rows may have cut the page short.
@@ -140,19 +166,19 @@ impl<'a> Term<'a> {
         if is_of_keys {
             rows = self.table.without_locked(rows).await?;
         }
-        page.has_published = self.relay(rows).await?;
+        page.progress = self.relay(rows).await?;
         Ok(page)
     }
 
-    /// Publishes or holds each row. Returns whether it has published any.
-    async fn relay(&mut self, rows: Vec<Row>) -> Result<bool, Error> {
+    /// Publishes or holds each row.
+    async fn relay(&mut self, rows: Vec<Row>) -> Result<Progress, Error> {
         let existing = self.lists_ahead_of(&rows).await?;
         let overdue = Box::pin(await_overdue(self.client)).shared();
         let prepared = rows
             .into_iter()
             .map(|row| build_part(self.client, row, overdue.clone()));
         let rows = join_all(prepared).await;
-        let mut batch = Batch::new(rows, existing);
+        let mut batch = Batch::new(rows, existing, self.rows_max);
         let mut has_published = false;
         loop {
             let rows = batch.next();
@@ -176,7 +202,10 @@ impl<'a> Term<'a> {
             }
         }
         self.hold(&batch).await?;
-        Ok(has_published)
+        Ok(Progress {
+            has_published,
+            has_new_failure: batch.holds.iter().any(|hold| hold.attempts == 1),
+        })
     }
 
     async fn lists_ahead_of(&self, rows: &[Row]) -> Result<HashSet<List>, Error> {
