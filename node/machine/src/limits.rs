@@ -232,8 +232,5 @@ pub const WORKFLOW_ROWS_MIN: u64 = 1024;
 /// Maximum number of workflow runs that a discard job ends at a time. Ending one may copy its input
 /// to its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;
-
-/// The most namespaces and partitions that one split moves.
-pub const SPLIT_NAMESPACES_MAX: usize = 128;
 /// The most rows in one import of a split.
 pub const IMPORT_ROWS_MAX: usize = 1024;

@@ -264,3 +264,6 @@ const _: () = assert!(BACKOFF_FIRST_MS_DEFAULT <= BACKOFF_LAST_MS_DEFAULT);
 /// The lowest rate of a backup, a scrub or a snapshot, in bytes per second. Anything slower would
 /// be mistaken for a stall.
 pub const RATE_MIN: u64 = 64 << 10;
+
+/// The most namespaces and partitions that one split moves.
+pub const SPLIT_NAMESPACES_MAX: usize = 128;

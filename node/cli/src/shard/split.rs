@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_client::{Client, Cluster, Layout, ShardInfo, SplitInfo, SplitState};
-use quorate_machine::limits::SPLIT_NAMESPACES_MAX;
-use quorate_machine::versions::JOINS;
+use quorate_terms::limits::SPLIT_NAMESPACES_MAX;
 use quorate_terms::partitions::{bind, stored};
 use serde_json::json;
 
@@ -15,6 +14,9 @@ use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition;
 use crate::units::human_size;
+
+/// The first format version with splits.
+const SPLITS_VERSION: u32 = 7;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -137,7 +139,7 @@ pub(crate) async fn spread(
     while let Some(moving) = next_to_move(&placed, shards as usize) {
         // Such a request has always succeeded if the partitions are in several shards.
         let is_spread = placed.iter().any(|shard| *shard != placed[0]);
-        if is_spread && cluster.version().await?.active < JOINS {
+        if is_spread && cluster.version().await?.active < SPLITS_VERSION {
             warn("existing partitions stay in their shards until the upgrade is finalized");
             break;
         }
