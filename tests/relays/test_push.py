@@ -192,6 +192,23 @@ def test_the_command_ends_if_its_subscription_begins_to_acknowledge_on_delivery(
     relay.await_log("would lose its messages")
 
 
+def test_a_refused_start_does_not_end_an_auto_delete_queue(commands, endpoint):
+    queue = commands.create("q", "--auto-ack", "--auto-delete")
+    queue.publish(1)
+    done = commands.attempt("push", "q", f"--to={endpoint.url}")
+    assert (done.returncode, "would lose" in done.stderr) == (2, True)
+    assert queue.stats().ready == 1
+
+
+def test_a_large_message_that_closes_the_connection_is_parked(commands, endpoint):
+    queue = commands.create("q", "--max-attempts=1")
+    endpoint.respond = lambda request: None
+    endpoint.probe = lambda: Response(401)  # the HEAD request has no signature
+    queue.publish("x" * 100_000)
+    push(commands, endpoint)
+    parked(queue)
+
+
 def test_an_empty_body_has_a_length(commands, endpoint):
     queue = commands.create("q")
     commands.run("publish", "q", "")
@@ -274,7 +291,8 @@ def test_the_same_position_in_another_namespace_has_another_id(commands):
 
 
 def test_it_is_not_ready_without_a_cluster(commands, endpoint):
-    relay = push(commands, endpoint, QUORATE_ENDPOINT=f"127.0.0.1:{free_port()}")
+    relay = push(commands, endpoint, "--timeout=1s", QUORATE_ENDPOINT=f"127.0.0.1:{free_port()}")
+    relay.await_log("retrying")
     until("the cause", lambda: "no leader" in relay.get("/readyz")[1])
     commands.create("q")
     relay = push(commands, endpoint)

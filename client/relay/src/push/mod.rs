@@ -69,12 +69,17 @@ async fn push(
     stop: &CancellationToken,
 ) -> Result<(), Error> {
     let settings = &pusher.settings;
+    let checked = stop.run_until_cancelled(check_subscription(client, settings));
+    if checked.await.transpose()?.is_none() {
+        return Ok(());
+    }
     let worker = client
         .raw_queue(&settings.queue)
         .worker()
         .name("quorate push")
         .subscription(&settings.subscription)
         .concurrency(settings.concurrency)
+        // The setting may change before a reconnection.
         .needs_leases()
         // Rate limits count leases, so each request must follow its lease at once.
         .prefetch(0)
@@ -95,8 +100,33 @@ async fn subscription_settings(
     Ok(own.map(|it| it.settings).unwrap_or_default())
 }
 
+/// Waits for the cluster, and refuses a subscription that could lose messages. This precedes the
+/// attach, which an older node would accept, and whose end would delete an auto-delete queue.
+async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
+    // All partitions have the same settings, and the others may be down.
+    let first = client.partition(0);
+    let own = loop {
+        match subscription_settings(&first, settings).await {
+            Err(error) if error.is_transient() => tracing::warn!("{error}; retrying"),
+            other => break other?,
+        }
+        sleep(READINESS_INTERVAL).await;
+    };
+    refuse_auto_ack(&own)
+}
+
+fn refuse_auto_ack(settings: &SubscriptionSettings) -> Result<(), Error> {
+    if settings.auto_ack {
+        return Err(Error::Config(
+            "the subscription acknowledges on delivery, so an outage would lose its messages"
+                .into(),
+        ));
+    }
+    Ok(())
+}
+
 /// Tracks changes to the subscription, and reports the relay as ready while the cluster responds.
-/// Returns after a change that the next reconnection would refuse.
+/// Returns if a change could lose messages.
 async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> Error {
     let settings = &pusher.settings;
     let client = client.with_timeout(READINESS_INTERVAL);
@@ -107,11 +137,8 @@ async fn watch_cluster(client: &Client, pusher: &Pusher, monitor: &Monitor) -> E
         if let Ok(all) = &options
             && let Ok(current) = subscription_settings(&first, settings).await
         {
-            if current.auto_ack {
-                return Error::Config(
-                    "the subscription acknowledges on delivery, so an outage would lose its messages"
-                        .into(),
-                );
+            if let Err(error) = refuse_auto_ack(&current) {
+                return error;
             }
             let own = all.get(&settings.subscription).cloned();
             pusher.set_rate_limit(
