@@ -163,3 +163,17 @@ def test_tls_verifies_what_sslmode_says(commands, tmp_path):
             base = f"host=localhost hostaddr=127.0.0.1 port={server.port} user=postgres dbname=postgres"
             done = commands.attempt("outbox", "init", "--postgres", f"{base} {parameters}")
             assert problem in done.stderr if problem else done.returncode == 0, (parameters, done.stderr)
+        url = f"hostaddr=127.0.0.1 port={server.port} user=postgres dbname=postgres"
+        commands.run("outbox", "init", "--postgres", url)
+
+
+def test_a_socket_ignores_sslmode_and_finds_its_password(commands):
+    with running() as server:
+        server.crash()
+        server.write("data/postgresql.auto.conf", f"unix_socket_directories='{server.home}'")
+        server.write("data/pg_hba.conf", "host all postgres all trust\nlocal all all scram-sha-256")
+        server.start()
+        server.admin.sql("CREATE ROLE near SUPERUSER LOGIN PASSWORD 'p'")
+        commands.file(".pgpass", f"{server.home}:*:*:near:p")
+        url = f"host={server.home} port={server.port} user=near dbname=postgres sslmode=require"
+        commands.run("outbox", "init", "--postgres", url)

@@ -72,6 +72,15 @@ impl Server {
         let file = file.filter(|file| file.exists() && !parameters.contains_key("password"));
         let passwords = file.as_deref().map(quorate_tls::secret).transpose()?;
         let configure = |mut own: Parameters| {
+            match (own.get("host"), own.get("hostaddr")) {
+                // The driver needs a name for TLS.
+                (None, Some(address)) => drop(own.insert("host".into(), address.clone())),
+                // libpq ignores `sslmode` on a Unix socket.
+                (Some(host), None) if host.starts_with('/') => {
+                    own.insert("sslmode".into(), "disable".into());
+                }
+                _ => {}
+            }
             let password = passwords
                 .as_ref()
                 .and_then(|all| look_up_password(all, &own));
@@ -119,15 +128,12 @@ fn look_up_password(file: &str, parameters: &Parameters) -> Option<String> {
     };
     let login = std::env::var("USER").unwrap_or_default();
     let user = given("user").unwrap_or(&login);
-    let host = given("host").or_else(|| given("hostaddr"));
-    let wanted = [
-        host.filter(|host| !host.starts_with('/'))
-            .unwrap_or("localhost"),
-        given("port").unwrap_or("5432"),
-        given("dbname").unwrap_or(user),
-        user,
-    ];
-    find_password(file, wanted)
+    let port = given("port").unwrap_or("5432");
+    let find = |host| find_password(file, [host, port, given("dbname").unwrap_or(user), user]);
+    match given("host").or_else(|| given("hostaddr")) {
+        Some(directory) if SOCKET_DIRECTORIES.contains(&directory) => find("localhost"),
+        host => find(host.unwrap_or("localhost")),
+    }
 }
 
 /// Replaces the TLS parameters with the `sslmode` that the driver knows.
