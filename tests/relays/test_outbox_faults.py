@@ -20,6 +20,8 @@ from harness.commands import Commands
 
 BLOCKED = "FROM pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'"
 BACKLOG = "INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 1000)"
+# The queue has no priorities, so the cluster refuses these.
+INVALID_ROWS = "INSERT INTO quorate_outbox (queue, priority) SELECT 'orders', 1 FROM generate_series(1, 200)"
 OTHER_SESSIONS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 
 
@@ -229,18 +231,65 @@ def test_a_backlog_leaves_other_publishers_a_share_of_the_rate(commands, databas
     assert values(orders).index(1) < 1000
 
 
+def test_retries_leave_new_rows_a_share_of_the_rate(commands, database, relay):
+    orders = commands.create("orders")
+    database.sql(INVALID_ROWS)
+    until("the refusals", lambda: all(database.errors()))
+    relay.stop()
+    limit_rate(commands, 10)
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 30)")
+    relay = commands.outbox(database.url)
+    until("the new rows", lambda: orders.stats().length == 30)
+    assert until("a retry", lambda: relay.metric("outbox_failures_total")) < 50
+
+
+def test_a_corrected_key_catches_up_within_one_pass(commands, database, relay):
+    orders = commands.create("orders")
+    database.insert("orders", key="a", priority=1)
+    database.sql("INSERT INTO quorate_outbox (queue, key) SELECT 'orders', 'a' FROM generate_series(1, 59)")
+    database.sql(INVALID_ROWS)
+    until("the refusals", lambda: all(database.errors()))
+    relay.stop()
+    limit_rate(commands, 60)
+    database.sql("UPDATE quorate_outbox SET priority = 0 WHERE key = 'a'")
+    relay = commands.outbox(database.url)
+    until("the key's rows", lambda: orders.stats().length == 60)
+    assert relay.metric("outbox_failures_total") < 400
+
+
+def test_a_rate_quota_does_not_pace_the_rows_of_a_missing_queue(commands, database):
+    limit_rate(commands, 2)
+    database.sql(BACKLOG)
+    commands.outbox(database.url)
+    until("the refusals", lambda: all(database.errors()))
+    [(transactions,)] = database.sql("SELECT count(DISTINCT xmin::text) FROM quorate_outbox")
+    assert transactions < 20
+
+
+def count_deletions(database, relay):
+    """Each row of a refused transaction has cost one. A session reports its counts when it ends."""
+    relay.stop()
+    until("the disconnection", lambda: not database.sql(f"SELECT {OTHER_SESSIONS}"))
+    return database.sql("SELECT pg_stat_get_tuples_deleted('quorate_outbox'::regclass)")[0][0]
+
+
 def test_a_slow_consumer_of_a_full_queue_costs_few_deletions(commands, database):
     commands.create("orders", "--max-length=1")
     database.sql(BACKLOG)
     relay = commands.outbox(database.url)
     until("the refusal", database.errors)
     commands.run("receive", "orders", "--count=10")
-    relay.stop()
-    # A session reports its counts when it ends, with those of rolled-back transactions.
-    until("the disconnection", lambda: not database.sql(f"SELECT {OTHER_SESSIONS}"))
-    [(deletions,)] = database.sql("SELECT pg_stat_get_tuples_deleted('quorate_outbox'::regclass)")
     # The first read is halved down to one row, which takes 2,000.
-    assert 2000 < deletions < 3000
+    assert 2000 < count_deletions(database, relay) < 3000
+
+
+def test_rows_that_all_fail_use_little_of_the_rate(commands, database):
+    commands.create("orders")
+    limit_rate(commands, 400)
+    database.sql(INVALID_ROWS)
+    relay = commands.outbox(database.url)
+    until("the refusals", lambda: all(database.errors()))
+    assert count_deletions(database, relay) < 2000
 
 
 def test_an_edit_waits_for_a_slow_publish(commands, database, relay):

@@ -101,6 +101,7 @@ def test_bytes_in_the_text_column_are_refused(database):
         ({"headers": "[1]"}, "JSON object"),
         ({"headers": '{"a": {}}'}, '"a" must be text'),
         ({"headers": json.dumps({"a": "x" * 500_000})}, "headers exceed"),
+        ({"headers": '{"quorate-partition": 1}'}, "reserved"),
         ({"priority": -1}, "priority"),
         ({"namespace": "other"}, 'the namespace "other"'),
         ({"priority": 1}, "priorit"),

@@ -39,8 +39,10 @@ pub(super) struct Batch {
     /// The lists in which a row has failed during this batch.
     stopped: HashSet<List>,
     /// Maximum rows per transaction. Halved after a rejection, to find the row that causes it.
-    size: usize,
+    pub(super) size: usize,
     size_max: usize,
+    /// Whether each row that has failed before gets a transaction of its own.
+    isolates_retries: bool,
     pub(super) holds: Vec<Hold>,
 }
 
@@ -53,11 +55,19 @@ impl Batch {
         Self {
             size: size_max,
             size_max,
+            isolates_retries: false,
             rows: rows.into(),
             existing,
             stopped: HashSet::new(),
             holds: Vec::new(),
         }
+    }
+
+    /// Avoids large refused transactions, which a rate quota counts: begins with `size` rows, and
+    /// retries failed rows singly.
+    pub(super) fn save_quota(&mut self, size: usize) {
+        self.size = size.clamp(1, self.size_max);
+        self.isolates_retries = true;
     }
 
     /// The rows of the next transaction; none at the end.
@@ -68,17 +78,24 @@ impl Batch {
         {
             match (self.list_ahead_of(&row), part) {
                 (Some(list), _) => self.hold_behind(&row, list),
-                (None, Ok(part)) => taken.push((row, part)),
+                (None, Ok(part)) if !self.isolates_retries || row.attempts == 0 => {
+                    taken.push((row, part));
+                }
+                (None, Ok(part)) if taken.is_empty() => return vec![(row, part)],
                 (None, Err(problem)) if taken.is_empty() => self.fail(&row, Scope::Row, problem),
-                // Defer this invalid row: it must not start a retry list while earlier rows with
-                // its key may still fail.
-                (None, problem) => {
-                    self.rows.push_front((row, problem));
+                // An invalid row must not start a retry list while earlier rows with its key may
+                // still fail.
+                (None, part) => {
+                    self.rows.push_front((row, part));
                     break;
                 }
             }
         }
         taken
+    }
+
+    pub(super) fn rows_left(&self) -> usize {
+        self.rows.len()
     }
 
     pub(super) fn double_size(&mut self) {

@@ -43,6 +43,7 @@ impl Table {
                 queue: "q".into(),
                 key: stored.key.to_string(),
                 priority: if draw() == 1 { -1 } else { 0 },
+                attempts: (stored.list != FRESH && draw() == 1).into(),
                 ..Row::default()
             };
             let part = row.take_part();
@@ -50,7 +51,11 @@ impl Table {
         });
         let existing = self.held_lists().into_iter().collect();
         let mut batch = Batch::new(rows.collect(), existing, 8);
-        loop {
+        let is_limited = draw() == 1;
+        if is_limited {
+            batch.save_quota(2);
+        }
+        while !is_limited || draw() != 1 {
             let rows = batch.next();
             match (&rows[..], draw()) {
                 ([], _) => break,
@@ -73,6 +78,25 @@ impl Table {
             self.rows.get_mut(&hold.serial).unwrap().list = hold.list;
         }
     }
+}
+
+#[test]
+fn saving_quota_retries_a_failed_row_alone() {
+    let rows = [0, 0, 3, 0, 0]
+        .into_iter()
+        .enumerate()
+        .map(|(nth, attempts)| {
+            let mut row = Row {
+                queue: nth.to_string(),
+                attempts,
+                ..Row::default()
+            };
+            let part = row.take_part();
+            (row, part)
+        });
+    let mut batch = Batch::new(rows.collect(), HashSet::new(), 8);
+    batch.save_quota(8);
+    assert_eq!([(); 4].map(|()| batch.next().len()), [2, 1, 2, 0]);
 }
 
 proptest! {

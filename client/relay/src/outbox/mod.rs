@@ -171,6 +171,9 @@ impl Relay<'_> {
             () = is_too_late => None,
         };
         let is_clean = matches!(ended, Some(Ok(())));
+        if !is_clean && stop.is_cancelled() {
+            tracing::warn!("the last batch may be unfinished; the next relay completes it");
+        }
         // Otherwise the lease expires.
         let _ = timeout(RELEASE_TIMEOUT, lease.release(&control, is_clean)).await;
         ended.unwrap_or(Ok(()))

@@ -29,9 +29,19 @@ pub(super) struct Pass {
 /// What became of the rows of one read.
 #[derive(Default)]
 pub(super) struct Progress {
+    /// How many were published or held.
+    pub(super) handled: usize,
+    /// The rows in refused transactions.
+    pub(super) refused: usize,
     pub(super) has_published: bool,
     /// Whether a row has failed for the first time.
     pub(super) has_new_failure: bool,
+}
+
+impl Progress {
+    pub(super) fn is_recovery(&self) -> bool {
+        self.has_published && !self.has_new_failure
+    }
 }
 
 /// The result of retrying one page of lists.
@@ -65,7 +75,7 @@ impl Pass {
         is_due.then_some(self.from..self.range.end)
     }
 
-    pub(super) fn advance(&mut self, page: &Page) {
+    pub(super) fn advance(&mut self, page: &Page, pause_min: Duration) {
         self.has_published |= page.progress.has_published;
         if page.progress.has_new_failure {
             self.rows_per_list = 1;
@@ -79,6 +89,6 @@ impl Pass {
             _ => Some(Duration::ZERO),
         };
         self.from = page.last.map_or(self.range.start, |last| last + 1);
-        self.due = pause.map(|pause| Instant::now() + pause);
+        self.due = pause.map(|pause| Instant::now() + pause.max(pause_min));
     }
 }

@@ -12,6 +12,8 @@ use serde_json::value::RawValue;
 /// Maximum size of the headers' JSON that is read. Escaping can turn one byte into six.
 pub(super) const HEADERS_JSON_MAX: usize = 6 * HEADER_BYTES_MAX;
 
+const PARTITION_HEADER: &str = "quorate-partition";
+
 /// Due times are capped at this value, in Unix seconds. The cluster still rejects a capped time.
 const LATEST: f64 = 1e11;
 
@@ -233,6 +235,8 @@ fn parse_headers(json: &str) -> Result<Vec<(String, Bytes)>, String> {
     let given = given.filter_map(|(name, value)| Some((name, value?.get())));
     given
         .map(|(name, json)| match serde_json::from_str::<String>(json) {
+            // It would override the key's partition.
+            _ if name == PARTITION_HEADER => Err(format!("the header {name:?} is reserved")),
             Ok(text) => Ok((name, text.into())),
             Err(_) if json.starts_with(['{', '[']) => {
                 Err(format!("the header {name:?} must be text or a number"))

@@ -39,8 +39,13 @@ pub(super) struct Term<'a> {
     /// Separate retry scans for queue lists and key lists, because any number of keys may be held
     /// back forever.
     passes: [Pass; 2],
-    /// Maximum rows per transaction.
+    /// Maximum rows per transaction. Below [`ROWS_MAX`], it is half a second of the rate quota.
     rows_max: usize,
+    /// The transaction size that the last read of new rows has ended with.
+    new_rows_size: usize,
+    /// Key lists that have begun to publish again. Under a rate quota, a pass may be too slow for
+    /// them to catch up.
+    recovering: Option<Range<List>>,
 }
 
 impl<'a> Term<'a> {
@@ -58,6 +63,8 @@ impl<'a> Term<'a> {
             table,
             passes: [QUEUE_LISTS, KEY_LISTS].map(Pass::new),
             rows_max: ROWS_MAX,
+            new_rows_size: ROWS_MAX,
+            recovering: None,
         })
     }
 
@@ -70,6 +77,7 @@ impl<'a> Term<'a> {
         let mut pause = POLL_FIRST;
         let mut refresh_due = Instant::now();
         let mut release_due = Instant::now();
+        let mut handled = 0;
         while !stop.is_cancelled() {
             if refresh_due <= Instant::now() {
                 self.refresh().await?;
@@ -82,17 +90,13 @@ impl<'a> Term<'a> {
                     false => Instant::now() + RELEASE_PAUSE + 4 * begun.elapsed(),
                 };
             }
-            let rows = self.table.read(&[(FRESH, self.rows_max)]).await?;
+            // Rows that only join a retry list use no quota, so a read may exceed a transaction.
+            let wanted = usize::clamp(2 * handled, self.rows_max, ROWS_MAX);
+            let rows = self.table.read(&[(FRESH, wanted)]).await?;
             let is_idle = rows.is_empty();
-            self.relay(rows).await?;
-            for index in 0..self.passes.len() {
-                if let Some(lists) = self.passes[index].remaining_if_due() {
-                    let rows_per_list = self.passes[index].rows_per_list;
-                    let page = self.retry_page(lists, rows_per_list).await?;
-                    self.passes[index].advance(&page);
-                }
-            }
-            if !is_idle {
+            handled = self.relay(rows, true).await?.handled;
+            self.retry().await?;
+            if !is_idle || self.recovering.is_some() {
                 pause = POLL_FIRST;
                 continue;
             }
@@ -124,11 +128,49 @@ impl<'a> Term<'a> {
         // A transaction may overdraw the limit, and then other publishers wait until it is repaid.
         let first = format!("{}@0", self.client.namespace());
         let namespaces = self.client.with_timeout(REFRESH_INTERVAL).namespaces();
-        if let Ok(namespace) = namespaces.show(&first).await {
-            self.rows_max = match namespace.quotas.messages_per_second {
-                0 => ROWS_MAX,
-                rate => rate.div_ceil(2).min(ROWS_MAX as u64) as usize,
+        match namespaces.show(&first).await {
+            Ok(namespace) => {
+                self.rows_max = match namespace.quotas.messages_per_second {
+                    0 => ROWS_MAX,
+                    rate => rate.div_ceil(2).min(ROWS_MAX as u64) as usize,
+                };
+            }
+            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => {
+                return Err(error.into());
+            }
+            Err(_) => {}
+        }
+        Ok(())
+    }
+
+    fn is_rate_limited(&self) -> bool {
+        self.rows_max < ROWS_MAX
+    }
+
+    /// Retries one page of each pass that is due, and the recovering lists.
+    async fn retry(&mut self) -> Result<(), Error> {
+        for index in 0..self.passes.len() {
+            let Some(lists) = self.passes[index].remaining_if_due() else {
+                continue;
             };
+            let rows_per_list = self.passes[index].rows_per_list;
+            let page = self.retry_page(lists.clone(), rows_per_list).await?;
+            let mut pause = Duration::ZERO;
+            if KEY_LISTS.contains(&lists.start) && self.is_rate_limited() {
+                if page.progress.is_recovery() {
+                    let end = page.last.map_or(lists.end, |last| last + 1);
+                    self.recovering = Some(lists.start..end);
+                } else if !page.progress.has_published {
+                    // Refused rows count against the quota too. This limits them to a quarter.
+                    let transactions = page.progress.refused as f64 / self.rows_max as f64;
+                    pause = Duration::from_secs_f64(2.0 * transactions);
+                }
+            }
+            self.passes[index].advance(&page, pause);
+        }
+        if let Some(lists) = self.recovering.take() {
+            let page = self.retry_page(lists.clone(), self.rows_max).await?;
+            self.recovering = page.progress.is_recovery().then_some(lists);
         }
         Ok(())
     }
@@ -140,7 +182,8 @@ impl<'a> Term<'a> {
     ) -> Result<Page, Error> {
         let is_of_keys = KEY_LISTS.contains(&lists.start);
         let heads = self.table.list_heads(lists).await?;
-        let due = Vec::from_iter(heads.iter().filter(|head| head.is_due));
+        let due = heads.iter().filter(|head| head.is_due);
+        let due = Vec::from_iter(due.take(self.rows_max));
         let mut page = Page {
             is_empty: heads.is_empty(),
             had_due_rows: !due.is_empty(),
@@ -150,6 +193,9 @@ impl<'a> Term<'a> {
         let Some(last_due) = due.last() else {
             return Ok(page);
         };
+        if due.len() == self.rows_max && heads.last().is_some_and(|it| it.list > last_due.list) {
+            page.last = Some(last_due.list);
+        }
         let wanted = due.iter().map(|head| match head.has_failed {
             true => (head.list, 1),
             false => (
@@ -166,12 +212,15 @@ impl<'a> Term<'a> {
         if is_of_keys {
             rows = self.table.without_locked(rows).await?;
         }
-        page.progress = self.relay(rows).await?;
+        page.progress = self.relay(rows, false).await?;
         Ok(page)
     }
 
-    /// Publishes or holds each row.
-    async fn relay(&mut self, rows: Vec<Row>) -> Result<Progress, Error> {
+    /// Publishes or holds each row. Under a rate quota, new rows beyond one transaction's worth are
+    /// left for the next read, so that retries get their turn.
+    async fn relay(&mut self, rows: Vec<Row>, are_new: bool) -> Result<Progress, Error> {
+        let count = rows.len();
+        let may_stop = are_new && self.is_rate_limited();
         let existing = self.lists_ahead_of(&rows).await?;
         let overdue = Box::pin(await_overdue(self.client)).shared();
         let prepared = rows
@@ -179,8 +228,17 @@ impl<'a> Term<'a> {
             .map(|row| build_part(self.client, row, overdue.clone()));
         let rows = join_all(prepared).await;
         let mut batch = Batch::new(rows, existing, self.rows_max);
-        let mut has_published = false;
-        loop {
+        if self.is_rate_limited() {
+            batch.save_quota(if are_new {
+                self.new_rows_size
+            } else {
+                ROWS_MAX
+            });
+        }
+        let mut published = 0;
+        let mut refused = 0;
+        let mut is_searching = false;
+        while !may_stop || is_searching || published + refused < self.rows_max {
             let rows = batch.next();
             if rows.is_empty() {
                 break;
@@ -189,21 +247,31 @@ impl<'a> Term<'a> {
                 // The next read has the changes, and skips the locked rows.
                 (Ok(false), _) => break,
                 (Ok(true), _) => {
-                    has_published = true;
+                    published += rows.len();
+                    is_searching = false;
                     batch.double_size();
                 }
                 (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
+                    refused += 1;
+                    is_searching = false;
                     self.fail(&mut batch, row, &error).await;
                 }
                 (Err(Error::Cluster(error)), _) if is_refusal(&error) => {
-                    batch.requeue_and_halve(rows)
+                    refused += rows.len();
+                    is_searching = true;
+                    batch.requeue_and_halve(rows);
                 }
                 (Err(error), _) => return Err(error),
             }
         }
+        if are_new {
+            self.new_rows_size = batch.size;
+        }
         self.hold(&batch).await?;
         Ok(Progress {
-            has_published,
+            handled: count - batch.rows_left(),
+            refused,
+            has_published: published > 0,
             has_new_failure: batch.holds.iter().any(|hold| hold.attempts == 1),
         })
     }
