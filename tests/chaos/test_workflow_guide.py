@@ -28,6 +28,7 @@ def chaos(shop, options):
     command = CHAOS.replace("--seeds 50", f"{options} -o json")
     done = subprocess.run(command, shell=True, cwd=shop, capture_output=True, text=True)
     assert done.returncode in (0, 1), done.stdout + done.stderr
+    assert done.stdout, done.stderr
     return json.loads(done.stdout)
 
 

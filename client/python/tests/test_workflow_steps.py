@@ -1,12 +1,17 @@
 """What a step gets, how its attempts end, and what its undo gets."""
 
 import asyncio
+import re
 import threading
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import timedelta
+from datetime import timedelta, timezone
 from functools import partial
+from ipaddress import ip_address
+from pathlib import Path
+from uuid import UUID, uuid4
 
 import pydantic
 import pytest
@@ -238,6 +243,77 @@ def test_a_field_that_has_taken_its_default_is_compared(client):
         await_event(old, client.workflow("w").start([{}]), "go")
     assert old.check() == []
     assert "another argument" in version(999).check()[0].problem
+
+
+class Page(pydantic.BaseModel):
+    number: int
+    url: pydantic.HttpUrl = pydantic.HttpUrl("http://localhost/")
+    secret: pydantic.SecretStr = pydantic.SecretStr("s3cret")
+
+    @pydantic.computed_field
+    def age(self) -> float:
+        return time.time()
+
+
+class Upload(pydantic.BaseModel):
+    lines: Iterable[str]
+
+
+@dataclass(frozen=True)
+class Frozen:
+    service: object
+    number: int
+
+
+ARGUMENTS = {
+    "path": lambda number: Path(f"/files/{number}"),
+    "address": ip_address,
+    "url": lambda number: pydantic.HttpUrl(f"http://localhost/{number}"),
+    "model": lambda number: Page(number=number),
+    "beside a stream": lambda number: (Upload(lines=iter("ab")), number),
+    "subclass": lambda number: type("Sku", (str,), {})(number),
+    "large": lambda number: 10**40 + number,
+    "beside a service": lambda number: {"db": object(), "id": number, "cache": [uuid4()]},
+    "frozen": lambda number: Frozen(object(), number),
+    "zone and pattern": lambda number: [[timezone.utc, re.compile("a"), number]],
+    "tuple key": lambda number: {(0, number): 1},
+}
+
+
+def test_replays_compare_data_that_json_lacks(client):
+    numbers = [1]
+
+    @client.workflow("w")
+    async def flow(run, kind: str):
+        await run.step(bool, ARGUMENTS[kind](numbers[-1]), undo=bool)
+        await run.event("go")
+
+    with flow.worker():
+        for kind in ARGUMENTS:
+            await_event(flow, flow.start(kind, id=kind), "go")
+    assert flow.check() == []
+    assert "s3cret" not in repr(flow.show("model"))
+    numbers.append(2)
+    assert {it.id for it in flow.check()} == set(ARGUMENTS)
+
+
+def test_a_value_with_a_random_default_is_refused(client):
+    @dataclass
+    class Payment:
+        reference: UUID = field(default_factory=uuid4)
+
+    @client.workflow("w")
+    async def flow(run, payment: Payment):
+        with suppress(errors.DecodeError):
+            await run.event("go", Payment)
+
+    whole = flow.start(Payment())
+    client.workflow("w").start({}, id="partial")
+    with flow.worker():
+        await_event(flow, whole, "go")
+        until(lambda: "would differ in each replay" in (flow.show("partial").error or ""))
+        flow.signal(whole, "go", {})
+        until(lambda: "would differ in each replay" in (flow.show(whole).error or ""))
 
 
 def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):

@@ -108,7 +108,7 @@ export class Queue<T = unknown> extends Publisher<T> {
     return this.#admin('partitions', options);
   }
 
-  /** Raises the number of partitions, which needs `remapKeys`. */
+  /** Partitions the queue, and keeps its order by key. Raising an existing count needs `remapKeys`. */
   async repartition(partitions: number, options?: RepartitionOptions): Promise<void> {
     check.integer(2, check.PARTITIONS_MAX)(partitions, 'partitions');
     const repartition = { partitions, remap_keys: false, ...repartitionOptions(options) };

@@ -85,12 +85,23 @@ const queueOptions = check.shape<QueueStepOptions<unknown, unknown>>({
   validate: check.callback,
 });
 
-/** `undefined` for a value that is not data. Replays then cannot notice that it has changed. */
+/** `undefined` for a value that is not entirely data. */
 function fingerprint(value: unknown): string | undefined {
   try {
     // Refuses what is not data, also inside an instance.
     stringify(value);
     return stringify(withoutServices(value));
+  } catch {
+    return undefined;
+  }
+}
+
+/** The data in a value that also holds something else, such as a `Map` or `Infinity`. */
+function partialFingerprint(value: unknown): string | undefined {
+  const lenient = (_: string, item: unknown) =>
+    typeof item === 'bigint' || (typeof item === 'number' && !Number.isFinite(item)) ? String(item) : item;
+  try {
+    return JSON.stringify(withoutServices(value), lenient);
   } catch {
     return undefined;
   }
@@ -159,10 +170,11 @@ export function prepareLocal(
   }
   const { attempts, backoff_ms, timeout } = localOptions(options);
   const packer = new Packer();
-  const text = fingerprint(argument);
+  const whole = fingerprint(argument);
+  const text = whole ?? partialFingerprint(argument);
   const wire = { attempts, backoff_ms, argument: text === undefined ? null : packer.add(text) };
   const body = {
-    call: bind(target, argument, text !== undefined),
+    call: bind(target, argument, whole !== undefined),
     keepsResult: true,
     timeout: timeout as number | undefined,
   };

@@ -86,6 +86,8 @@ export class Worker {
 }
 
 function publish(run: string, { name, queue, id }: Entry, nth: number): Buffer[] {
-  const message = encode({ 1: id, 4: encode({ 1: 'quorate-run', 2: run }), 5: 'null' });
+  const header = (name: string, value = '') => field(4, encode({ 1: name, 2: value }));
+  const headers = [header('quorate-run', run), header('quorate-step', name)];
+  const message = Buffer.concat([encode({ 1: id, 5: 'null' }), ...headers]);
   return [field(8, encode({ 1: queue, 2: message })), field(15, encode({ 1: nth, 4: name, 5: id }))];
 }

@@ -120,7 +120,7 @@ class Queue(BaseQueue[T]):
         return block(self._core.partitions())
 
     def repartition(self, partitions: int, *, remap_keys: bool = False, shards: int | None = None) -> None:
-        """Raises the number of partitions. `remap_keys` confirms that keys move without their messages."""
+        """Partitions the queue in order. `remap_keys` gives up the order, and can raise a count."""
         block(self._core.repartition(partitions, remap_keys=remap_keys, shards=shards))
 
     def delete(self) -> None:

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from .._codec import Codec, decode, encode
+from .._codec import Codec, encode
 from .._job import BaseJob
 from .._link import Link, LoopLink, log
 from .._wire import dump, span
-from ..errors import DecodeError, EncodeError, QuorateError
+from ..errors import ConfigError, DecodeError, EncodeError, QuorateError
+from .arguments import decode_repeatably
 from .attempt import Attempt, Step
 from .failures import Cancelled, Fail, report
 from .guards import guarded
@@ -95,8 +96,8 @@ class Execution:
             return
         self.id, self.key = run["id"], data[slice(*run["key"])]
         try:
-            value = decode(self.code.input, data[slice(*run["input"])], "the input")
-        except DecodeError as error:
+            value = decode_repeatably(self.code.input, data[slice(*run["input"])], "the input")
+        except (DecodeError, ConfigError) as error:
             return self._end_with_bug(error)
         self.scheduler.spawn(self.code.start(self, value), self._on_end)
         self.scheduler.run_until_blocked()

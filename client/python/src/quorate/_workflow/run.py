@@ -9,11 +9,12 @@ from math import ceil
 from typing import TYPE_CHECKING, Any, NoReturn, TypeAlias, TypeVar, overload
 from uuid import UUID
 
-from .._codec import ANY, Codec, T, decode, encode, json_codec
+from .._codec import ANY, Codec, T, encode, json_codec
 from .._transaction import BaseQueue, BaseWorkflow
 from .._wire import SECONDS_MAX, moment, span, text
 from ..errors import ConfigError, DecodeError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
+from .arguments import decode_repeatably
 from .execution import Execution
 from .failures import Cancelled, EventTimeout, StepFailed
 from .guards import guarded
@@ -57,9 +58,9 @@ class _Recorded(Operation[Any]):
             self._settle(Result(error=Cancelled("the run is cancelled")))
         else:
             try:
-                self._settle(Result(decode(self._codec, data, f"the value of {self._name}")))
-            except DecodeError as error:
-                if isinstance(self, _Wait):
+                self._settle(Result(decode_repeatably(self._codec, data, f"the value of {self._name}")))
+            except (DecodeError, ConfigError) as error:
+                if isinstance(self, _Wait) and isinstance(error, DecodeError):
                     error.args = (f"{error}; the code can catch DecodeError to skip this signal",)
                 self._settle(Result(error=error))
 

@@ -2,26 +2,23 @@
 
 import copy
 import inspect
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, is_dataclass
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from typing import Any
 
-import msgspec
-
 from .._codec import ANY, Codec, json_codec
-from .._equal import fields, is_model
 from .._message import outgoing
 from .._transaction import BaseQueue, BaseWorkflow
 from .._wire import convert, integer, seconds, span, text
 from .._worker import BaseWorker
 from ..errors import ConfigError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
+from .arguments import IMMUTABLE, argument_json, bound_json, stable_json, visible_json
 from .guards import warn_once
 from .signatures import bound_keywords, check_call, result_codec, unfilled, unwrapped
 
-IMMUTABLE = {str, int, float, bool, bytes, type(None)}
 ATTEMPTS_MAX = 2**32 - 1
 # An undo keeps the order, the limits and the filters of its step.
 INHERITED = ("key", "headers", "subject")
@@ -44,7 +41,7 @@ class Body:
     def warn_of_lost_changes(self, copies: list[Any], result: object) -> None:
         """A store that holds nothing but data looks like data. Other steps may well change their copy."""
         for used, (_, json) in zip(copies, self.arguments, strict=True):
-            if json and used is not result and _stable_json(used) != json:
+            if json and used is not result and stable_json(used) != json:
                 name = getattr(unwrapped(self.function), "__qualname__", "")
                 warn_once(
                     f"the step {name} changed its copy of a {type(used).__name__}, and the change is lost; "
@@ -59,69 +56,6 @@ class Prepared:
     wire: dict[str, Any]
     data: bytearray = field(default_factory=bytearray)
     body: Body | None = None
-
-
-def _dump_model(value: Any) -> Any:
-    if not is_model(type(value)):  # a mock has every attribute
-        raise TypeError
-    return value.model_dump()  # sets stay sets, so that they are sorted
-
-
-_stable = msgspec.json.Encoder(order="deterministic", enc_hook=_dump_model).encode
-
-
-def _with_defaults(value: Any) -> Any:
-    """msgspec omits the fields of a decoded dataclass that have taken their default."""
-    if type(value) in IMMUTABLE:
-        return value
-    if is_dataclass(type(value)):
-        value = fields(value)
-    if isinstance(value, dict):
-        return {name: _with_defaults(it) for name, it in value.items()}
-    return [_with_defaults(it) for it in value] if isinstance(value, list | tuple) else value
-
-
-def _stable_json(value: object) -> bytes | None:
-    """JSON that is the same in each process, or `None` for an object that is not data."""
-    try:
-        return _stable(_with_defaults(value))
-    except Exception:  # a model's serializer can raise anything
-        return None
-
-
-def _holds_service(value: Any) -> bool:
-    """Whether a value has state that its JSON does not show, such as a connection."""
-    if type(value) in IMMUTABLE:
-        return False
-    if isinstance(value, dict | list | tuple):
-        return any(map(_holds_service, value.values() if isinstance(value, dict) else value))
-    if (declared := fields(value)) is None:
-        return False
-    if is_model(kind := type(value)) and (
-        value.__pydantic_private__ or any(it.exclude for it in kind.model_fields.values())
-    ):
-        return True
-    others = [it for name, it in getattr(value, "__dict__", {}).items() if name not in declared]
-    return _stable_json(others) is None or _holds_service(declared)
-
-
-def _argument_json(value: Any) -> bytes | None:
-    if inspect.isasyncgen(value) or (isinstance(value, Iterator) and iter(value) is value):
-        kind = type(value).__name__
-        raise ConfigError(f"a step cannot take an iterator ({kind}), which one attempt uses up; pass a list")
-    json = _stable_json(value)
-    return None if json is None or _holds_service(value) else json
-
-
-def _bound_json(value: Any) -> bytes | None:
-    """What a partial binds is shared with the step, so only an immutable value is the same in a replay."""
-    json = _argument_json(value)
-    try:
-        hash(value)
-    except TypeError:
-        return None
-    has_identity = value is not None and inspect.getattr_static(type(value), "__hash__") is object.__hash__
-    return None if has_identity else json
 
 
 def time_left(name: str, duration: Duration) -> float:
@@ -171,12 +105,12 @@ def _function(target: object) -> Callable[..., Any]:
 
 def _snapshot(arguments: tuple[Any, ...]) -> tuple[list[tuple[Any, bytes | None]], list[bytes | None]]:
     """Copies data, because a replay would not repeat the changes that a step makes to it."""
-    parts = [_argument_json(argument) for argument in arguments]
+    parts = [argument_json(argument) for argument in arguments]
     kept: list[tuple[Any, bytes | None]] = [
         (copy.deepcopy(argument), json) if json and type(argument) not in IMMUTABLE else (argument, None)
         for argument, json in zip(arguments, parts, strict=True)
     ]
-    return kept, parts
+    return kept, [json or visible_json(argument) for argument, json in zip(arguments, parts, strict=True)]
 
 
 def _name_of(function: Callable[..., Any]) -> str:
@@ -212,10 +146,8 @@ def _local(function: Callable[..., Any], arguments: tuple[Any, ...], options: Ma
         codec = json_codec(kind)
     kept, parts = _snapshot(arguments)
     if isinstance(function, partial):
-        parts[:0] = map(_bound_json, function.args)
-        parts += (
-            _bound_json(it) and _stable_json({key: it}) for key, it in sorted(function.keywords.items())
-        )
+        parts[:0] = map(bound_json, function.args)
+        parts += (bound_json(it) and stable_json({key: it}) for key, it in sorted(function.keywords.items()))
     step = Prepared(name, codec, {}, body=(body := Body(function, kept, codec)))
     step.wire["argument"] = _fingerprint(parts, step.data)
     if (attempts := options.get("attempts")) is not None:
@@ -243,7 +175,7 @@ def _on_queue(
     codec = queue._result_codec if isinstance(queue, BaseWorkflow) else ANY
     step = Prepared(text("name", name or queue.name), codec if kind is None else json_codec(kind), {})
     message = outgoing(queue._codec, value, own, step.data)
-    step.wire["argument"] = _fingerprint([_stable_json(value)], step.data)
+    step.wire["argument"] = _fingerprint([stable_json(value) or visible_json(value)], step.data)
     step.wire["call"] = {
         "queue": queue.name,
         "subscription": subscription and text("subscription", subscription),

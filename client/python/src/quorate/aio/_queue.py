@@ -175,7 +175,7 @@ class Queue(BaseQueue[T]):
     async def repartition(
         self, partitions: int, *, remap_keys: bool = False, shards: int | None = None
     ) -> None:
-        """Raises the number of partitions. `remap_keys` confirms that keys move without their messages."""
+        """Partitions the queue in order. `remap_keys` gives up the order, and can raise a count."""
         raised = {
             "partitions": _wire.integer("partitions", partitions, 2, _wire.PARTITIONS_MAX),
             "remap_keys": _wire.boolean("remap_keys", remap_keys),

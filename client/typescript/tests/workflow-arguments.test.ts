@@ -1,0 +1,83 @@
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { test } from './support';
+import { define, outcome, same } from './workflow-support';
+
+test('replays compare the data in an argument, but not a service', async (t) => {
+  const mailer = new (class {
+    sent = 0;
+    send() {
+      return ++this.sent;
+    }
+  })();
+  const mail = (to: () => unknown) =>
+    define(t, async (run) => {
+      await run.step('mail', (it) => it.mailer.send(), { mailer, to: to() }, { undo: same });
+      await run.sleep(50);
+    });
+  const [constant, changing] = [await mail(() => 'anna'), await mail(randomUUID)];
+  await outcome(constant, undefined);
+  assert.equal(mailer.sent, 1);
+  await assert.rejects(outcome(changing, undefined), { message: /another argument/ });
+});
+
+test('replays compare the data beside a value that JSON lacks', async (t) => {
+  const others = { tags: new Set(['a']), limit: Infinity, holes: [undefined] };
+  const tag = (id: () => unknown) =>
+    define(t, async (run) => {
+      await run.step('tag', () => 1, { ...others, id: id() }, { undo: same });
+      await run.sleep(50);
+    });
+  await outcome(await tag(() => 7), undefined);
+  await assert.rejects(outcome(await tag(randomUUID), undefined), { message: /another argument/ });
+});
+
+class Item {
+  constructor(public sku: string) {}
+}
+
+class Labelled extends Item {
+  readonly #prefix = 'a box of ';
+  get label() {
+    return this.#prefix + this.sku;
+  }
+}
+
+class Code {
+  readonly #text: string;
+  constructor(text: string) {
+    this.#text = text;
+  }
+  toJSON() {
+    return this.#text;
+  }
+}
+
+test('replays compare an instance of a data class', async (t) => {
+  const cases: [make: (sku: string) => unknown, read: (made: never) => unknown, expected: unknown][] = [
+    [(sku) => new Item(sku), (it: Item) => it instanceof Item && it.sku, 'tea'],
+    [(sku) => new Labelled(sku), (it: Labelled) => it.label, 'a box of tea'],
+    [(sku) => ({ codes: [new Code(sku)] }), same, { codes: ['tea'] }],
+  ];
+  const attempt = async ([make, read, expected]: (typeof cases)[number]) => {
+    const reserve = (sku: () => string) =>
+      define(t, async (run) => {
+        const result = await run.step('reserve', read, make(sku()) as never, { undo: same });
+        await run.sleep(50);
+        return result;
+      });
+    assert.deepEqual(await outcome(await reserve(() => 'tea'), undefined), expected);
+    await assert.rejects(outcome(await reserve(randomUUID), undefined), { message: /another argument/ });
+  };
+  await Promise.all(cases.map(attempt));
+});
+
+test('a step changes only its copy of an instance that has nothing but fields', async (t) => {
+  const workflow = await define(t, async (run) => {
+    const item = new Item('tea');
+    await run.step('change', (it) => (it.sku += '!'), item);
+    return run.step('change', (it) => (it.sku += '?'), item);
+  });
+  workflow.worker();
+  assert.equal(await workflow.result(await workflow.start()), 'tea?');
+});
