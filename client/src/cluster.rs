@@ -5,7 +5,9 @@ use std::time::Duration;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 
-use crate::answers::{Act, Diagnosis, Layout, Member, Members, ReplicaStatus, Survivor, Versions};
+use crate::answers::{
+    Act, ClusterLoad, Diagnosis, Layout, Member, Members, ReplicaStatus, Survivor, Versions,
+};
 use crate::backup::Backup;
 use crate::calls::Caller;
 use crate::connect::{Address, MESSAGE_BYTES_MAX};
@@ -62,7 +64,8 @@ impl Cluster {
     }
 
     /// Starts moving a replica of a data shard to another node. [`layout`](Self::layout) shows the
-    /// progress.
+    /// progress. Balancing then leaves the shard's replicas alone, until
+    /// [`pin_shard`](Self::pin_shard) unpins it.
     ///
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_SHARD`, `UNKNOWN_MEMBER`, `MEMBER_UNFIT` or
@@ -107,6 +110,27 @@ impl Cluster {
     /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
     pub async fn cancel_split(&self) -> Result<(), Error> {
         let request = v1::CancelSplitRequest {};
+        self.calls.at_shard(0).read(request).await.map(drop)
+    }
+
+    /// Returns the load of nodes, shards and namespaces, with the moves and splits that would even
+    /// it out.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `PERMISSION_DENIED`; [`Error::NoLeader`].
+    pub async fn load(&self) -> Result<ClusterLoad, Error> {
+        let load = self.calls.at_shard(0).read(v1::LoadRequest {}).await?;
+        Ok(ClusterLoad::from_wire(load))
+    }
+
+    /// Makes balancing keep the leadership of a data shard on a node. `None` removes that pin, and
+    /// the one that [`move_shard`](Self::move_shard) sets.
+    ///
+    /// # Errors
+    /// Same as [`move_shard`](Self::move_shard).
+    pub async fn pin_shard(&self, shard: u32, leader: Option<&str>) -> Result<(), Error> {
+        let leader = leader.unwrap_or_default().to_owned();
+        let request = v1::PinShardRequest { shard, leader };
         self.calls.at_shard(0).read(request).await.map(drop)
     }
 

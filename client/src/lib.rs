@@ -116,11 +116,12 @@ mod worker;
 mod workflow;
 
 pub use answers::{
-    Act, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState, KafkaOffset,
-    KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent, MessageFailure,
-    MessageState, NodeInfo, Obstacle, Peeked, PeekedMessage, PlannedMove, ProducerSession,
-    QueueCheck, QueueDetails, QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, SplitInfo,
-    SplitState, StatDetails, SubscriptionInfo, Survivor, Unparked, Versions,
+    Act, ClusterLoad, ConsumerStat, CreatedQueue, CreatedSubscription, Diagnosis, DiskState,
+    KafkaOffset, KafkaTransaction, Layout, Member, MemberVersions, Members, MessageEvent,
+    MessageFailure, MessageState, NamespaceLoad, NodeInfo, NodeLoad, Obstacle, Peeked,
+    PeekedMessage, PlannedMove, ProducerSession, ProposedSplit, QueueCheck, QueueDetails,
+    QueueInfo, QueueStat, ReplicaStatus, Role, ShardInfo, ShardLoad, SplitInfo, SplitState,
+    StatDetails, SubscriptionInfo, Survivor, Unparked, Versions,
 };
 pub use backup::Backup;
 pub use client::{Client, ClientBuilder};

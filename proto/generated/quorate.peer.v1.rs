@@ -47,6 +47,10 @@ pub struct ReplicaReport {
     /// The encoded SplitOutcome of the state machine: how the shard's latest split has ended.
     #[prost(bytes = "bytes", tag = "8")]
     pub split_outcome: ::prost::bytes::Bytes,
+    /// Leaders only, once they have measured it: the shard's traffic, in bytes per
+    /// second.
+    #[prost(uint64, optional, tag = "9")]
+    pub traffic: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReportResponse {
@@ -80,6 +84,8 @@ pub struct ShardSize {
     /// Size of its log and state.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub traffic: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {
@@ -157,6 +163,9 @@ pub struct NamespaceUsage {
     /// A queue that some of those are for.
     #[prost(string, tag = "16")]
     pub awaited_queue: ::prost::alloc::string::String,
+    /// In bytes per second.
+    #[prost(uint64, tag = "17")]
+    pub traffic: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportRequest {

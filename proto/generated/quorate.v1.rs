@@ -1951,6 +1951,9 @@ pub enum ObstacleKind {
     FanIn = 19,
     /// Relayed steps of fan-ins or events did not fit their records.
     StepRejected = 20,
+    /// The queue was partitioned while it ran, and the new partitions wait for the
+    /// older messages. Partition 0 gives the `position` of the first.
+    Partitioning = 21,
 }
 impl ObstacleKind {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -1980,6 +1983,7 @@ impl ObstacleKind {
             Self::ConcurrencyLimit => "OBSTACLE_KIND_CONCURRENCY_LIMIT",
             Self::FanIn => "OBSTACLE_KIND_FAN_IN",
             Self::StepRejected => "OBSTACLE_KIND_STEP_REJECTED",
+            Self::Partitioning => "OBSTACLE_KIND_PARTITIONING",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -2006,6 +2010,7 @@ impl ObstacleKind {
             "OBSTACLE_KIND_CONCURRENCY_LIMIT" => Some(Self::ConcurrencyLimit),
             "OBSTACLE_KIND_FAN_IN" => Some(Self::FanIn),
             "OBSTACLE_KIND_STEP_REJECTED" => Some(Self::StepRejected),
+            "OBSTACLE_KIND_PARTITIONING" => Some(Self::Partitioning),
             _ => None,
         }
     }
@@ -3343,14 +3348,18 @@ pub struct RepartitionRequest {
     /// The new number, at most 1024. It cannot be lowered.
     #[prost(uint32, tag = "3")]
     pub partitions: u32,
-    /// Required if the number changes: keys move to other partitions, while their
-    /// stored messages and local KV keys stay.
+    /// Keys move to other partitions at once, while their stored messages and local
+    /// KV keys stay. Required to raise the number of a partitioned queue or a log.
+    /// Without it, the new partitions wait until the stored messages are finished.
     #[prost(bool, tag = "4")]
     pub remap_keys: bool,
     /// The caller has seen a lower number. If the queue already has the new one,
     /// this is a retry, and does not give it the namespace's local keys.
     #[prost(bool, tag = "5")]
     pub is_raise: bool,
+    /// With the current number: the partitions stop waiting for those messages.
+    #[prost(bool, tag = "6")]
+    pub release: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RepartitionResponse {}
@@ -12076,6 +12085,12 @@ pub struct ShardInfo {
     /// The reachable nodes that have a replica, also one that was replaced.
     #[prost(string, repeated, tag = "12")]
     pub replicas: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Balancing does not move its replicas, because MoveShard has.
+    #[prost(bool, tag = "13")]
+    pub pinned: bool,
+    /// The node that is to lead it, if PinShard has chosen one.
+    #[prost(string, tag = "14")]
+    pub pinned_leader: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PlannedMove {
@@ -12089,6 +12104,90 @@ pub struct PlannedMove {
     #[prost(bool, tag = "4")]
     pub leadership: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LoadRequest {}
+/// Traffic is in bytes per second: the size of the commands, plus 64 for each row
+/// that they may touch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadResponse {
+    /// The nodes that are reachable and not leaving.
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeLoad>,
+    /// The shards that have a leader.
+    #[prost(message, repeated, tag = "2")]
+    pub shards: ::prost::alloc::vec::Vec<ShardLoad>,
+    /// The 64 busiest namespaces and partitions, then the 64 largest others.
+    #[prost(message, repeated, tag = "3")]
+    pub namespaces: ::prost::alloc::vec::Vec<NamespaceLoad>,
+    /// The moves that follow if the load stays as it is.
+    #[prost(message, repeated, tag = "4")]
+    pub moves: ::prost::alloc::vec::Vec<PlannedMove>,
+    /// The splits that would help. None run unasked.
+    #[prost(message, repeated, tag = "5")]
+    pub splits: ::prost::alloc::vec::Vec<ProposedSplit>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NodeLoad {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// A shard that it leads counts three times.
+    #[prost(uint64, tag = "2")]
+    pub traffic: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// It has much more traffic than the others.
+    #[prost(bool, tag = "4")]
+    pub busy: bool,
+    /// Its disk is much fuller than the others.
+    #[prost(bool, tag = "5")]
+    pub full: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardLoad {
+    #[prost(uint32, tag = "1")]
+    pub id: u32,
+    #[prost(uint64, tag = "2")]
+    pub traffic: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NamespaceLoad {
+    /// A partition other than 0 is named like "shop@3".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub shard: u32,
+    #[prost(uint64, tag = "3")]
+    pub traffic: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    /// It alone overloads any node that leads it.
+    #[prost(bool, tag = "5")]
+    pub hot: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProposedSplit {
+    #[prost(uint32, tag = "1")]
+    pub source: u32,
+    /// As in SplitShardRequest.
+    #[prost(string, repeated, tag = "2")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub traffic: u64,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinShardRequest {
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    /// If it is empty, both the leadership and the replicas are unpinned.
+    #[prost(string, tag = "2")]
+    pub leader: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PinShardResponse {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MoveShardRequest {
     #[prost(uint32, tag = "1")]
@@ -13136,6 +13235,51 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("quorate.v1.Cluster", "CancelSplit"));
             self.inner.unary(req, path, codec).await
         }
+        /// Reports the traffic and size of nodes, shards and namespaces, and the moves
+        /// and splits that would even them out.
+        pub async fn load(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LoadRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static("/quorate.v1.Cluster/Load");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("quorate.v1.Cluster", "Load"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Keeps the leadership of a data shard on a node, or removes the shard's pins.
+        pub async fn pin_shard(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PinShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PinShardResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.Cluster/PinShard",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.Cluster", "PinShard"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
         /// nodes are replaced either way.
         pub async fn set_balancing(
@@ -13390,6 +13534,20 @@ pub mod cluster_server {
             request: tonic::Request<super::CancelSplitRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CancelSplitResponse>,
+            tonic::Status,
+        >;
+        /// Reports the traffic and size of nodes, shards and namespaces, and the moves
+        /// and splits that would even them out.
+        async fn load(
+            &self,
+            request: tonic::Request<super::LoadRequest>,
+        ) -> std::result::Result<tonic::Response<super::LoadResponse>, tonic::Status>;
+        /// Keeps the leadership of a data shard on a node, or removes the shard's pins.
+        async fn pin_shard(
+            &self,
+            request: tonic::Request<super::PinShardRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PinShardResponse>,
             tonic::Status,
         >;
         /// Pauses or resumes the balancing of replicas and leaders. Lost and leaving
@@ -14280,6 +14438,92 @@ pub mod cluster_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CancelSplitSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/Load" => {
+                    #[allow(non_camel_case_types)]
+                    struct LoadSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::LoadRequest>
+                    for LoadSvc<T> {
+                        type Response = super::LoadResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LoadRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::load(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LoadSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.Cluster/PinShard" => {
+                    #[allow(non_camel_case_types)]
+                    struct PinShardSvc<T: Cluster>(pub Arc<T>);
+                    impl<T: Cluster> tonic::server::UnaryService<super::PinShardRequest>
+                    for PinShardSvc<T> {
+                        type Response = super::PinShardResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PinShardRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::pin_shard(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PinShardSvc(inner);
                         let (method, codec) = crate::erased::erase(method);
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -75,6 +75,8 @@ impl Unary for crate::v1::ShardsRequest { const PATH: &str = "/quorate.v1.Cluste
 impl Unary for crate::v1::MoveShardRequest { const PATH: &str = "/quorate.v1.Cluster/MoveShard"; type Answer = crate::v1::MoveShardResponse; }
 impl Unary for crate::v1::SplitShardRequest { const PATH: &str = "/quorate.v1.Cluster/SplitShard"; type Answer = crate::v1::SplitShardResponse; }
 impl Unary for crate::v1::CancelSplitRequest { const PATH: &str = "/quorate.v1.Cluster/CancelSplit"; type Answer = crate::v1::CancelSplitResponse; }
+impl Unary for crate::v1::LoadRequest { const PATH: &str = "/quorate.v1.Cluster/Load"; type Answer = crate::v1::LoadResponse; }
+impl Unary for crate::v1::PinShardRequest { const PATH: &str = "/quorate.v1.Cluster/PinShard"; type Answer = crate::v1::PinShardResponse; }
 impl Unary for crate::v1::SetBalancingRequest { const PATH: &str = "/quorate.v1.Cluster/SetBalancing"; type Answer = crate::v1::SetBalancingResponse; }
 impl Unary for crate::v1::SetVotersRequest { const PATH: &str = "/quorate.v1.Cluster/SetVoters"; type Answer = crate::v1::SetVotersResponse; }
 impl Unary for crate::v1::SetLeavingRequest { const PATH: &str = "/quorate.v1.Cluster/SetLeaving"; type Answer = crate::v1::SetLeavingResponse; }

@@ -343,7 +343,7 @@ fn other_shapes() -> Vec<Pinned> {
         ),
         ("shard split", "shard:number|null moved:bool".into(), &["shard split --cancel"]),
         ("cluster voters", "voters:number|null members:list-text".into(), &["cluster voters"]),
-        ("cluster rebalance", "paused:bool moving:list-@move planned:list-@move".into(), &["cluster rebalance --dry-run"]),
+        ("cluster rebalance", "paused:bool moving:list-@move planned:list-@move load?:@load new_shards?:list-number".into(), &["cluster rebalance --dry-run", "cluster rebalance --split"]),
         ("cluster remove", "removed:text".into(), &["cluster remove n2"]),
         ("bench publish", text(&[BENCH, "confirm_us:@percentiles"]), &["bench publish --seconds 1 --warmup 0 --producers 2"]),
         (
@@ -517,8 +517,8 @@ fn every_json_command_has_a_pinned_schema() {
         .collect();
     // A healthy cluster rejects it, so `lost_majority.rs` checks its shape.
     pinned.insert("cluster recover apply".into());
-    // `shard show` prints what `cluster status` does. `shards/` has the shapes of the other two.
-    pinned.extend(["shard show", "shard move", "shard refound"].map(Into::into));
+    // `shard show` prints what `cluster status` does. `shards/` has the shapes of the others.
+    pinned.extend(["shard show", "shard move", "shard unpin", "shard refound"].map(Into::into));
     // `definitions.rs` has these.
     pinned.extend(["export".into(), "import".into()]);
     // It prints the run's own JSON.

@@ -134,3 +134,23 @@ def test_a_running_worker_follows_a_raised_count(layout: Layout, client: Driver)
     source.reaches(acknowledged=len(layout.keys) + 1, failed=0)
     target.reaches(published=len(layout.keys) + 1)
     assert sorted(target.values()) == sorted(["before", *layout.keys])
+
+
+@everywhere(quota=Needs("publish"))
+def test_a_key_keeps_its_order_when_its_queue_is_partitioned(layout: Layout, client: Driver) -> None:
+    queue = layout.spread(0, order="key")
+    key = layout.keys[-1]
+    queue.add({"json": "first", "key": key}, {"json": "second", "key": key})
+    client.worker(queue)
+    running = client.job()
+    queue.http("PUT", "/partitions", {"partitions": PARTITIONS, "shards": 1})
+    queue.partitions = PARTITIONS
+    client.publish(queue, "third", key=b64(key))
+    queue.reaches(length=3, leased=1)
+    for value in ["second", "third"]:
+        client.finish(running)
+        running, before = client.job(), running
+        assert running["value"] == value
+        assert int(running["token"]) > int(before["token"])
+    client.finish(running)
+    queue.reaches(acknowledged=3, failed=0)

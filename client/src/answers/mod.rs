@@ -3,6 +3,7 @@
 
 mod cluster;
 mod kafka;
+mod load;
 mod message;
 mod producer;
 mod queue;
@@ -14,6 +15,7 @@ pub use cluster::{
     Versions,
 };
 pub use kafka::{KafkaOffset, KafkaTransaction};
+pub use load::{ClusterLoad, NamespaceLoad, NodeLoad, ProposedSplit, ShardLoad};
 pub use message::{MessageEvent, MessageFailure, MessageState, Peeked, PeekedMessage};
 pub use producer::ProducerSession;
 pub use queue::{CreatedQueue, QueueCheck, QueueDetails, QueueInfo, QueueStat, StatDetails};

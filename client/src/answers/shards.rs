@@ -138,6 +138,10 @@ pub struct ShardInfo {
     pub blocked: Option<String>,
     /// The reachable nodes that have a replica, including one that was replaced.
     pub replicas: Vec<String>,
+    /// Whether balancing leaves its replicas alone, because one was moved by hand.
+    pub pinned: bool,
+    /// The node that is to lead it, if one was chosen by hand.
+    pub pinned_leader: Option<String>,
 }
 
 /// A step of balancing in a [`Layout`].
@@ -166,9 +170,23 @@ impl ShardInfo {
     }
 }
 
+fn some(name: String) -> Option<String> {
+    Some(name).filter(|name| !name.is_empty())
+}
+
+impl PlannedMove {
+    pub(super) fn from_wire(wire: v1::PlannedMove) -> Self {
+        Self {
+            shard: wire.shard,
+            from: some(wire.from),
+            to: some(wire.to),
+            leadership: wire.leadership,
+        }
+    }
+}
+
 impl Layout {
     pub(crate) fn from_wire(wire: v1::ShardsResponse) -> Self {
-        let some = |name: String| Some(name).filter(|name| !name.is_empty());
         let node = |v1::NodeInfo {
                         name,
                         client_addr,
@@ -197,17 +215,8 @@ impl Layout {
             state_bytes: it.state_bytes,
             tolerance: it.tolerance,
             blocked: some(it.blocked),
-        };
-        let step = |v1::PlannedMove {
-                        shard,
-                        from,
-                        to,
-                        leadership,
-                    }| PlannedMove {
-            shard,
-            from: some(from),
-            to: some(to),
-            leadership,
+            pinned: it.pinned,
+            pinned_leader: some(it.pinned_leader),
         };
         Self {
             nodes: wire.nodes.into_iter().map(node).collect(),
@@ -215,7 +224,11 @@ impl Layout {
             paused: wire.paused,
             split: wire.split.map(SplitInfo::from_wire),
             voters: Some(wire.voters).filter(|count| *count > 0),
-            planned: wire.planned.into_iter().map(step).collect(),
+            planned: wire
+                .planned
+                .into_iter()
+                .map(PlannedMove::from_wire)
+                .collect(),
         }
     }
 }

@@ -129,6 +129,12 @@ pub enum Obstacle {
         /// Time at which it was paused.
         since_ms: u64,
     },
+    /// The queue was partitioned while it ran, and the new partitions wait until the older messages
+    /// are finished.
+    Partitioning {
+        /// Position of the first such message in partition 0; 0 if another partition was asked.
+        position: u64,
+    },
     /// No consumer is attached.
     NoConsumer {
         /// Time since which there has been no consumer.
@@ -367,6 +373,7 @@ impl Obstacle {
             let same = all.iter_mut().find(|(_, known)| known.kind == one.kind);
             match (one.kind(), same) {
                 (Kind::Empty, _) if !is_empty => {}
+                (Kind::Partitioning, Some(_)) => {}
                 (Kind::Paused | Kind::NoConsumer | Kind::NoCredit | Kind::Empty, Some(_)) => {}
                 (
                     Kind::Looking | Kind::Delayed | Kind::Failed | Kind::Parked | Kind::Leased,
@@ -399,6 +406,7 @@ impl Obstacle {
         } = wire;
         match kind {
             Kind::Paused => Self::Paused { since_ms },
+            Kind::Partitioning => Self::Partitioning { position },
             Kind::NoConsumer => Self::NoConsumer { since_ms },
             Kind::Away => Self::Away {
                 consumer,

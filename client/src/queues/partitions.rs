@@ -47,18 +47,19 @@ impl Queues {
             .await
     }
 
-    /// Raises the number of a queue's partitions, also from none. Most keys then belong to another
-    /// partition, while their stored messages, ids and local KV keys stay, so `remap_keys` must
-    /// confirm it. Order by key holds only if the producers are stopped and the queue is drained
-    /// first. `shards` is as for [`Queues::create_partitioned`].
+    /// Partitions a running queue, and keeps its order by key: the new partitions deliver once the
+    /// stored messages are finished. `shards` is as for [`Queues::create_partitioned`].
     ///
-    /// Consumers and following readers find the new partitions within 5 s, or 30 s if there were
-    /// none.
+    /// With `remap_keys` they deliver at once, so order by key holds only if the producers are
+    /// stopped and the queue is drained first. It is required to raise the count of a partitioned
+    /// queue. Consumers and following readers then find the new partitions within 30 s.
+    ///
+    /// Stored messages, their ids and local KV keys always stay in their partition.
     ///
     /// ```no_run
     /// # use quorate_client::{Client, Error};
     /// # async fn example(client: Client) -> Result<(), Error> {
-    /// client.queues().repartition("orders", 18, 0, true).await
+    /// client.queues().repartition("orders", 18, 0, false).await
     /// # }
     /// ```
     ///
@@ -80,10 +81,34 @@ impl Queues {
             partitions,
             remap_keys,
             is_raise,
+            release: false,
         };
         self.with_partitions(request, partitions, shards)
             .await
             .map(drop)
+    }
+
+    /// Lets the new partitions deliver although older messages are left after
+    /// [`Queues::repartition`]. The keys of those messages lose their order.
+    ///
+    /// ```no_run
+    /// # use quorate_client::{Client, Error};
+    /// # async fn example(client: Client) -> Result<(), Error> {
+    /// client.queues().release_partitions("orders").await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`, or `INVALID` if it has no partitions.
+    pub async fn release_partitions(&self, name: &str) -> Result<(), Error> {
+        let request = v1::RepartitionRequest {
+            namespace: self.calls.namespace(),
+            name: name.into(),
+            partitions: self.partitions(name).await?,
+            release: true,
+            ..Default::default()
+        };
+        self.calls.change_slowly(request).await.map(drop)
     }
 
     /// Sends a write, and adds partitions to the namespace if it has too few.

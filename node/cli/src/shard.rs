@@ -1,11 +1,11 @@
-//! `quorate shard list|show|move|split|refound`: shows where shards are, and moves them.
+//! `quorate shard list|show|move|unpin|split|refound`: shows where shards are, and moves them.
 
 pub(crate) mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_client::{Cluster, Layout, NodeInfo, ShardInfo};
+use quorate_client::{Client, Cluster, Layout, NodeInfo, ShardInfo};
 use quorate_terms::partitions::split;
 use serde_json::{Value, json};
 
@@ -17,7 +17,7 @@ use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::table::{table, verdict};
 use crate::output::{Format, print_json, print_line, warn};
-use crate::partition::list_text;
+use crate::partition::{LOOKUP_MAX, list_text};
 use crate::units::human_size;
 
 /// How often to poll the layout while waiting for moves.
@@ -73,10 +73,10 @@ Examples:
 Examples:
   Move a replica:
     quorate shard move 1 --from n1 --to n4
-  Keep balancing from evening it out again:
-    quorate cluster rebalance --pause
+  Let balancing move the shard again:
+    quorate shard unpin 1
 
-The move goes on if this command is interrupted.
+The move goes on if this command is interrupted. It pins the shard's replicas.
 ")]
     Move {
         /// The shard.
@@ -88,6 +88,20 @@ The move goes on if this command is interrupted.
         /// The node that is to have it.
         #[arg(long, value_name = "NODE")]
         to: String,
+        #[command(flatten)]
+        options: Options,
+    },
+    /// Let balancing move a shard's replicas and leadership again, after a move by hand.
+    #[command(after_help = "\
+Examples:
+  Unpin a shard:
+    quorate shard unpin 1
+  See which shards are pinned:
+    quorate shard list
+")]
+    Unpin {
+        /// The shard.
+        id: u32,
         #[command(flatten)]
         options: Options,
     },
@@ -147,12 +161,25 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let layout = await_move(&cluster, id, &to).await?;
             match options.output {
                 Format::Json => print_json(&json!({ "shard": id, "from": from, "to": to })),
+                Format::Table if layout.shards.iter().any(|it| it.id == id && it.pinned) => {
+                    print_line(&format!(
+                        "moved shard {id} from {from} to {to}; it stays until `quorate shard unpin {id}`"
+                    ))
+                }
                 Format::Table if layout.paused => {
                     print_line(&format!("moved shard {id} from {from} to {to}"))
                 }
                 Format::Table => print_line(&format!(
                     "moved shard {id} from {from} to {to}; balancing is on, and may even that out again"
                 )),
+            }
+        }
+        Cmd::Unpin { id, options } => {
+            let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
+            cluster.pin_shard(id, None).await?;
+            match options.output {
+                Format::Json => print_json(&json!({ "shard": id, "pinned": false })),
+                Format::Table => print_line(&format!("balancing may move shard {id}")),
             }
         }
         Cmd::Split(args) => split::run(args).await,
@@ -170,6 +197,17 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 )),
             }
         }
+    }
+}
+
+/// Pins a leadership that was moved by hand. The move has succeeded, so a failure is only a
+/// warning.
+pub(crate) async fn pin_leader(client: &Client, id: u32, leader: &str) {
+    let cluster = client.with_timeout(LOOKUP_MAX).cluster();
+    if let Err(error) = cluster.pin_shard(id, Some(leader)).await {
+        warn(&format!(
+            "the leader is not pinned, so balancing may move it again: {error}"
+        ));
     }
 }
 
@@ -248,6 +286,19 @@ pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
     })
 }
 
+/// A line for each shard that balancing leaves alone.
+pub(crate) fn pins(layout: &Layout) -> impl Iterator<Item = String> {
+    layout.shards.iter().filter_map(|it| {
+        let what = match (it.pinned, &it.pinned_leader) {
+            (false, None) => return None,
+            (true, None) => "its nodes".into(),
+            (false, Some(leader)) => format!("the leader {leader}"),
+            (true, Some(leader)) => format!("its nodes and the leader {leader}"),
+        };
+        Some(format!("shard {} is pinned to {what}", it.id))
+    })
+}
+
 /// Describes a move. Adding a replica has no source, and removing one has no target.
 pub(crate) fn move_text(from: Option<&str>, to: Option<&str>) -> String {
     match (from, to) {
@@ -306,6 +357,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     }
     frame.table(&out)?;
     blocked(layout).try_for_each(|line| frame.line(&line))?;
+    pins(layout).try_for_each(|line| frame.line(&line))?;
     if let Some(running) = layout.split.as_ref().filter(|split| split.is_running()) {
         frame.line(&split::progress(running))?;
     }
@@ -415,6 +467,12 @@ fn to_json(shard: &ShardInfo, layout: &Layout) -> Value {
     });
     if let Some(reason) = &shard.blocked {
         object["blocked"] = reason.as_str().into();
+    }
+    if shard.pinned {
+        object["pinned"] = true.into();
+    }
+    if let Some(leader) = &shard.pinned_leader {
+        object["pinned_leader"] = leader.as_str().into();
     }
     held.retain(|_, partitions| !partitions.is_empty());
     if !held.is_empty() {

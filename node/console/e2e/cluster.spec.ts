@@ -58,7 +58,7 @@ test('the leadership is transferred and a member drained, while a stream goes on
   await expect.poll(async () => (await api.get('cluster')).leader).toBe(leader);
   await button(row(page, next), 'Drain').click();
   await submit(page, 'Drain');
-  await expect(row(page, next)).toContainText('Drained');
+  await expect(row(page, next).first()).toContainText('Drained');
   expect((await api.get('cluster')).members).toContainEqual(
     expect.objectContaining({ name: next, report: expect.objectContaining({ drained: true }) }),
   );

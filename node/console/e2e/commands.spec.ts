@@ -92,7 +92,7 @@ test('actions on messages, keys and schedules work from a shell', async ({ page,
   await expect(row(page, 'daily')).toContainText('0 3 * * *');
 
   await open('api?contains=GET /v1/cluster');
-  await page.locator('summary').click();
+  await page.locator('summary').first().click();
   expect(JSON.parse(await runShown(page, 'curl')).members).toHaveLength(3);
 });
 

@@ -88,7 +88,11 @@ test('a replica is moved, and a data node is removed', async ({ page, ownCluster
   await expectOn(api, 'd4');
   await expect(rows(page, 'Shards').nth(1)).toContainText(/Active.*d4/);
   await expect(node(page, 'd4').getByRole('cell').nth(5)).toHaveText('1');
+  await expect(rows(page, 'Load per shard')).toHaveCount(2);
   await expectAccessible(page, 'shards');
+  await button(page, 'Unpin').click();
+  await submit(page, 'Unpin');
+  await expect(page.getByText('Pinned')).toHaveCount(0);
 
   await button(node(page, 'd4'), 'Remove').click();
   await submit(page, 'Remove', { 'Type d4 to confirm': 'd4' });
@@ -157,9 +161,25 @@ test('a data shard is usable while shard 0 has no majority', async ({ page, ownC
   expect((await api.stats('orders')).parked).toBe(0);
 });
 
+test('the load names a hot partition and the split that would help', async ({ page, open }) => {
+  const figures = { traffic: 3 << 20, bytes: 0 };
+  const json = {
+    nodes: [{ name: 'n1', busy: true, full: false, ...figures }],
+    shards: [{ id: 0, ...figures }],
+    namespaces: [{ name: 'shop@3', shard: 0, hot: true, ...figures }],
+    splits: [{ source: 0, namespaces: ['shop@1', 'shop@2'], ...figures }],
+  };
+  await page.route('**/v1/cluster/load', (route) => route.fulfill({ json }));
+  await open('cluster');
+  await expect(rows(page, 'Load per node')).toHaveText([/n1\s+Busy\s+3.*MiB\/s/]);
+  await expect(page.getByText('shop@3 alone overloads')).toBeVisible();
+  await expect(page.getByText('shop@1, shop@2 from shard 0')).toBeVisible();
+  await expectAccessible(page, 'the load');
+});
+
 test('moves show their progress, and only administrators get actions', async ({ page, api, open }) => {
   const layout: Layout = await api.get('shards');
-  const shard = { active: true, leader: 'n1', nodes: ['n1', 'n2', 'd9'], state_bytes: 0, tolerance: 1 };
+  const shard = { active: true, leader: 'n1', nodes: ['n1', 'n2', 'd9'], state_bytes: 0, tolerance: 1, pinned: true };
   layout.nodes.push({ name: 'd9', zone: '<b>east</b>', data_node: true, leaving: false, reachable: true });
   layout.shards.push(
     { ...shard, id: 98, namespaces: [], from: 'n3', to: 'd9', lag_entries: 1200 },
@@ -176,7 +196,7 @@ test('moves show their progress, and only administrators get actions', async ({ 
   ]);
   await expect(node(page, 'd9')).toContainText('<b>east</b>');
   await expect(page.locator('header')).toContainText('viewer');
-  await expect(page.getByRole('button', { name: /balancing|Move|Remove/ })).toHaveCount(0);
+  await expect(page.getByRole('button', { name: /balancing|Move|Remove|Unpin/ })).toHaveCount(0);
   await page.setViewportSize({ width: 390, height: 800 });
   expect(await page.locator('html').evaluate((it) => it.scrollWidth - it.clientWidth)).toBe(0);
 });

@@ -87,6 +87,6 @@ pub enum Effect {
     },
     /// The outboxes to other partitions have changed.
     InTransit,
-    /// Namespaces have left the shard or arrived in it.
+    /// Namespaces have left the shard or arrived in it, or a running queue was partitioned.
     Moved,
 }

@@ -234,3 +234,8 @@ pub const WORKFLOW_ROWS_MIN: u64 = 1024;
 pub const RUNS_DISCARDED_MAX: u64 = 8;
 /// The most rows in one import of a split.
 pub const IMPORT_ROWS_MAX: usize = 1024;
+
+/// How often partition 0 checks whether a newly partitioned queue has finished its old messages.
+pub const CUT_CHECK_MS: u64 = 250;
+/// Maximum parked messages that one such check skips.
+pub const CUT_PARKED_MAX: u64 = 512;

@@ -75,6 +75,8 @@ pub enum Kind {
     Join,
     /// The finished run at the position `first` is no longer kept.
     Runs,
+    /// A newly partitioned queue is checked for messages from before its cut.
+    Cut,
     /// The parked messages in this range that match the selector were redriven or discarded, by a
     /// command or by the job of the preceding step.
     Unparked,

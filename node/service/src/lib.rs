@@ -307,7 +307,9 @@ impl Service {
                 .op()
                 .and_then(Op::defines)
                 .map(|(_, queue)| queue.to_owned());
-            let pending = shard.take(command, Urgency::AtOnce, permit).await?;
+            let pending = shard
+                .take(context.namespace(), command, Urgency::AtOnce, permit)
+                .await?;
             let answer = pending.answer().await.map_err(|e| shard.not_done(e))?;
             let reply = answer.map_err(|refusal| context.to_client_error(refusal.into()))?;
             if let Some(queue) = defines {
@@ -338,7 +340,10 @@ impl Service {
             .admission
             .command_permit(context.owner(), memory_cost(&command))
             .await?;
-        Ok(self.shard(context)?.take(command, urgency, permit).await?)
+        Ok(self
+            .shard(context)?
+            .take(context.namespace(), command, urgency, permit)
+            .await?)
     }
 
     /// Whether entries of a format version may be proposed.

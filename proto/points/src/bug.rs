@@ -326,6 +326,12 @@ bugs! {
     DeletionNotCopied = "deletion-not-copied", "P10";
     /// A split releases its namespaces although the state has changed since the last import.
     ReleaseIgnoresDigest = "release-ignores-digest", "P10";
+    /// The new partitions of a running queue deliver before its old messages are finished.
+    HoldEndsEarly = "hold-ends-early", "P3";
+    /// The new partitions of a running queue number their tokens from 1.
+    TokensRestartAtCut = "tokens-restart-at-cut", "P4";
+    /// The planner evens out the counts of replicas and leaders without regard to their load.
+    CountsIgnoreLoad = "counts-ignore-load", "P8";
     /// The target of a split runs timers and background work during the import.
     ImporterTicks = "importer-ticks", "P10";
     /// The target of a split keeps its own time instead of the source's.

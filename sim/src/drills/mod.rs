@@ -89,6 +89,10 @@ pub(crate) enum Drill {
     Members,
     /// Namespaces and partitions move to new shards, while nodes lose power.
     Split,
+    /// A queue with a backlog gets partitions, while nodes lose power.
+    Partitioning,
+    /// One namespace has ten times the traffic of the others, and the layout settles.
+    Balance,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,
     /// The recovery of shard 0 from a replica that missed a change of a partitioned queue.
@@ -135,8 +139,9 @@ pub(crate) fn run(
         Drill::Catalogue => shards::catalogue::SHAPE,
         Drill::ShardLoss | Drill::LostDefinitions | Drill::KafkaRecovery => shards::loss::SHAPE,
         Drill::BrokenLink | Drill::Http => shards::broken_link::SHAPE,
+        Drill::Balance => shards::balance::SHAPE,
         Drill::Members => shards::members::SHAPE,
-        Drill::Split => shards::split::SHAPE,
+        Drill::Split | Drill::Partitioning => shards::split::SHAPE,
         Drill::Kafka => kafka::SHAPE,
         _ => Shape::ONE_SHARD,
     };
@@ -166,6 +171,8 @@ pub(crate) fn run(
         Drill::Catalogue => shards::catalogue::run(stage),
         Drill::Members => shards::members::run(stage),
         Drill::Split => shards::split::run(stage),
+        Drill::Partitioning => shards::partitioning::run(stage),
+        Drill::Balance => shards::balance::run(stage),
         Drill::ShardLoss => shards::loss::run(stage),
         Drill::LostDefinitions => shards::lost_definitions::run(stage),
         Drill::BrokenLink => shards::broken_link::run(stage),

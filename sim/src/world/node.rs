@@ -465,6 +465,7 @@ impl NodeHost {
                     voters_max,
                     keeps_voters: self.options.keeps_voters,
                     replace_after: Duration::from_secs(10),
+                    balance_after: Duration::from_secs(10),
                     ..Sharding::default()
                 }),
             raft: self.options.raft.clone(),

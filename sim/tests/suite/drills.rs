@@ -5,7 +5,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 29] = [
+pub const DRILLS: [(&str, &[&str]); 31] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -53,6 +53,11 @@ pub const DRILLS: [(&str, &[&str]); 29] = [
     ("http", &["last-partition-unasked"]),
     ("members", &["demotion-deletes-data-shards"]),
     ("split", &["parcel-numbers-restart"]),
+    (
+        "partitioning",
+        &["hold-ends-early", "tokens-restart-at-cut"],
+    ),
+    ("balance", &["counts-ignore-load"]),
     ("overtaking", &["overtaken-relayed-again"]),
     ("shard-loss", &["lost-numbers-reused"]),
     ("lost-definitions", &["stale-definition-adopted"]),

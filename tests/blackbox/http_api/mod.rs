@@ -8,6 +8,7 @@ mod idempotency;
 mod inspect;
 mod limits;
 mod page;
+mod partition_entry;
 mod partitions;
 mod permissions;
 mod publish;

@@ -42,7 +42,7 @@ fn receive(api: &Curl, request: &str) -> Vec<Value> {
 }
 
 /// Leases `count` messages, and returns them by partition.
-fn lease(api: &Curl, count: usize) -> Vec<Value> {
+pub(super) fn lease(api: &Curl, count: usize) -> Vec<Value> {
     let mut all: Vec<_> = (0..count)
         .flat_map(|_| receive(api, r#"{"wait_ms":30000}"#))
         .collect();
@@ -51,7 +51,7 @@ fn lease(api: &Curl, count: usize) -> Vec<Value> {
     all
 }
 
-fn settle(api: &Curl, messages: &[Value], outcome: &str) -> Value {
+pub(super) fn settle(api: &Curl, messages: &[Value], outcome: &str) -> Value {
     let leases: Value = messages
         .iter()
         .map(|it| json!({ "lease": it["lease"], "outcome": outcome }))
@@ -59,11 +59,11 @@ fn settle(api: &Curl, messages: &[Value], outcome: &str) -> Value {
     api.ok("POST /v1/queues/q/settle", leases.to_string())["results"].take()
 }
 
-fn stat_by_partition(api: &Curl, figure: &str) -> Vec<Value> {
+pub(super) fn stat_by_partition(api: &Curl, figure: &str) -> Vec<Value> {
     each(&each(&api.get(SUB)["by_partition"], "stats").into(), figure)
 }
 
-fn key_in(partition: u32) -> String {
+pub(super) fn key_in(partition: u32) -> String {
     (0..)
         .map(|nth| format!("key-{nth}"))
         .find(|key| of_key(key.as_bytes(), 4) == partition)
@@ -439,7 +439,7 @@ fn adding_partitions_requires_the_partitions_endpoint_and_the_remap_keys_option(
 
 /// Creates `q` with partitions 1 and 3 in shard 1, and gives the two shards different leaders.
 /// Returns the names of the nodes that lead shard 0, shard 1 and none.
-fn spread_over_shards(api: &Curl) -> [String; 3] {
+pub(super) fn spread_over_shards(api: &Curl) -> [String; 3] {
     assert_eq!(
         api.call(
             "PUT /v1/queues/q",

@@ -102,6 +102,8 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("POST /v1/workflows/{workflow}/runs/{id}/resume", "", Grant("redrive")),
     ("POST /v1/workflows/{workflow}/runs/{id}/cancel", "", Grant("manage")),
     ("GET /v1/audit", "", Admin),
+    ("GET /v1/cluster/load", "", Admin),
+    ("DELETE /v1/shards/{shard}/pin", "", Admin),
     ("PUT /v1/cluster/balancing", r#"{"paused":false}"#, Admin),
     ("POST /v1/shards/{shard}/move", r#"{"from":"a","to":"b"}"#, Admin),
     ("POST /v1/cluster/leader", "", Admin),

@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
 /// `tests/chaos/`, `tests/relays/`, the simulator's `explore.rs` or this file.
-const FULLY_TESTED_PAGES: [&str; 15] = [
+const FULLY_TESTED_PAGES: [&str; 16] = [
     "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
@@ -26,6 +26,7 @@ const FULLY_TESTED_PAGES: [&str; 15] = [
     "docs/members.md",
     "docs/outbox.md",
     "docs/push.md",
+    "docs/scaling.md",
     "docs/security.md",
     "docs/workflows.md",
 ];
@@ -155,8 +156,10 @@ fn runbook_commands_parse() {
 #[test]
 fn documented_partition_commands_create_a_queue_and_add_partitions() {
     let cluster = Cluster::start(1, &[]);
-    let blocks = fenced(&page("docs/partitions.md"))
+    cluster.json(&["queue", "create", "bills", "--order", "key"]);
+    let blocks = ["docs/partitions.md", "docs/scaling.md"]
         .into_iter()
+        .flat_map(|name| fenced(&page(name)))
         .filter(|block| block.language == "sh");
     for line in blocks.flat_map(|block| block.lines) {
         let args: Vec<&str> = line.split(' ').skip(1).chain(["--timeout", "2m"]).collect();
@@ -168,6 +171,7 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
     }
     let shown = cluster.json(&["queue", "show", "orders"]);
     assert_eq!(shown["partitions"], 18, "{shown}");
+    assert_eq!(cluster.json(&["queue", "show", "bills"])["partitions"], 8);
 }
 
 /// Formats a number with thousands separators, as the docs do.

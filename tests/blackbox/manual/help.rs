@@ -30,6 +30,9 @@ const POSITION_PAGES: [&str; 6] = [
 /// This page needs a cluster that has lost its majority.
 const RECOVER_PAGE: &str = "quorate cluster recover apply";
 const MOVE_PAGE: &str = "quorate shard move";
+const UNPIN_PAGE: &str = "quorate shard unpin";
+/// Its splits need every node to be up.
+const REBALANCE_PAGE: &str = "quorate cluster rebalance";
 const SPLIT_PAGE: &str = "quorate shard split";
 const REFOUND_PAGE: &str = "quorate shard refound";
 const TRANSACTIONS_PAGE: &str = "quorate transactions";
@@ -120,6 +123,8 @@ fn every_help_example_runs() {
         let needs_own = [
             RECOVER_PAGE,
             MOVE_PAGE,
+            UNPIN_PAGE,
+            REBALANCE_PAGE,
             SPLIT_PAGE,
             REFOUND_PAGE,
             BENCH_PAGE,
@@ -146,7 +151,7 @@ fn every_help_example_runs() {
 
 fn cluster_for(page: &Page) -> Cluster {
     match page.name().as_str() {
-        MOVE_PAGE | SPLIT_PAGE => with_shard_on(1, [0, 1, 2]),
+        MOVE_PAGE | UNPIN_PAGE | SPLIT_PAGE => with_shard_on(1, [0, 1, 2]),
         REFOUND_PAGE => with_shard_on(3, [3, 4, 5]),
         TRANSACTIONS_PAGE => with_open_transaction(),
         _ => Cluster::start(3, &[]),

@@ -47,6 +47,8 @@ fn cluster_calls() -> Vec<Call> {
             }
             .encode_to_vec(),
         ),
+        ("Cluster.Load", Permitted, Vec::new()),
+        ("Cluster.PinShard", Permitted, Vec::new()),
         ("Cluster.Locate", Users, Vec::new()),
         ("Cluster.Members", Users, Vec::new()),
         ("Cluster.MoveShard", Permitted, Vec::new()),

@@ -146,6 +146,9 @@ fn nested(name: &str) -> Option<String> {
         }
         "failure" => FAILURE,
         "move" => "shard:number from:text|null to:text|null leadership?:bool",
+        "load" => "nodes:list-@node_load hot:list-text splits:list-@split",
+        "node_load" => "name:text traffic:number bytes:number busy:bool full:bool",
+        "split" => "shard:number namespaces:list-text traffic:number bytes:number",
         "range" => RANGE,
         "quotas" => QUOTAS,
         "token" | "tokens" => TOKEN,

@@ -1,6 +1,7 @@
 //! Tests clusters with data shards and data nodes.
 
 mod access;
+mod balance;
 mod bank;
 mod disasters;
 mod elastic;

@@ -298,6 +298,27 @@ fn each_partition_has_its_own_key_value_store() {
 }
 
 #[test]
+fn new_partitions_name_the_message_that_they_wait_for_until_they_are_released() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "queue create q --order key").ok();
+    run(&cluster, "publish q old --key a").ok();
+    run(&cluster, "queue update q --release").fails(1, &["no partitions"]);
+    let updated = run(&cluster, "queue update q --partitions 2 --shards 1").ok();
+    assert!(updated.stderr.contains("position 1") && updated.stderr.contains("--release"));
+    run(&cluster, "publish q new --partition 1").ok();
+    let kinds = |cluster: &Cluster| {
+        let found = rows(cluster, "explain q --partition 1");
+        Vec::from_iter(found.into_iter().map(|mut it| it["kind"].take()))
+    };
+    assert!(kinds(&cluster).contains(&json!("partitioning")));
+
+    assert_eq!(run(&cluster, "queue update q --release").ok().stderr, "");
+    assert!(!kinds(&cluster).contains(&json!("partitioning")));
+    let received = stdout_of(&cluster, "receive q --partition 1 --count 1 --body");
+    assert_eq!(received.trim(), "new");
+}
+
+#[test]
 fn adding_partitions_requires_the_remap_keys_flag() {
     let cluster = cluster_with_messages();
     run(&cluster, "queue update q --partitions 4 --ttl 1h")

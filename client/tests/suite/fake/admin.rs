@@ -189,6 +189,22 @@ impl Cluster for Fake {
             .map(|()| Response::new(Default::default()))
     }
 
+    async fn load(
+        &self,
+        _: Request<v1::LoadRequest>,
+    ) -> Result<Response<v1::LoadResponse>, Status> {
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
+    }
+
+    async fn pin_shard(
+        &self,
+        _: Request<v1::PinShardRequest>,
+    ) -> Result<Response<v1::PinShardResponse>, Status> {
+        self.check_available()
+            .map(|()| Response::new(Default::default()))
+    }
+
     async fn set_voters(
         &self,
         _: Request<v1::SetVotersRequest>,

@@ -1,5 +1,6 @@
 //! `quorate cluster`: status, membership, leadership and maintenance subcommands.
 
+mod load;
 pub(super) mod quorum;
 mod rebalance;
 mod recover;
@@ -62,7 +63,8 @@ Examples:
         /// Name of the new leader [default: the member with the longest log among those with
         /// healthy disks].
         name: Option<String>,
-        /// The shard whose leadership moves.
+        /// The shard whose leadership moves. A data shard stays with a named leader until `quorate
+        /// shard unpin`.
         #[arg(long, value_name = "ID", default_value_t = 0)]
         shard: u32,
         #[command(flatten)]
@@ -197,6 +199,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 .shard(shard)
                 .transfer_leader(name.as_deref())
                 .await?;
+            if shard != 0 && name.is_some() {
+                crate::shard::pin_leader(&client, shard, &leader).await;
+            }
             match options.output {
                 Format::Json => print_json(&json!({ "leader": leader })),
                 Format::Table => print_line(&format!("{leader} is the leader")),

@@ -1,13 +1,15 @@
-//! `quorate cluster rebalance`: shows, pauses or awaits the balancing of replicas and leaders.
+//! `quorate cluster rebalance`: shows, pauses or awaits balancing, and runs the splits that help.
 
-use quorate_client::{Layout, PlannedMove, ShardInfo};
+use quorate_client::{ClusterLoad, Layout, PlannedMove, ShardInfo};
 use serde_json::json;
 
+use super::load;
 use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::shard::{blocked, move_text, wait};
+use crate::partition::LOOKUP_MAX;
+use crate::shard::{blocked, move_text, pins, wait};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -16,18 +18,26 @@ Examples:
     quorate cluster rebalance --dry-run
   Wait until a new node has its share:
     quorate cluster rebalance --wait
+  Split the shards that are too busy or too large for their nodes:
+    quorate cluster rebalance --split
 
 The cluster balances itself unless it is paused. Lost and leaving nodes are
-replaced even then.
+replaced even then. It never splits a shard unasked.
 ")]
 pub(crate) struct Args {
-    /// Only list the moves, which is the default.
+    /// Only list the moves and the splits that would help, which is the default.
     #[arg(long, group = "mode")]
     dry_run: bool,
     /// Wait until no move is under way or planned. While balancing is paused, only repairs count as
     /// planned.
     #[arg(long, group = "mode")]
     wait: bool,
+    /// Run the splits that would help at the current load. They cannot be undone.
+    #[arg(long, group = "mode")]
+    split: bool,
+    /// Also split off a namespace that a client without shard support has used within a day.
+    #[arg(long, requires = "split")]
+    force: bool,
     /// Start no further moves for balance. Those under way are completed.
     #[arg(long, group = "mode")]
     pause: bool,
@@ -40,7 +50,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let is_change = args.pause || args.resume;
-    let client = if is_change {
+    let client = if is_change || args.split {
         args.options.connect_to(Needs::Shard(0)).await?
     } else {
         args.options.client()?
@@ -50,6 +60,11 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if is_change {
         cluster.set_balancing_paused(args.pause).await?;
         layout.paused = args.pause;
+    }
+    let mut new_shards = None;
+    if args.split {
+        new_shards = Some(load::split(&client, &layout, args.force, args.options.output).await?);
+        layout = cluster.layout().await?;
     }
     if args.wait {
         // An election hides a shard from the plan for a moment.
@@ -63,7 +78,16 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         })
         .await?;
     }
-    print(&layout, args.options.output)
+    // Unlike the layout, the load needs an administrator, a leader, and nodes that report it.
+    let has_leader = layout.shards.first().is_some_and(|it| it.leader.is_some());
+    let load = match has_leader {
+        true => client.with_timeout(LOOKUP_MAX).cluster().load().await.ok(),
+        false => None,
+    };
+    match args.options.output {
+        Format::Json => print_object(&layout, load.as_ref(), new_shards),
+        Format::Table => print_text(&layout, &load.unwrap_or_default()),
+    }
 }
 
 /// Whether a planned move will run. Even while balancing is paused, shard 0 keeps its voters,
@@ -80,23 +104,34 @@ fn will_run(layout: &Layout, planned: &PlannedMove) -> bool {
         || !planned.leadership && planned.from.as_ref().is_none_or(is_leaving)
 }
 
-fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
+fn print_object(
+    layout: &Layout,
+    load: Option<&ClusterLoad>,
+    new_shards: Option<Vec<u32>>,
+) -> Result<(), Failure> {
     let moving = layout.shards.iter().filter(|shard| shard.is_moving());
-    if format == Format::Json {
-        let moving: Vec<_> = moving
-            .map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to }))
-            .collect();
-        let step = |it: &PlannedMove| json!({ "shard": it.shard, "from": it.from, "to": it.to, "leadership": it.leadership });
-        let planned: Vec<_> = layout.planned.iter().map(step).collect();
-        let mut object = json!({ "paused": layout.paused, "moving": moving, "planned": planned });
-        let reason =
-            |it: &ShardInfo| Some(json!({ "shard": it.id, "reason": it.blocked.as_ref()? }));
-        let reasons: Vec<_> = layout.shards.iter().filter_map(reason).collect();
-        if !reasons.is_empty() {
-            object["blocked"] = reasons.into();
-        }
-        return print_json(&object);
+    let moving: Vec<_> = moving
+        .map(|it| json!({ "shard": it.id, "from": it.from, "to": it.to }))
+        .collect();
+    let step = |it: &PlannedMove| json!({ "shard": it.shard, "from": it.from, "to": it.to, "leadership": it.leadership });
+    let planned: Vec<_> = layout.planned.iter().map(step).collect();
+    let mut object = json!({ "paused": layout.paused, "moving": moving, "planned": planned });
+    let reason = |it: &ShardInfo| Some(json!({ "shard": it.id, "reason": it.blocked.as_ref()? }));
+    let reasons: Vec<_> = layout.shards.iter().filter_map(reason).collect();
+    if !reasons.is_empty() {
+        object["blocked"] = reasons.into();
     }
+    if let Some(load) = load {
+        object["load"] = load::to_json(load);
+    }
+    if let Some(ids) = new_shards {
+        object["new_shards"] = ids.into();
+    }
+    print_json(&object)
+}
+
+fn print_text(layout: &Layout, load: &ClusterLoad) -> Result<(), Failure> {
+    let moving = layout.shards.iter().filter(|shard| shard.is_moving());
     for shard in moving.clone() {
         print_line(&format!(
             "shard {}: moving a replica, {}",
@@ -122,12 +157,15 @@ fn print(layout: &Layout, format: Format) -> Result<(), Failure> {
             move_text(from.as_deref(), to.as_deref())
         ))?;
     }
-    blocked(layout).try_for_each(|line| print_line(&line))?;
+    let findings = load::findings(load);
+    let is_even = findings.is_empty();
+    let mut lines = blocked(layout).chain(pins(layout)).chain(findings);
+    lines.try_for_each(|line| print_line(&line))?;
     print_line(
         match (layout.paused, layout.planned.len() + moving.count()) {
             (true, _) => "balancing is paused",
             (false, 0) if blocked(layout).next().is_some() => "balancing is blocked",
-            (false, 0) => "the cluster is balanced",
+            (false, 0) if is_even => "the cluster is balanced",
             (false, _) => "balancing is on",
         },
     )

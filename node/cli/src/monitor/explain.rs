@@ -118,6 +118,14 @@ fn obstacle_text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &
         format!(" --sub {sub}")
     };
     match obstacle {
+        Obstacle::Partitioning { position: 0 } => {
+            "waiting for the older messages in partition 0".into()
+        }
+        Obstacle::Partitioning { position } => {
+            format!(
+                "the other partitions wait for the older messages, first for the one at {position}"
+            )
+        }
         Obstacle::Paused { since_ms } => {
             format!(
                 "the subscription is paused{}: `quorate sub resume {queue} {sub}`",
@@ -331,6 +339,7 @@ fn since_text(ms: u64) -> String {
 fn kind_and_count(obstacle: &Obstacle) -> (&'static str, u64) {
     match obstacle {
         Obstacle::Paused { .. } => ("paused", 0),
+        Obstacle::Partitioning { .. } => ("partitioning", 0),
         Obstacle::NoConsumer { .. } => ("no_consumer", 0),
         Obstacle::Away { messages, .. } => ("away", *messages),
         Obstacle::Active { messages, .. } => ("active", *messages),
@@ -367,6 +376,9 @@ fn to_json(obstacle: &Obstacle) -> Value {
         put("since", rfc3339(*since_ms).into());
     }
     if let Obstacle::Alone { position, .. }
+    | Obstacle::Partitioning {
+        position: position @ 1..,
+    }
     | Obstacle::Retrying { position, .. }
     | Obstacle::Blocked { position, .. }
     | Obstacle::Held { position, .. }

@@ -24,21 +24,26 @@ Examples:
     quorate queue update orders --max-length 1000000 --on-full reject
   Replace the queue's routes:
     quorate queue update orders --route 'orders.*.paid' --route 'bills.>'
-  Raise the number of partitions of a drained queue:
-    quorate queue update shipping --partitions 4 --shards 1 --remap-keys
+  Partition a running queue, in order:
+    quorate queue update shipping --partitions 2 --shards 1
 ")]
 pub(crate) struct Args {
     /// The queue.
     name: String,
     #[command(flatten)]
     settings: UpdateFlags,
-    /// Raise the number of partitions, up to 1024; requires --remap-keys. It can never be lowered.
+    /// Partition the queue, in order and up to 1024 ways. Raising the number later requires
+    /// --remap-keys, and it can never be lowered.
     #[arg(long, value_name = "P", value_parser = partition::count())]
     partitions: Option<u32>,
     /// Accept that keys move to other partitions, while their stored messages, ids and local KV
     /// keys stay.
     #[arg(long, requires = "partitions")]
     remap_keys: bool,
+    /// Let new partitions deliver although older messages are left. The keys of those lose their
+    /// order.
+    #[arg(long, conflicts_with = "partitions")]
+    release: bool,
     /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
     /// in the namespace's own shard [default: a data shard for each].
     #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
@@ -51,7 +56,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
-    let remaps = raises_partition_count(&client, &args).await?;
+    let remaps = remaps_keys(&client, &args).await?;
     args.settings.apply(&client, &args.name).await?;
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
@@ -66,6 +71,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         )
         .await?;
     }
+    if args.release {
+        release(&client, &args.name).await?;
+    }
     if remaps {
         warn(REMAPPING);
     }
@@ -76,8 +84,18 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
 }
 
-/// Whether the number of partitions rises. Refuses what is not allowed before anything is changed.
-async fn raises_partition_count(client: &Client, args: &Args) -> Result<bool, Failure> {
+async fn release(client: &Client, name: &str) -> Result<(), Failure> {
+    if client.queues().partitions(name).await? == 0 {
+        return Err(Failure::new(
+            format!("queue {name:?} has no partitions, so nothing waits"),
+            "leave out --release",
+        ));
+    }
+    Ok(client.queues().release_partitions(name).await?)
+}
+
+/// Whether keys move without their order. Refuses what is not allowed before anything is changed.
+async fn remaps_keys(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else {
         return Ok(false);
     };
@@ -92,11 +110,11 @@ async fn raises_partition_count(client: &Client, args: &Args) -> Result<bool, Fa
     if wanted > 1 {
         args.default_subscription.limits.check_partitioned()?;
     }
-    if wanted > now && !args.remap_keys {
+    if wanted > now && now > 1 && !args.remap_keys {
         return Err(Failure::usage(
             format!("with {wanted} partitions instead of {now}, {REMAPPING}"),
             "add --remap-keys to accept that",
         ));
     }
-    Ok(wanted > now)
+    Ok(wanted > now && args.remap_keys)
 }

@@ -123,6 +123,10 @@ pub struct Args {
     /// [default: 15m]
     #[arg(long, value_name = "DURATION")]
     replace_after: Option<String>,
+    /// Move leaders and replicas off a node that has had too much traffic or data for this long, at
+    /// least 5s [default: 10m]
+    #[arg(long, value_name = "DURATION")]
+    balance_after: Option<String>,
     /// New namespaces share existing data shards once there are this many per node [default: 4]
     #[arg(long, value_name = "N")]
     shards_per_node: Option<String>,
@@ -306,6 +310,7 @@ impl Args {
             ("voters-max", &self.voters_max),
             ("replicas", &self.replicas),
             ("replace-after", &self.replace_after),
+            ("balance-after", &self.balance_after),
             ("shards-per-node", &self.shards_per_node),
             ("catalogue-max-age", &self.catalogue_max_age),
             ("log-bytes-max", &self.log_bytes_max),

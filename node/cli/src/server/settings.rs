@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 61] = [
+pub(crate) const KEYS: [&str; 62] = [
     "name",
     "data-dir",
     "client-addr",
@@ -43,6 +43,7 @@ pub(crate) const KEYS: [&str; 61] = [
     "voters-max",
     "replicas",
     "replace-after",
+    "balance-after",
     "shards-per-node",
     "catalogue-max-age",
     "log-bytes-max",
@@ -402,6 +403,7 @@ fn default(key: &str) -> Option<String> {
         "voters-max" => Some("auto".into()),
         "replicas" => Some(config.sharding.replicas.to_string()),
         "replace-after" => Some(format!("{}m", config.sharding.replace_after.as_secs() / 60)),
+        "balance-after" => Some(format!("{}m", config.sharding.balance_after.as_secs() / 60)),
         "shards-per-node" => Some(config.sharding.shards_per_node.to_string()),
         "catalogue-max-age" => Some("0".into()),
         "amqp-connections-max" => Some(quorate_amqp::limits::CONNECTIONS_DEFAULT.to_string()),

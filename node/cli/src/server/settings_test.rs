@@ -100,7 +100,7 @@ fn booleans_and_numbers_need_no_quotes() {
     let numbers = "amqp-connections-max kafka-partitions voters-max replicas shards-per-node log-bytes-max \
         map-bytes-max client-connections-max user-connections-max user-requests-per-second disk-reserve threads \
         metrics-subscriptions-max snapshot-rate compact-above backup-keep backup-rate";
-    let durations = "catalogue-max-age replace-after idempotency-window";
+    let durations = "catalogue-max-age replace-after balance-after idempotency-window";
     for (keys, value) in [
         (switches, "true"),
         (switches, "false"),

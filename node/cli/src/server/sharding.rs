@@ -26,6 +26,7 @@ impl Settings {
             keeps_voters: voters_max != Some(0),
             replicas: number("replicas", self.text("replicas"))?,
             replace_after: duration("replace-after")?,
+            balance_after: duration("balance-after")?,
             shards_per_node: number("shards-per-node", self.text("shards-per-node"))?,
             catalogue_max_age: Some(max_age).filter(|age| !age.is_zero()),
         })

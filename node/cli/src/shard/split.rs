@@ -144,13 +144,23 @@ pub(crate) async fn spread(
             break;
         }
         let names = Vec::from_iter(moving.iter().map(|it| format!("{namespace}@{it}")));
-        let target = cluster.split_shard(&names, &[], false).await?;
-        if let Some(reason) = await_end(&cluster, target).await? {
-            return Err(failed(&reason));
-        }
+        let target = split_and_wait(&cluster, &names, false).await?;
         moving.into_iter().for_each(|it| placed[it] = target);
     }
     Ok(())
+}
+
+/// Runs a split to its end, and returns the new shard.
+pub(crate) async fn split_and_wait(
+    cluster: &Cluster,
+    names: &[String],
+    force: bool,
+) -> Result<u32, Failure> {
+    let target = cluster.split_shard(names, &[], force).await?;
+    match await_end(cluster, target).await? {
+        Some(reason) => Err(failed(&reason)),
+        None => Ok(target),
+    }
 }
 
 /// The partitions for the next new shard, if another is wanted. They are taken at even intervals

@@ -43,6 +43,7 @@ function scan<T extends { next?: number | null }>(
 
 export const identity = () => get<'Identity'>({ path: 'session' });
 export const shards = () => get<'Shards'>({ path: 'shards' });
+export const clusterLoad = () => get<'Load'>({ path: 'cluster/load' });
 export const namespaces = (after?: string) => get<'Namespaces'>({ path: 'namespaces', params: { after } });
 export const users = (after?: string) => get<'Users'>({ path: 'users', params: { after } });
 export const audit = (params: Params) => get<'AuditLog'>({ path: 'audit', params: { ...params, limit: PAGE_ROWS } });

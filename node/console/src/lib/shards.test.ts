@@ -14,6 +14,7 @@ const shard = (id: number, changes: Partial<Shard> = {}): Shard => ({
   lag_entries: 0,
   state_bytes: 0,
   tolerance: 1,
+  pinned: false,
   ...changes,
 });
 

@@ -40,7 +40,7 @@ impl Naive {
                     .consumer_credits(&self.consumers)
                     .into_iter()
                     .map(|one| sub.free_slots(&sizes, one) as u64);
-                sub.free_credit = if sub.is_paused { 0 } else { free.sum() };
+                sub.free_credit = if sub.is_stopped() { 0 } else { free.sum() };
             }
         }
     }
@@ -74,7 +74,7 @@ impl Naive {
                 sub.counts_leases = !self.is_before_exchanges;
                 let consumers = sub.consumer_credits(&self.consumers);
                 let mut left = given.get(&(queue.id, sub.id)).copied().unwrap_or(u64::MAX);
-                if !sub.is_paused {
+                if !sub.is_stopped() {
                     sub.assign(
                         &sizes,
                         &consumers,

@@ -176,6 +176,8 @@ pub struct Sub {
     pub revision: u64,
     /// Whether delivery is paused.
     pub is_paused: bool,
+    /// Its part in the partitioning of a running queue.
+    pub cut: crate::partitions::Cut,
     /// A copy of [`Queue::before`].
     pub before: u64,
     /// The message at position `p` is at index `p - 1 - before`.
@@ -211,6 +213,8 @@ pub struct Sub {
 /// A queue.
 #[derive(Clone, Debug)]
 pub struct Queue {
+    /// When it is next checked for messages from before its partitioning.
+    pub cut_check_ms: Option<u64>,
     /// Id of its namespace.
     pub namespace: u32,
     /// Queues are numbered as they are created.

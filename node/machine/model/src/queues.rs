@@ -63,6 +63,7 @@ impl Naive {
             .remove(&path)
             .map_or(space.floor, |(_, ends)| ends);
         let mut row = Queue {
+            cut_check_ms: None,
             pressure: None,
             purges: 0,
             partitioning: None,

@@ -176,6 +176,7 @@ impl Queue {
             counts_leases: false,
             revision: 1,
             is_paused: false,
+            cut: Default::default(),
             before: self.before,
             rows: Vec::new(),
             done_up_to: 0,
@@ -448,6 +449,10 @@ impl Naive {
             parked_keys: BTreeSet::new(),
             following,
             counts: Counts::default(),
+            cut: crate::partitions::Cut {
+                checked: 0,
+                ..old.cut
+            },
             ..old
         };
         let mut steps = told.clone();

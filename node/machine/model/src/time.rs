@@ -82,6 +82,7 @@ impl Naive {
                     .run_expiries()
                     .map(|time_ms| queue.due(time_ms, Kind::Runs, 0)),
             );
+            due.extend(queue.cut_check_ms.map(|at| queue.due(at, Kind::Cut, 0)));
             for batch in queue.batches.iter().filter(|batch| !batch.is_past) {
                 due.extend(
                     queue
@@ -164,7 +165,7 @@ impl Naive {
         let mut rest = &due[..];
         let mut steps = 0;
         while let Some(step) = take_step(&mut self.told, |step| {
-            matches!(step.kind, Kind::Join | Kind::Runs)
+            matches!(step.kind, Kind::Join | Kind::Runs | Kind::Cut)
                 || (Kind::Lease..=Kind::Refill).contains(&step.kind)
         }) {
             steps += 1;
@@ -338,7 +339,7 @@ impl Naive {
                 .producers
                 .get(&due.first)
                 .is_some_and(|row| row.look_at_ms == due.time_ms),
-            Kind::Unused => queue.is_some(),
+            Kind::Unused | Kind::Cut => queue.is_some(),
             Kind::Runs => {
                 queue.is_some_and(|queue| queue.run_expiries().any(|it| it == due.time_ms))
             }
@@ -380,6 +381,7 @@ impl Naive {
             }
             Kind::Unused => self.delete_unused(due.queue),
             Kind::Outbox => self.due_outboxes.push(due.first),
+            Kind::Cut => self.check_cut(due.queue),
             Kind::Kv => self.expire_key(due.time_ms),
             Kind::Join => self.time_out_join(due.time_ms),
             _ => {}

@@ -137,6 +137,7 @@ fn is_left_over(store: &impl Read, view: &View, table: Table, key: &[u8]) -> Res
                 | Due::Join
                 | Due::Runs,
             ) => return Ok(false),
+            Some(Due::Cut) => return Ok(true),
             // Future expiries are in `expected`. A past one is waiting for the tick.
             Some(Due::Expiry) => {
                 let now_ms = crate::read::now_ms(store).map_err(failed)?;

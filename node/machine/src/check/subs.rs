@@ -211,16 +211,19 @@ fn check_assignment(
         // else.
         let aside = u32::from(sub.suspects > 0);
         let ready = sub.returned - sub.suspects + (seen_end - sub.cursor);
-        ensure(ready == 0 || sub.waiting <= aside || sub.paused, || {
-            format!(
-                "{id:?}: {ready} messages are ready while {} consumers wait",
-                sub.waiting
-            )
-        })?;
+        ensure(
+            ready == 0 || sub.waiting <= aside || sub.is_stopped(),
+            || {
+                format!(
+                    "{id:?}: {ready} messages are ready while {} consumers wait",
+                    sub.waiting
+                )
+            },
+        )?;
         for (row, _) in attached
             .iter()
             .take(16)
-            .filter(|_| sub.suspects > 0 && !sub.paused)
+            .filter(|_| sub.suspects > 0 && !sub.is_stopped())
         {
             let consumer = key::last_u64(row).map_err(failed)?;
             let its: Option<Consumer> =
@@ -260,8 +263,9 @@ fn check_assignment(
         None => sub.cursor < seen_end,
     };
     // A consumer that has not moved to the subscription's new id yet gets no messages.
-    let idle =
-        row.is_some_and(|row| row.sub_id() == id && row.free() > 0) && next_is_ready && !sub.paused;
+    let idle = row.is_some_and(|row| row.sub_id() == id && row.free() > 0)
+        && next_is_ready
+        && !sub.is_stopped();
     ensure(!idle, || {
         format!("{id:?}: the next message is ready while consumer {active} waits")
     })

@@ -121,6 +121,13 @@ pub struct ShardEntry {
     /// serves. Since version 7.
     #[prost(uint64, tag = "9")]
     pub imports: u64,
+    /// Whether an operator has placed its replicas, so that only repairs move them. Since
+    /// version 7.
+    #[prost(bool, tag = "10")]
+    pub is_pinned: bool,
+    /// The node that an operator has chosen as its leader, if any. Since version 7.
+    #[prost(string, tag = "11")]
+    pub pinned_leader: String,
 }
 
 /// A namespace that is stored in a data shard.

@@ -18,7 +18,7 @@ pub struct PartitionQueue {
     /// If set, the command raises the partition count of an existing queue instead of creating one.
     #[prost(bool, tag = "3")]
     pub raises: bool,
-    /// The caller accepts that keys move to other partitions.
+    /// The caller accepts that keys move to other partitions without their order.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
     /// Set by the leader if the namespace has too few partitions. The command is then checked for
@@ -29,6 +29,10 @@ pub struct PartitionQueue {
     /// keys follow that count. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
+    /// If set, the partitions stop waiting for the messages from before the queue was partitioned.
+    /// Since version 7.
+    #[prost(bool, tag = "7")]
+    pub releases: bool,
 }
 
 /// Delivers the oldest parcels of one outbox to their target partition, which skips any parcels
@@ -264,6 +268,14 @@ pub struct SubDefinition {
     /// Where the subscription starts in a partition that does not have it yet.
     #[prost(message, required, tag = "8")]
     pub start: Start,
+    /// The other partitions deliver nothing until partition 0 has finished its messages below this
+    /// position; 0 once it has. Since version 7.
+    #[prost(uint64, tag = "9")]
+    pub cut: u64,
+    /// No later lease has a lower token, so that a key's tokens rise across the cut. Since
+    /// version 7.
+    #[prost(uint64, tag = "10")]
+    pub token_floor: u64,
 }
 
 impl Op {

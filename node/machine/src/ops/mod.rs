@@ -30,6 +30,7 @@ pub(crate) use consume::ranges::Range;
 pub(crate) use consume::reschedule::reschedule;
 pub(crate) use consume::settle::settle;
 pub(crate) use consume::unpark::unpark;
+pub(crate) use partitioned::cut::awaited_message;
 pub(crate) use partitioned::partition_queue::partition_queue;
 pub(crate) use partitioned::relay::relay;
 pub(crate) use partitioned::rotation::avoid_partitions;

@@ -189,6 +189,7 @@ fn process_deadline<S: Store>(
         Some(Due::Kv) => put::expire(tx, row).map(|()| Some(Part::single(0))),
         Some(Due::Join) => super::joins::time_out(tx, row).map(|()| Some(Part::REPORTED)),
         Some(Due::Runs) => workflows::end::expire(tx, row).map(|()| Some(Part::REPORTED)),
+        Some(Due::Cut) => check_cut(tx, row),
         Some(Due::Retain) => {
             let queue = Fields::of(row).queue()?;
             let (first, end) = sweep::handle_age_timer(tx, row)?;
@@ -201,6 +202,19 @@ fn process_deadline<S: Store>(
         }
         None => Ok(None),
     }
+}
+
+fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
+    let queue = Fields::of(row).queue()?;
+    if tx.find_queue(queue)?.is_none() {
+        return Ok(None);
+    }
+    tx.rows.delete(&Key::read(row)?)?;
+    super::partitioned::cut::check(tx, queue)?;
+    Ok(Some(Part {
+        queue: queue.queue,
+        ..Part::single(0)
+    }))
 }
 
 /// The run that a deadline refers to, if its subscription still exists.

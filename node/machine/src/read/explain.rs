@@ -47,6 +47,12 @@ pub enum Obstacle {
         /// Since when.
         since_ms: u64,
     },
+    /// The queue was partitioned while it ran, and the new partitions wait until partition 0 has
+    /// finished the older messages.
+    Partitioning {
+        /// The first such message; 0 outside partition 0.
+        position: u64,
+    },
     /// No consumer is attached.
     NoConsumer {
         /// Since when.
@@ -194,6 +200,8 @@ pub fn explain(
             since_ms: sub.paused_ms,
         });
     }
+    let awaited = crate::ops::awaited_message(store, id)?.or_else(|| sub.is_held.then_some(0));
+    found.extend(awaited.map(|position| Obstacle::Partitioning { position }));
     add_consumer_obstacles(store, id, &sub, &mut found)?;
     found.extend(super::limited::obstacles(store, id, &sub, stat.ready)?);
     found.extend(super::joins::obstacles(store, id.queue.namespace, queue)?);

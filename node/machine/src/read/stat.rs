@@ -75,7 +75,7 @@ pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Resul
 pub struct Readiness {
     /// The queue's id.
     pub queue: u64,
-    /// Whether the subscription is paused.
+    /// Whether the subscription is paused, or waits for the old messages in partition 0.
     pub is_paused: bool,
     /// The subscription's statistics.
     pub stat: Stat,
@@ -91,7 +91,7 @@ pub fn readiness(
     let (id, queue, sub) = find(store, namespace, queue, sub)?;
     Ok(Readiness {
         queue: id.queue.queue,
-        is_paused: sub.paused,
+        is_paused: sub.is_stopped(),
         stat: compute_stat(store, id, &queue, &sub)?,
     })
 }

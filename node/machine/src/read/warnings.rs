@@ -39,6 +39,8 @@ pub enum Warning {
     CopiesBlocked(String, u64, Blocked),
     /// A queue with a dead-letter exchange has dropped this many copies.
     CopiesDropped(u64),
+    /// The new partitions of this subscription wait for the message at this position.
+    Partitioning(String, u64),
 }
 
 /// The warnings for a queue. The search for cycles reads at most [`PEEK_ROWS_MAX`] rules.
@@ -49,6 +51,10 @@ pub fn warnings(
 ) -> Result<Vec<Warning>, ReadError> {
     let (id, _) = lookup::whole_queue(store, namespace, queue)?;
     let mut found = BTreeSet::new();
+    for (name, sub) in lookup::subs(store, id)? {
+        let awaited = crate::ops::awaited_message(store, sub)?;
+        found.extend(awaited.map(|position| Warning::Partitioning(name, position)));
+    }
     let mut owners = Owners::default();
     let mut left = PEEK_ROWS_MAX;
     for rule in read_rules(store, &key::of_queue(Table::Forward, id), &mut left)? {

@@ -114,7 +114,7 @@ fn assign<S: Store>(
     };
     let tail = sub.scanned_end(tx.queue(id.queue)?.next_position);
     let reached = budget.has_remaining(tx);
-    let is_over = sub.waiting == 0 || sub.paused;
+    let is_over = sub.waiting == 0 || sub.is_stopped();
     let stopped = !is_over
         && match reached {
             true if sub.is_rethrottling && throttle::unthrottle_all(tx, id, budget)? => true,

@@ -118,7 +118,7 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
     let all = key::of_sub(Table::Waiting, id);
     let mut from = all.clone();
     let mut free = 0;
-    for _ in 0..if sub.paused {
+    for _ in 0..if sub.is_stopped() {
         0
     } else {
         CONSUMERS_COUNTED.min(sub.waiting as usize)

@@ -169,7 +169,7 @@ fn timer_owner(store: &dyn Read, key: &[u8]) -> Result<RowOwner, StoreError> {
         Due::Lease | Due::Retry | Due::Delay | Due::Expiry | Due::Kv | Due::Join => {
             namespace_at(key, FIELDS)
         }
-        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs => {
+        Due::Retain | Due::Unused | Due::Compaction | Due::Appender | Due::Runs | Due::Cut => {
             namespace_at(key, FIELDS)
         }
         Due::Status | Due::Refill => namespace_at(key, FIELDS + 1),

@@ -128,6 +128,18 @@ pub(crate) struct Sub {
     /// The number of the subscription's rows in [`super::Table::ReturnAddress`].
     #[prost(uint64, tag = "38")]
     pub return_addresses: u64,
+    /// See [`crate::command::SubDefinition::cut`].
+    #[prost(uint64, tag = "39")]
+    pub cut: u64,
+    /// In partition 0: the other partitions wait for no message below this position.
+    #[prost(uint64, tag = "40")]
+    pub cut_checked: u64,
+    /// Whether it delivers nothing, because partition 0 has messages before the cut.
+    #[prost(bool, tag = "41")]
+    pub is_held: bool,
+    /// See [`crate::command::SubDefinition::token_floor`].
+    #[prost(uint64, tag = "42")]
+    pub token_floor: u64,
 }
 
 /// Totals by outcome of a subscription's messages, since its creation or last seek.
@@ -168,6 +180,11 @@ impl Sub {
         self.passive = (self.passive + u32::from(to == Role::Passive))
             .saturating_sub((from == Role::Passive).into());
         self.exclusive = to == Role::Exclusive || self.exclusive && from != Role::Exclusive;
+    }
+
+    /// Whether it grants no new leases.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.paused || self.is_held
     }
 
     pub(crate) fn is_total(&self) -> bool {

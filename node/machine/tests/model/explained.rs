@@ -116,8 +116,13 @@ impl Drainer {
     ) -> Result<(Vec<Obstacle>, Stat), String> {
         let (mut obstacles, stat) =
             read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
-        // An open fan-in blocks no stored message.
-        obstacles.retain(|one| !matches!(one, Obstacle::FanIn { .. }));
+        // An open fan-in blocks no stored message, and partition 0 only holds back the others.
+        obstacles.retain(|one| {
+            !matches!(
+                one,
+                Obstacle::FanIn { .. } | Obstacle::Partitioning { position: 1.. }
+            )
+        });
         Ok((obstacles, stat))
     }
 
@@ -253,6 +258,7 @@ impl Drainer {
             // These obstacles disappear as time passes.
             Some(
                 Obstacle::Looking { .. }
+                | Obstacle::Partitioning { .. }
                 | Obstacle::RateLimit { .. }
                 | Obstacle::Delayed { .. }
                 | Obstacle::Retrying { .. }

@@ -212,6 +212,7 @@ fn entries_of_version_7() -> impl Iterator<Item = Vec<Op>> {
     [
         crate::partitions::joins::sample_ops(),
         crate::logs::version_7_sample_ops(),
+        crate::partitions::cut::sample_ops(),
         crate::splits::sample_ops(),
         vec![crate::splits::sample_import()],
     ]

@@ -385,6 +385,26 @@ impl Cluster for Api {
         Ok(Response::new(v1::CancelSplitResponse {}))
     }
 
+    async fn load(
+        &self,
+        request: Request<v1::LoadRequest>,
+    ) -> Result<Response<v1::LoadResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let load = self.0.load(&context).await.map_err(Failure::from)?;
+        Ok(Response::new(crate::layout::load_out(load)))
+    }
+
+    async fn pin_shard(
+        &self,
+        request: Request<v1::PinShardRequest>,
+    ) -> Result<Response<v1::PinShardResponse>, Status> {
+        let context = self.admit(&credentials(&request), String::new()).await?;
+        let v1::PinShardRequest { shard, leader } = request.into_inner();
+        let pinned = self.0.pin_shard(&context, shard, &leader).await;
+        pinned.map_err(Failure::from)?;
+        Ok(Response::new(v1::PinShardResponse {}))
+    }
+
     async fn set_voters(
         &self,
         request: Request<v1::SetVotersRequest>,

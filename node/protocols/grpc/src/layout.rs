@@ -1,8 +1,9 @@
-//! Converts the overview of nodes and shards to its gRPC form.
+//! Converts the overview and the load of nodes and shards to their gRPC form.
 
 use quorate_machine::command::{NodeEntry, ShardEntry, Split, SplitState};
 use quorate_proto::v1;
 use quorate_service::admin::layout::{Move, Overview, ShardInfo};
+use quorate_service::admin::load::{Load, NodeLoad, Part, Proposal, ShardView};
 
 pub(super) fn overview_out(
     Overview {
@@ -48,6 +49,8 @@ pub(super) fn overview_out(
             nodes,
             from,
             to,
+            is_pinned: pinned,
+            pinned_leader,
             ..
         } = entry;
         v1::ShardInfo {
@@ -63,18 +66,9 @@ pub(super) fn overview_out(
             tolerance,
             blocked,
             replicas,
+            pinned,
+            pinned_leader,
         }
-    };
-    let step = |Move {
-                    shard,
-                    from,
-                    to,
-                    is_leadership: leadership,
-                }| v1::PlannedMove {
-        shard,
-        from,
-        to,
-        leadership,
     };
     v1::ShardsResponse {
         nodes: nodes.into_iter().map(node).collect(),
@@ -82,7 +76,7 @@ pub(super) fn overview_out(
         paused: is_paused,
         voters,
         split: split.map(split_out),
-        planned: planned.into_iter().map(step).collect(),
+        planned: planned.into_iter().map(move_out).collect(),
     }
 }
 
@@ -102,5 +96,45 @@ fn split_out((split, target_bytes): (Split, u64)) -> v1::SplitInfo {
         reason: split.reason,
         bytes: split.bytes,
         target_bytes,
+    }
+}
+
+fn move_out(step: Move) -> v1::PlannedMove {
+    v1::PlannedMove {
+        shard: step.shard,
+        from: step.from,
+        to: step.to,
+        leadership: step.is_leadership,
+    }
+}
+
+pub(super) fn load_out(load: Load) -> v1::LoadResponse {
+    let node = |node: NodeLoad| v1::NodeLoad {
+        name: node.name,
+        traffic: node.traffic,
+        bytes: node.bytes,
+        busy: node.is_busy,
+        full: node.is_full,
+    };
+    let shard = |(id, ShardView { traffic, bytes, .. })| v1::ShardLoad { id, traffic, bytes };
+    let namespace = |part: Part| v1::NamespaceLoad {
+        hot: part.traffic > load.hot_traffic,
+        name: part.name,
+        shard: part.shard,
+        traffic: part.traffic,
+        bytes: part.bytes,
+    };
+    let split = |split: Proposal| v1::ProposedSplit {
+        source: split.source,
+        namespaces: split.namespaces,
+        traffic: split.traffic,
+        bytes: split.bytes,
+    };
+    v1::LoadResponse {
+        nodes: load.nodes.into_iter().map(node).collect(),
+        shards: load.shards.into_iter().map(shard).collect(),
+        namespaces: load.parts.into_iter().map(namespace).collect(),
+        moves: load.moves.into_iter().map(move_out).collect(),
+        splits: load.splits.into_iter().map(split).collect(),
     }
 }

@@ -205,9 +205,11 @@ impl Queues for Api {
             partitions,
             remap_keys,
             is_raise,
+            release,
         } = request.into_inner();
         let context = self.admit(&caller, namespace).await?;
         let done = match remap_keys && is_raise {
+            _ if release => self.0.release_partitions(&context, name, partitions).await,
             true => self.0.raise_partitions(&context, name, partitions).await,
             false => {
                 self.0

@@ -371,6 +371,7 @@ fn obstacle_out(obstacle: Obstacle) -> v1::Obstacle {
         Obstacle::Paused { since_ms } | Obstacle::NoConsumer { since_ms } => {
             out.since_ms = since_ms;
         }
+        Obstacle::Partitioning { position } => out.position = position,
         Obstacle::Away { consumer, .. } | Obstacle::Active { consumer, .. } => {
             out.consumer = consumer;
         }
@@ -433,6 +434,7 @@ fn obstacle_kind_and_count(obstacle: &Obstacle) -> (v1::ObstacleKind, u64) {
     use v1::ObstacleKind as Kind;
     match *obstacle {
         Obstacle::Paused { .. } => (Kind::Paused, 0),
+        Obstacle::Partitioning { .. } => (Kind::Partitioning, 0),
         Obstacle::NoConsumer { .. } => (Kind::NoConsumer, 0),
         Obstacle::Away { messages, .. } => (Kind::Away, messages),
         Obstacle::Active { messages, .. } => (Kind::Active, messages),

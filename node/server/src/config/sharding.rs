@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Invalid, REPLICAS_PER_NODE_MAX, Sharding};
 
 const ZONE_BYTES_MAX: usize = 128;
-/// The minimum for `replace_after` and `catalogue_max_age`. Nodes report once a second, and a
+/// The minimum for the durations. Nodes report once a second, and a
 /// shorter limit could expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
@@ -35,6 +35,9 @@ pub(super) fn check(settings: &Sharding) -> Result<(), Invalid> {
     let least = SILENCE_MIN.as_secs();
     if settings.replace_after < SILENCE_MIN {
         return invalid("replace-after", format!("must be at least {least}s"));
+    }
+    if settings.balance_after < SILENCE_MIN {
+        return invalid("balance-after", format!("must be at least {least}s"));
     }
     if settings
         .catalogue_max_age

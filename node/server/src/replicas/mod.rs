@@ -106,6 +106,9 @@ impl Base {
             proposer,
             time,
             hub,
+            traffic: Arc::new(quorate_service::shards::Traffic::new(
+                config.sharding.traffic_window(),
+            )),
             interceptor,
         };
         self.peer_api.add_replica(replica);

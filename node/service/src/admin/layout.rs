@@ -122,7 +122,21 @@ impl Service {
         })
     }
 
-    /// Starts moving a replica of a data shard.
+    /// The layout, and the planner's view of it as the nodes answer now.
+    pub(super) async fn current_view(
+        &self,
+        context: &Context,
+    ) -> Result<(Layout, View), Unavailable> {
+        let accounts = self.accounts(context).await?;
+        let layout = self.0.directory.layout();
+        let first = shard_zero_entry(&layout, &accounts);
+        let entries = [&first].into_iter().chain(&layout.shards);
+        let shards = Vec::from_iter(entries.map(|entry| shard_info(entry, &accounts)));
+        let view = planner_view(&layout, &shards, &accounts, &self.0.directory);
+        Ok((layout, view))
+    }
+
+    /// Starts moving a replica of a data shard, and pins its replicas.
     ///
     /// # Errors
     /// See [`CommandError`]. This method and the following ones must run on the leader of shard 0.
@@ -141,6 +155,22 @@ impl Service {
             self.0.directory.move_shard(id, from, to),
         )
         .await
+    }
+
+    /// Keeps a data shard's leadership on a node. An empty name removes all pins of the shard.
+    pub async fn pin_shard(
+        &self,
+        context: &Context,
+        id: ShardId,
+        leader: &str,
+    ) -> Result<(), CommandError> {
+        let subject = match leader {
+            "" => format!("unpin {id}"),
+            _ => format!("pin {id} to {leader}"),
+        };
+        let change = self.0.directory.pin_leader(id, leader);
+        self.apply_admin_change(context, Act::ChangeBalancing, subject, change)
+            .await
     }
 
     /// Pauses or resumes balancing.
@@ -348,6 +378,7 @@ fn planner_view(
         }
     };
     let shard = |it: &ShardInfo| ShardView {
+        traffic: sizes.shard_traffic.get(&it.entry.id).copied().unwrap_or(0),
         leader: it.leader.clone(),
         bytes: sizes
             .shard_bytes
@@ -369,5 +400,6 @@ fn planner_view(
             .collect(),
         shards: led.map(|it| (it.entry.id, shard(it))).collect(),
         replicas: directory.settings().replicas,
+        overloaded: Default::default(),
     }
 }

@@ -7,6 +7,7 @@ pub mod cluster;
 pub mod diagnose;
 pub mod layout;
 pub(crate) mod lead;
+pub mod load;
 pub mod namespaces;
 pub(crate) mod placed;
 pub mod process;

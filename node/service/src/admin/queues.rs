@@ -356,6 +356,10 @@ fn describe_warning(queue: &str, warning: &Warning) -> String {
             "forward rules lead from {queue}/{sub} through {to} back to {queue}. A message is not forwarded \
              to a queue that it came from, so it can be lost there; for delayed retries, use a backoff"
         ),
+        Warning::Partitioning(sub, position) => format!(
+            "the other partitions of {queue}/{sub} wait until the older messages are finished, first the one at \
+             position {position}. `quorate queue update {queue} --release` gives up their order instead"
+        ),
         Warning::RouteStopped(route) => {
             format!("the route {route} to {queue} is stopped: {STOPPED}")
         }

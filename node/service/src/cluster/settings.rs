@@ -19,6 +19,8 @@ pub struct Sharding {
     pub replicas: usize,
     /// A node that is silent for this long has its replicas replaced.
     pub replace_after: Duration,
+    /// A node that has too much traffic or data for this long is relieved.
+    pub balance_after: Duration,
     /// Once the cluster has this many data shards per node, new namespaces share the existing ones.
     pub shards_per_node: usize,
     /// Data shards refuse requests when shard 0 has not confirmed this node's catalogue for this
@@ -34,6 +36,7 @@ impl Default for Sharding {
             keeps_voters: false,
             replicas: 3,
             replace_after: Duration::from_secs(15 * 60),
+            balance_after: Duration::from_secs(10 * 60),
             shards_per_node: 4,
             catalogue_max_age: None,
         }
@@ -41,6 +44,11 @@ impl Default for Sharding {
 }
 
 impl Sharding {
+    /// The time over which traffic is averaged.
+    pub fn traffic_window(&self) -> Duration {
+        self.balance_after / 20
+    }
+
     /// The number of voters that a new cluster keeps, if it is formed from this many nodes.
     pub fn first_voters(&self, nodes: usize) -> Option<usize> {
         self.keeps_voters.then_some(match self.voters_max {

@@ -18,6 +18,8 @@ pub enum Kind {
     Empty,
     /// Messages wait to be relayed to another partition.
     InTransit,
+    /// The new partitions wait for the older messages.
+    Partitioning,
     /// Any other obstacle.
     Other,
 }
@@ -107,6 +109,8 @@ impl<T> Merger<T> {
                 all.retain(|one| kind_of(one) != kind || one.partition.is_none());
             }
         }
+        // Partition 0 names the message that the others wait for.
+        all.retain(|one| kind_of(one) != Kind::Partitioning || one.partition == Some(0));
         all.truncate(OBSTACLES_MAX);
         all
     }

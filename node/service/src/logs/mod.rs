@@ -315,7 +315,9 @@ impl Service {
         let bytes = command.bytes();
         self.check_disk_space(&shard)?;
         let permit = served.admission.room(context.owner(), bytes).await?;
-        let pending = shard.take(command, Urgency::AtOnce, permit).await?;
+        let pending = shard
+            .take(context.namespace(), command, Urgency::AtOnce, permit)
+            .await?;
         let meters = self.meters();
         let since = tokio::time::Instant::now();
         Ok(Box::pin(async move {

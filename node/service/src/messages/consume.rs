@@ -28,6 +28,7 @@ pub use messages::{Delivery, Event, Request};
 use super::settle::{settle, split};
 use crate::budgets::send_budget::{LEAST_BYTES, Outgoing, Permit, Ready};
 use crate::error::{CommandError, ConsumeError, Overload, Unavailable};
+use crate::served::old_consumers::OldStream;
 use crate::shards::Shard;
 use crate::shards::delivery::Notification;
 use crate::shards::proposal::Pending;
@@ -95,6 +96,7 @@ struct Session<E> {
     session_timeout: Duration,
     /// The replicated time at which the attach was requested.
     now_ms: u64,
+    _old: Option<OldStream>,
     events: Outgoing<Result<Event, ConsumerEnded<E>>>,
 }
 
@@ -162,6 +164,10 @@ impl Service {
             ..
         } = attached;
         let is_ordered = settings.order() != Order::None;
+        let old_consumers = &context.served()?.old_consumers;
+        let old = context
+            .is_legacy
+            .then(|| old_consumers.add(consumer, generation));
         let service = self.clone();
         let context = context.clone();
         let session = Session {
@@ -174,6 +180,7 @@ impl Service {
             is_ordered,
             session_timeout,
             now_ms,
+            _old: old,
             events,
         };
         self.0.streams.spawn(session.run(attached, requests));
@@ -213,6 +220,7 @@ impl<E> Session<E> {
             biased;
             ended = &mut write => (ended, false),
             why = self.shard.lost_namespace(self.context.namespace()) => (Err(why.into()), true),
+            () = self.await_partitioning() => (Err(Unavailable::NoQuorum.into()), true),
             why = self.service.access_changed(&self.context) => (Err(why.into()), false),
             () = self.service.0.stopping.cancelled() => (Err(Unavailable::ShuttingDown.into()), true),
             () = self.events.closed() => (Err(StreamEnd::ByClient), false),
@@ -235,6 +243,21 @@ impl<E> Session<E> {
                 // The client may be gone.
                 let _ = self.events.send((Err(why), None)).await;
             }
+        }
+    }
+
+    /// Returns when the queue has been partitioned, unless the stream names a partition. The client
+    /// finds the new partitions when it attaches again.
+    async fn await_partitioning(&self) {
+        let namespace = self.context.namespace();
+        let is_partitioned = || {
+            read::partitions(&self.shard.state().read(), namespace, &self.source.0)
+                .is_ok_and(|count| count > 0)
+        };
+        let mut moves = self.shard.hub.moves();
+        while namespace.contains('@') || *moves.borrow_and_update() == 0 || !is_partitioned() {
+            // The hub has the sender.
+            let _ = moves.changed().await;
         }
     }
 

@@ -268,7 +268,11 @@ impl Session {
             Ok(Some(refusal)) => return BatchOutcome::Refused(refusal.into()),
             Err(e) => return BatchOutcome::NotTaken(e.into()),
         }
-        match self.shard.take(command, Urgency::AtOnce, permit).await {
+        match self
+            .shard
+            .take(self.context.namespace(), command, Urgency::AtOnce, permit)
+            .await
+        {
             Ok(pending) => {
                 self.sequence.proposed(first_seq, count);
                 BatchOutcome::Pending(pending)

@@ -15,12 +15,12 @@ use quorate_machine::read::{self, QueueInfo};
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::JOINS;
 use quorate_storage::state::StateReader;
-use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX, bind};
+use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX, bind, of_key};
 use tokio::time::Instant;
 
 use super::access::Need;
 use super::error::{CommandError, QueryError};
-use super::{Context, Service, check, checked_count, or_default};
+use super::{Context, Service, Target, check, checked_count, or_default};
 use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
 use crate::shards::{FIRST, ShardId};
@@ -136,6 +136,25 @@ impl Service {
         self.set_partitions(context, name, command).await
     }
 
+    /// Lets a newly partitioned queue deliver in all its `partitions`, although partition 0 has
+    /// older messages.
+    ///
+    /// # Errors
+    /// See [`CommandError`].
+    pub async fn release_partitions(
+        &self,
+        context: &Context,
+        name: String,
+        partitions: u32,
+    ) -> Result<(), CommandError> {
+        let command = PartitionQueue {
+            partitions,
+            releases: true,
+            ..PartitionQueue::default()
+        };
+        self.set_partitions(context, name, command).await
+    }
+
     /// Like [`Service::repartition`] with `remap_keys`, but safe to retry: a queue that already has
     /// this many partitions does not take over the namespace's local keys.
     ///
@@ -167,19 +186,22 @@ impl Service {
         command: PartitionQueue,
     ) -> Result<(), CommandError> {
         let served = context.served()?;
+        let namespace = context.namespace();
         let lookup = |state: &StateReader<'_>| {
-            served.key_use.check(
-                &served.shard,
-                state,
-                context.namespace(),
-                &name,
-                command.partitions,
-            )
+            if !command.remaps_keys {
+                // The command is refused anyway, or leaves the count as it is.
+                if read::partitions(state, namespace, &name)? > 0 {
+                    return Ok(None);
+                }
+                if let Some(refusal) = served.old_consumers.check(state, namespace, &name)? {
+                    return Ok(Some(refusal));
+                }
+            }
+            served
+                .key_use
+                .check(&served.shard, state, namespace, &name, command.partitions)
         };
-        // Check the workers' key use only with `remaps_keys`. Without that flag, the command is
-        // either refused anyway or changes nothing.
-        if command.remaps_keys
-            && (2..=PARTITIONS_MAX).contains(&command.partitions)
+        if (2..=PARTITIONS_MAX).contains(&command.partitions)
             && let (Some(refusal), _) = self.query(context, [Need::Any(&name)], lookup).await?
         {
             return Err(refusal.into());
@@ -238,6 +260,23 @@ impl Service {
             .filter(|_| is_visible)
             .and_then(|shard| lookup(shard).ok())
             .unwrap_or(0)
+    }
+
+    /// The partition of a message key, if a local replica knows the queue as partitioned. The
+    /// answer may be outdated, so it serves only to choose where a publish enters.
+    pub fn partition_of_key(&self, namespace: &str, queue: &str, key: &[u8]) -> Option<u32> {
+        let count = (0..SHARDS_MAX).find_map(|partition| {
+            let bound = bind(namespace, partition);
+            let served = self.served(self.shard_for(&Target::Namespace(bound.clone())))?;
+            // An older leader would expect the publish in partition 0.
+            let is_current = served.shard.replica.written_version() >= JOINS;
+            let count = read::partitions(&served.shard.state().read(), &bound, queue);
+            match count.ok().filter(|_| is_current) {
+                None if partition == 0 => Some(0),
+                count => count,
+            }
+        })?;
+        (count > 1).then(|| of_key(key, count))
     }
 
     /// Adds partitions to a namespace until it has `partitions` or a short deadline passes.

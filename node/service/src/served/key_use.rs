@@ -124,7 +124,7 @@ fn is_inherited(consumer: &ConsumerInfo, shard: &Shard) -> bool {
     consumer.generation > 1 || !shard.hub.was_here(consumer.consumer)
 }
 
-fn queue_consumers(
+pub(super) fn queue_consumers(
     state: &impl Read,
     namespace: &str,
     queue: &str,

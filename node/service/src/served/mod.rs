@@ -3,6 +3,7 @@
 
 mod key_use;
 pub(crate) mod lanes;
+pub(crate) mod old_consumers;
 pub(crate) mod rate_history;
 pub(crate) mod relays;
 pub(crate) mod silence;
@@ -34,6 +35,7 @@ pub(crate) struct Served {
     /// sequence number used.
     pub(crate) idempotency: tokio::sync::Mutex<BTreeMap<String, (ProducerOpened, u64)>>,
     pub(crate) key_use: key_use::KeyUse,
+    pub(crate) old_consumers: old_consumers::OldConsumers,
     /// Stops the replica's background tasks.
     pub(crate) stop: CancellationToken,
 }
@@ -70,6 +72,7 @@ impl Served {
             relays: Default::default(),
             idempotency: Default::default(),
             key_use: Default::default(),
+            old_consumers: Default::default(),
             stop,
         }
     }

@@ -5,8 +5,10 @@ pub mod error;
 pub mod intercept;
 pub mod proposal;
 mod shard;
+mod traffic;
 
 pub use shard::Shard;
+pub use traffic::Traffic;
 
 /// A shard's id.
 pub type ShardId = u32;

@@ -12,11 +12,11 @@ use quorate_simpoint::{Bug, buggify, planted};
 use quorate_storage::state::{State, StateReader};
 use tokio::sync::{oneshot, watch};
 
-use super::ShardId;
 use super::delivery::Hub;
 use super::error::{ShardError, Unavailable};
 use super::intercept::{Intercepted, Interceptor};
 use super::proposal::{Answer, LeaderTime, Pending, Permit, Proposer, Urgency};
+use super::{ShardId, Traffic};
 
 /// How long a request waits while no leader is known. An election is usually shorter, and a client
 /// that had to retry instead would find the new leader later.
@@ -44,6 +44,8 @@ pub struct Shard {
     pub time: Arc<LeaderTime>,
     /// Routes deliveries to consumer streams.
     pub hub: Arc<Hub>,
+    /// The work that its namespaces cause, while this node leads.
+    pub traffic: Arc<Traffic>,
     /// Its current leader and term.
     pub leadership: watch::Receiver<Leadership>,
     /// Injects faults into commands, in a test cluster.
@@ -54,6 +56,20 @@ impl Shard {
     /// The disk space that a new replica needs.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.replica.log().bytes() + self.state().quota().used_bytes
+    }
+
+    /// The traffic of all its namespaces, if this node has led it for long enough to know.
+    pub(crate) fn total_traffic(&self) -> Option<u64> {
+        self.leads().then(|| self.traffic.total(self.term()))?
+    }
+
+    /// The traffic of a namespace or partition, as far as this node has seen it as the leader.
+    pub(crate) fn traffic_of(&self, name: &str) -> u64 {
+        self.traffic.of(self.term(), name)
+    }
+
+    fn term(&self) -> u64 {
+        self.leadership.borrow().term
     }
 
     /// The shard's id.
@@ -179,14 +195,16 @@ impl Shard {
     }
 
     /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts
-    /// for its bytes.
+    /// for its bytes, and it counts as traffic of `namespace`.
     pub async fn take(
         &self,
+        namespace: &str,
         command: Measured,
         urgency: Urgency,
         permit: Permit,
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
+        self.traffic.add(self.term(), namespace, &command);
         let intercepted = self.interceptor.as_ref().zip(command.op());
         let rewrite =
             match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {

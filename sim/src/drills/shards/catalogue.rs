@@ -48,6 +48,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     leader_with_an_old_catalogue(stage, shard)?;
     serve_without_shard_0(stage)?;
     upgrade(stage)?;
+    for id in layout(stage).shards.iter().map(|it| it.id) {
+        stage.operator_call("unpin a shard", move |client| async move {
+            client.cluster().pin_shard(id, None).await
+        })?;
+    }
     pause(stage, false)?;
     settle(stage)?;
     check_zones(stage)?;

@@ -4,14 +4,17 @@
 //!
 //! `catalogue` tests stale cluster metadata. `loss` and `lost_definitions` test the recovery of
 //! shard 0, and the restore of all shards. `broken_link` tests relays in a partial network outage.
-//! `members` tests the changes between members of shard 0 and data nodes, and `split` moves
-//! namespaces to new shards.
+//! `members` tests the changes between members of shard 0 and data nodes. `split` moves
+//! namespaces to new shards, and `partitioning` a running queue's keys to new partitions.
+//! `balance` tests the moves for load.
 
+pub(super) mod balance;
 pub(super) mod broken_link;
 pub(super) mod catalogue;
 pub(super) mod loss;
 pub(super) mod lost_definitions;
 pub(super) mod members;
+pub(super) mod partitioning;
 pub(super) mod split;
 
 use std::rc::Rc;

@@ -22,7 +22,7 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::SetSubOptions", &[]),
     ("rpc Locate", &[]),       // the client learns shards from errors
     ("rpc RefoundShard", &[]), // in `operator.rs`
-    ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next twelve
+    ("rpc Shards", &[]),       // in `operator.rs` or `drills/shards/`, like the next fourteen
     ("rpc MoveShard", &[]),
     ("rpc SplitShard", &[]),
     ("rpc CancelSplit", &[]),
@@ -30,6 +30,8 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::EndSplit", &[]),
     ("rpc SetBalancing", &[]),
     ("rpc SetVoters", &[]),
+    ("rpc Load", &[]),
+    ("rpc PinShard", &[]),
     ("rpc SetLeaving", &[]),
     ("Op::PutLayout", &[]),
     ("Op::PlaceNamespace", &[]),

@@ -24,6 +24,11 @@ export const moveReplica = (shard: number, from: string, to: string): Command =>
   cli: { name: 'shard move', operands: [shard], options: { from, to } },
 });
 
+export const unpinShard = (shard: number): Command => ({
+  call: { method: 'DELETE', path: path`shards/${shard}/pin` },
+  cli: { name: 'shard unpin', operands: [shard] },
+});
+
 export const setBalancing = (paused: boolean): Command => ({
   call: { method: 'PUT', path: 'cluster/balancing', json: { paused } },
   cli: { name: 'cluster rebalance', operands: [], options: { pause: paused, resume: !paused } },

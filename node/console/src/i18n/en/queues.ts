@@ -159,6 +159,7 @@ export const queues = {
   'why.ofKey': 'of key',
   'why.others': '{n#other finding/other findings}',
   'why.parked': '{n#message is/messages are} parked.',
+  'why.partitioning': 'The new partitions wait until the older messages in partition 0 are finished.',
   'why.paused': 'Delivery is paused.',
   'why.rate_limit': 'The rate limit is reached{tenant}. The next delivery is {until}; {n#message waits/messages wait}.',
   'why.retrying': 'Message #{position} failed and is retried {until}; {n#message waits/messages wait} behind it.',

@@ -3,6 +3,7 @@ import { common } from './common';
 import { exchanges } from './exchanges';
 import { joins } from './joins';
 import { kafka } from './kafka';
+import { load } from './load';
 import { messages } from './messages';
 import { partitions } from './partitions';
 import { queues } from './queues';
@@ -14,6 +15,7 @@ export const ru = {
   ...exchanges,
   ...joins,
   ...kafka,
+  ...load,
   ...messages,
   ...partitions,
   ...workflows,

@@ -11,6 +11,7 @@
   import { ask } from '../../state/feedback.svelte';
   import { poll } from '../../state/poll.svelte';
   import DrainButton from './DrainButton.svelte';
+  import Load from './Load.svelte';
   import Moves from './Moves.svelte';
   import Nodes from './Nodes.svelte';
   import Shards from './Shards.svelte';
@@ -89,6 +90,7 @@
         <dt>{t('cluster.time')}</dt>
         <dd>{dateTime(cluster.now)}</dd>
       </dl>
+      <Load />
     {/snippet}
   </Loaded>
 </Page>

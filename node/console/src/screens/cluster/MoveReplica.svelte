@@ -10,10 +10,9 @@
   interface Props {
     shard: Shard;
     targets: string[];
-    paused: boolean;
     onclose: () => void;
   }
-  let { shard, targets, paused, onclose }: Props = $props();
+  let { shard, targets, onclose }: Props = $props();
 
   let from = $state(untrack(() => shard.nodes.toSorted()[0] ?? ''));
   let to = $state(untrack(() => targets[0] ?? ''));
@@ -31,5 +30,5 @@
     <Field label={t('move.from')} options={shard.nodes.toSorted().map((it) => [it, it])} bind:value={from} />
     <Field label={t('move.to')} options={targets.map((it) => [it, it])} bind:value={to} />
   </div>
-  {#if !paused}<p class="notice info">{t('move.undone')}</p>{/if}
+  <p class="notice info">{t('move.pins')}</p>
 </ActionDialog>

@@ -1,4 +1,5 @@
 <script lang="ts">
+  import { unpinShard } from '../../api/commands/admin';
   import { unlessDefault } from '../../api/paths';
   import type { Layout, Shard } from '../../api/types';
   import Table from '../../components/Table.svelte';
@@ -6,6 +7,7 @@
   import { bytes } from '../../i18n/format';
   import { stateOf, targetsOf } from '../../lib/shards';
   import { visible } from '../../lib/visible';
+  import { ask } from '../../state/feedback.svelte';
   import { link } from '../../state/route.svelte';
   import { isAdmin } from '../../state/session.svelte';
   import MoveReplica from './MoveReplica.svelte';
@@ -15,6 +17,9 @@
   const TONES = { active: 'good', moving: 'info', forming: 'neutral', noLeader: 'bad', noMajority: 'bad' };
 
   let moving = $state.raw<{ shard: Shard; targets: string[] }>();
+
+  const unpin = (shard: number) =>
+    ask({ title: t('shard.unpin'), text: t('shard.unpinText'), verb: t('shard.unpin'), command: unpinShard(shard) });
 </script>
 
 <h2>{t('shard.all')}</h2>
@@ -36,8 +41,12 @@
   {#snippet cells(shard)}
     {const condition = $derived(stateOf(shard))}
     {const targets = $derived(targetsOf(layout, shard))}
+    {const isPinned = $derived(shard.pinned || shard.pinned_leader)}
     <td class="strong">{shard.id}</td>
-    <td><span class={['badge', TONES[condition]]}>{t(`shard.${condition}`)}</span></td>
+    <td>
+      <span class={['badge', TONES[condition]]}>{t(`shard.${condition}`)}</span>
+      {#if isPinned}<span class="badge neutral">{t('shard.pinned')}</span>{/if}
+    </td>
     <td>{shard.leader ?? '–'}</td>
     <td>{shard.nodes.toSorted().join(', ')}</td>
     <td class={['numeric', shard.tolerance === 0 && 'warn toned strong']}>
@@ -56,8 +65,9 @@
       {#if isAdmin() && shard.id > 0 && condition === 'active' && targets.length > 0}
         <button onclick={() => (moving = { shard, targets })}>{t('move.replica')}</button>
       {/if}
+      {#if isAdmin() && isPinned}<button onclick={() => unpin(shard.id)}>{t('shard.unpin')}</button>{/if}
     </td>
   {/snippet}
 </Table>
 
-{#if moving}<MoveReplica {...moving} paused={layout.paused} onclose={() => (moving = undefined)} />{/if}
+{#if moving}<MoveReplica {...moving} onclose={() => (moving = undefined)} />{/if}

@@ -61,7 +61,7 @@ export type Ranked = Obstacle & { severity: 'bad' | 'warn' | 'info' | 'neutral' 
 
 /** The obstacles with the largest problem first, whatever order the API gives. Those that only inform are neutral. */
 export function ranked(obstacles: Obstacle[], stats: Figures): Ranked[] {
-  const troubles: Kind[] = ['unavailable', 'paused', ...PARKED, ...FAILING];
+  const troubles: Kind[] = ['unavailable', 'paused', ...PARKED, ...FAILING, 'partitioning'];
   if (stats.ready > 0) troubles.push('no_consumer');
   troubles.push(...LIMITS);
   if (isStalled(stats)) troubles.push(...BUSY);

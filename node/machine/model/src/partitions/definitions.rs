@@ -45,6 +45,8 @@ fn sub_definition((name, sub): (&String, &Sub)) -> SubDefinition {
         options: sub.options.clone(),
         is_paused: sub.is_paused,
         start: Start::default(),
+        cut: sub.cut.position,
+        token_floor: sub.cut.token_floor,
     }
 }
 
@@ -141,6 +143,8 @@ impl Naive {
         let CreateQueue {
             namespace, name, ..
         } = &command.create;
+        let now_ms = self.now_ms;
+        let can_cut = self.has_joins;
         self.atomically(|own| {
             let reply = if command.raises {
                 Reply::Done
@@ -164,9 +168,14 @@ impl Naive {
                 Reply::Done if before != command.partitions => {
                     let is_fixed =
                         queue.settings.retain.latest_per_key || queue.settings.workflow();
-                    let can_move = command.remaps_keys && !is_fixed;
+                    let can_move = (command.remaps_keys || can_cut && before == 0) && !is_fixed;
                     require(command.partitions > before && can_move, "partitions")?;
+                    require(!command.releases, "partitions")?;
+                    if !command.remaps_keys {
+                        queue.begin_cut(now_ms)?;
+                    }
                 }
+                Reply::Done if command.releases => queue.release_cuts(),
                 _ => {}
             }
             own.set_partition_count(command, before).map(|()| reply)
@@ -240,7 +249,7 @@ impl Naive {
         )
     }
 
-    fn send_definition(
+    pub(super) fn send_definition(
         &mut self,
         namespace: &str,
         mut definition: Definition,
@@ -389,6 +398,8 @@ impl Naive {
             options,
             is_paused,
             mut start,
+            cut,
+            token_floor,
         } = wanted;
         if start.kind() == StartKind::Latest
             && start.at != 0
@@ -439,7 +450,13 @@ impl Naive {
             queue,
             name,
             paused: is_paused,
-        })
-        .map(drop)
+        })?;
+        let (namespace, queue, name) = names();
+        let sub = self.whole_queue(&namespace, &queue)?.sub(&name)?;
+        sub.cut.position = cut;
+        sub.cut.is_held = cut != 0;
+        sub.cut.token_floor = token_floor;
+        sub.last_token = sub.last_token.max(token_floor.saturating_sub(1));
+        Ok(())
     }
 }

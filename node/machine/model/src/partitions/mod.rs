@@ -4,6 +4,7 @@
 //! partitions, and `definitions` keeps a queue's settings equal in all its partitions.
 
 pub(crate) mod compare;
+mod cut;
 mod definitions;
 mod relay;
 mod rotation;
@@ -15,6 +16,7 @@ use quorate_machine::limits::RELAY_PARCELS_MAX;
 use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 
+pub use cut::Cut;
 pub(crate) use split::{Placing, RELAYED, Source};
 pub use transit::{Movement, Parcel, Transit, Way};
 

@@ -56,6 +56,8 @@ pub(crate) fn of<S: Store>(
             options: row::get(&tx.rows, &key::sub_options(sub))?.unwrap_or_default(),
             is_paused: tx.sub(sub)?.paused,
             start: Start::default(),
+            cut: tx.sub(sub)?.cut,
+            token_floor: tx.sub(sub)?.token_floor,
         });
     }
     Ok(found)
@@ -248,7 +250,8 @@ fn adopt_subs<S: Store>(
         let exists = old.iter().any(|old| old.name == sub.name);
         // A queue with priorities refuses an ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || priorities;
-        adopt_sub(tx, namespace, name, sub, exists)?;
+        adopt_sub(tx, namespace, name, sub.clone(), exists)?;
+        super::cut::adopt(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;
     }
     Ok(())
 }
@@ -269,6 +272,7 @@ fn adopt_sub<S: Store>(
         options,
         is_paused: paused,
         start,
+        ..
     } = wanted;
     let names = || {
         (

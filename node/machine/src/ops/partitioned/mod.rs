@@ -1,5 +1,6 @@
 //! Moves messages and definitions between partitions.
 
+pub(crate) mod cut;
 pub(crate) mod definitions;
 pub(crate) mod local_keys;
 pub(crate) mod lost_definitions;

@@ -4,8 +4,7 @@
 use prost::Message as _;
 use quorate_terms::partitions::bind;
 
-use super::definitions;
-use super::local_keys;
+use super::{cut, definitions, local_keys};
 use crate::command::{
     Cargo, Definition, Op, Order, Parcel, PartitionQueue, QueueOptions, Start, StartKind,
 };
@@ -48,7 +47,13 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
                 }
                 .into());
             }
-            Reply::Done if before != partitions => check_raise(tx, id, before, command)?,
+            Reply::Done if before != partitions => {
+                check_raise(tx, id, before, command)?;
+                if !command.remaps_keys {
+                    cut::begin(tx, id)?;
+                }
+            }
+            Reply::Done if command.releases => cut::release_all(tx, id)?,
             _ => {}
         }
         set_partition_count(tx, command, id, before)?;
@@ -94,14 +99,18 @@ fn check_raise<S: Store>(
     before: u32,
     command: &PartitionQueue,
 ) -> Result<(), Stop> {
-    let problem = if command.partitions < before {
+    // Kafka consumers read a log by offset, so nothing could hold them back.
+    let keeps_order = before == 0 && tx.version >= JOINS && tx.queue(id)?.log.is_none();
+    let problem = if command.releases {
+        format!("must be the current number, {before}, to release them")
+    } else if command.partitions < before {
         format!("cannot be lowered from {before}; create a new queue and copy the messages")
     } else if tx.queue(id)?.settings.retain.latest_per_key {
         "cannot be raised with latest-per-key retention: a key would have a latest message in two partitions"
             .into()
     } else if tx.queue(id)?.workflow.is_some() {
         "cannot be raised for a workflow, because its runs cannot move".into()
-    } else if !command.remaps_keys {
+    } else if !command.remaps_keys && !keeps_order {
         "raising them moves keys to other partitions. Order by key survives only if producers are stopped and \
          the queue is drained; local KV keys, message ids and fencing tokens do not follow. Confirm with \
          remap-keys"

@@ -203,6 +203,9 @@ fn assign_new_sub_id<S: Store>(
     sub.ranked = old.ranked;
     sub.paused = old.paused;
     sub.paused_ms = old.paused_ms;
+    sub.cut = old.cut;
+    sub.is_held = old.is_held;
+    sub.token_floor = old.token_floor;
     sub.consumers = old.consumers;
     sub.left_ms = old.left_ms;
     sub.seat = old.seat;

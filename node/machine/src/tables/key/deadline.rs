@@ -26,6 +26,7 @@ pub(crate) enum Due {
     Appender = 14,
     Join = 15,
     Runs = 16,
+    Cut = 17,
 }
 
 impl Due {
@@ -47,8 +48,17 @@ impl Due {
             Due::Compaction | Due::Appender => Kind::Log,
             Due::Join => Kind::Join,
             Due::Runs => Kind::Runs,
+            Due::Cut => Kind::Cut,
         }
     }
+}
+
+/// The key of the timer that checks a newly partitioned queue for its old messages.
+pub(crate) fn deadline_cut(time_ms: u64, id: QueueId) -> Key {
+    Key::table(Table::Deadline)
+        .u64(time_ms)
+        .u8(Due::Cut as u8)
+        .queue(id)
 }
 
 pub(crate) fn deadline_job(time_ms: u64, job: u64) -> Key {
@@ -112,6 +122,7 @@ pub(crate) fn deadline(key: &[u8]) -> Result<(u64, Option<Due>), StoreError> {
         14 => Some(Due::Appender),
         15 => Some(Due::Join),
         16 => Some(Due::Runs),
+        17 => Some(Due::Cut),
         _ => None,
     };
     Ok((u64::from_be_bytes(time), due))

@@ -1,6 +1,7 @@
 //! Tests of partitioned queues. Each shard is a state machine of its own, and the tests relay
 //! between them.
 
+pub mod cut;
 mod exchanges;
 mod forwarding;
 pub mod joins;

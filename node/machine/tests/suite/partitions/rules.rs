@@ -48,7 +48,7 @@ impl Cluster {
     }
 
     #[track_caller]
-    fn assert_invalid(&mut self, at: u32, op: impl Into<Op>, expected: &str) {
+    pub(super) fn assert_invalid(&mut self, at: u32, op: impl Into<Op>, expected: &str) {
         let refusal = self.expect_refusal(at, op);
         assert!(
             matches!(refusal, Refusal::Invalid { field, .. } if field == expected),

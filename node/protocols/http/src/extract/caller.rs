@@ -15,6 +15,7 @@ use quorate_terms::partitions::split;
 use serde::Serialize;
 
 use crate::forward::{CSRF_HEADER, OriginalRequest};
+use crate::gate::EnteredByKey;
 use crate::json::respond;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
@@ -28,6 +29,8 @@ pub struct Caller {
     pub context: Context,
     pub credentials: Credentials,
     pub origin: OriginalRequest,
+    /// Whether it runs in a partition that it has not named.
+    pub is_entered_by_key: bool,
     connection: Option<ConnectionId>,
 }
 
@@ -69,6 +72,7 @@ impl FromRequestParts<Node> for Caller {
             context,
             credentials,
             origin: OriginalRequest::of(parts),
+            is_entered_by_key: parts.extensions.get::<EnteredByKey>().is_some(),
             connection,
         })
     }

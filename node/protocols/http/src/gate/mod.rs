@@ -2,6 +2,7 @@
 //! leader.
 
 mod accepts;
+mod entry;
 mod origin;
 mod target;
 
@@ -25,6 +26,7 @@ use crate::forward::buffer_if_short;
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 pub use accepts::Accepts;
+pub use entry::EnteredByKey;
 pub use origin::cors;
 
 const EVENT_STREAM: &str = "text/event-stream";
@@ -99,7 +101,11 @@ impl Gate {
             .operations
             .get(path)
             .and_then(|all| all.get(&method.to_ascii_lowercase()));
-        let target = target::of(path, request.uri())?;
+        let mut target = target::of(path, request.uri())?;
+        if let Some(entry) = entry::of(&self.node, path, &request, &target) {
+            target = entry;
+            request.extensions_mut().insert(EnteredByKey);
+        }
         let is_local = target == Target::Node;
         let shard = self.node.service.shard_for(&target);
         if let Some(accepts) = accepts {

@@ -41,6 +41,7 @@ pub const ROUTES: &[Route] = routes![explain];
 ///   at `until`.
 /// - `step_rejected`: `count` relayed steps did not fit their records; the last at `name`, for
 ///   `reason`.
+/// - `partitioning`: new partitions wait for the older messages, first for the one at `position`.
 /// - `unavailable`: `partition` did not answer.
 /// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -70,6 +71,7 @@ enum ObstacleKind {
     InTransit,
     FanIn,
     StepRejected,
+    Partitioning,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -161,6 +163,10 @@ fn to_obstacle(found: Found) -> Obstacle {
     let of = Obstacle::new;
     match found {
         Found::Paused { since_ms } => of(Kind::Paused, 0).with_since(since_ms),
+        Found::Partitioning { position } => Obstacle {
+            position: unless_default(position),
+            ..of(Kind::Partitioning, 0)
+        },
         Found::NoConsumer { since_ms } => of(Kind::NoConsumer, 0).with_since(since_ms),
         Found::Away { consumer, messages } => of(Kind::Away, messages).with_consumer(consumer),
         Found::Active { consumer, messages } => of(Kind::Active, messages).with_consumer(consumer),
@@ -291,6 +297,7 @@ fn merge_kind(obstacle: &Obstacle) -> MergeKind {
         ObstacleKind::NoConsumer => MergeKind::NoConsumer,
         ObstacleKind::Empty => MergeKind::Empty,
         ObstacleKind::InTransit => MergeKind::InTransit,
+        ObstacleKind::Partitioning => MergeKind::Partitioning,
         _ => MergeKind::Other,
     }
 }

@@ -10,6 +10,7 @@ mod explain;
 mod find;
 mod kafka;
 mod kv;
+mod load;
 mod messages;
 mod namespaces;
 mod options;
@@ -40,6 +41,7 @@ pub const ALL: &[&[Route]] = &[
     cloudevents::ROUTES,
     cluster::ROUTES,
     shards::ROUTES,
+    load::ROUTES,
     consumers::ROUTES,
     events::ROUTES,
     exchanges::ROUTES,

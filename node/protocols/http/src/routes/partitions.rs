@@ -33,10 +33,14 @@ struct Repartition {
     /// As when adding partitions to the namespace, if it has too few.
     #[serde(default)]
     shards: u32,
-    /// Required if the number changes. Keys move to other partitions, while their stored messages,
-    /// ids and KV keys stay, so their order holds only if the queue is drained first.
+    /// Keys move to other partitions at once, while their stored messages, ids and KV keys stay, so
+    /// their order holds only if the queue is drained first. Required if it has partitions already.
+    /// Without it, the new partitions wait until the stored messages are finished.
     #[serde(default)]
     remap_keys: bool,
+    /// With the current number: the partitions stop waiting for those messages.
+    #[serde(default)]
+    release: bool,
 }
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
@@ -72,8 +76,16 @@ async fn repartition_queue(
         partitions,
         shards,
         remap_keys,
+        release,
     }): JsonBody<Repartition>,
 ) -> Result<Json<PartitionCount>> {
+    if release {
+        let service = caller.service();
+        service
+            .release_partitions(&caller.context, name, partitions)
+            .await?;
+        return Ok(Json(PartitionCount { partitions }));
+    }
     let raise = || {
         caller
             .service()

@@ -169,7 +169,7 @@ pub async fn publish_to_queue(
         .flat_map(one_by_one);
     let mut receipts: Vec<_> = runs
         .map(|run| Receipt {
-            position: unless_default(run.first_position),
+            position: unless_default(run.first_position).filter(|_| !caller.is_entered_by_key),
             duplicate: run.duplicate,
         })
         .collect();

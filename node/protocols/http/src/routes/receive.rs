@@ -306,12 +306,15 @@ async fn settle_in(
     }
     let source = (queue, subscription);
     let is_partitioned = all.iter().any(|one| one.lease.partition.is_some());
-    let results = if is_partitioned && caller.partition().is_none() {
-        let as_given = parse_json(&body.bytes)?;
-        Box::pin(settle_by_partition(&caller, source, all, as_given)).await?
-    } else {
-        settle_locally(&caller, &source, all).await?
-    };
+    // A lease from before the queue was partitioned names no partition, and belongs to partition 0.
+    if (!is_partitioned || caller.partition().is_some())
+        && let Outcome::Done(results) = Outcome::of(settle_locally(&caller, &source, all).await)?
+    {
+        return Ok(Json(Settled { results }));
+    }
+    let Settlements(all) = parse_json(&body.bytes)?;
+    let as_given = parse_json(&body.bytes)?;
+    let results = Box::pin(settle_by_partition(&caller, source, all, as_given)).await?;
     Ok(Json(Settled { results }))
 }
 

@@ -11,7 +11,7 @@ use crate::json::values::unless_default;
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
-pub const ROUTES: &[Route] = routes![list_shards, move_shard, set_balancing];
+pub const ROUTES: &[Route] = routes![list_shards, move_shard, unpin_shard, set_balancing];
 
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
@@ -52,6 +52,11 @@ struct Shard {
     /// Why a replica that has to move cannot.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
+    /// Balancing leaves its replicas alone, because one was moved by hand.
+    pinned: bool,
+    /// The node that is to lead it, if one was chosen by hand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pinned_leader: Option<String>,
 }
 
 #[derive(Serialize)]
@@ -73,6 +78,9 @@ struct Shards {
     shards: Vec<Shard>,
     /// Whether balancing is paused.
     paused: bool,
+    /// The number of voters that shard 0 keeps, if it has such a number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    voters: Option<u32>,
     /// The moves that would follow those under way.
     planned: Vec<PlannedMove>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -105,7 +113,7 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         is_paused,
         planned,
         split,
-        ..
+        voters,
     } = caller.service().overview(&caller.context).await?;
     let node = |(
         NodeEntry {
@@ -139,6 +147,8 @@ async fn list_shards(caller: Caller) -> Result<Response> {
             nodes,
             from,
             to,
+            is_pinned: pinned,
+            pinned_leader,
             ..
         } = entry;
         let [leader, from, to, blocked] = [leader, from, to, blocked].map(unless_default);
@@ -154,6 +164,8 @@ async fn list_shards(caller: Caller) -> Result<Response> {
             state_bytes,
             tolerance,
             blocked,
+            pinned,
+            pinned_leader: unless_default(pinned_leader),
         }
     };
     let step = |Move {
@@ -179,6 +191,7 @@ async fn list_shards(caller: Caller) -> Result<Response> {
         nodes: nodes.into_iter().map(node).collect(),
         shards: shards.into_iter().map(shard).collect(),
         paused: is_paused,
+        voters: unless_default(voters),
         planned: planned.into_iter().map(step).collect(),
     })
 }
@@ -194,6 +207,8 @@ struct ShardMove {
 }
 
 /// Start moving a replica of a data shard
+///
+/// This pins the shard's replicas.
 #[cfg_attr(test, utoipa::path(post, path = "/v1/shards/{shard}/move", tag = "cluster", request_body = ShardMove,
     responses((status = ACCEPTED, description = "The move has begun."))))]
 async fn move_shard(
@@ -206,6 +221,17 @@ async fn move_shard(
         .move_shard(&caller.context, shard, &given.from, &given.to)
         .await?;
     Ok(StatusCode::ACCEPTED)
+}
+
+/// Let balancing move a shard's replicas and leadership again
+#[cfg_attr(test, utoipa::path(delete, path = "/v1/shards/{shard}/pin", tag = "cluster",
+    responses((status = NO_CONTENT, description = "Done."))))]
+async fn unpin_shard(caller: Caller, Path(shard): Path<u32>) -> Result<StatusCode> {
+    caller
+        .service()
+        .pin_shard(&caller.context, shard, "")
+        .await?;
+    Ok(StatusCode::NO_CONTENT)
 }
 
 #[derive(Deserialize)]

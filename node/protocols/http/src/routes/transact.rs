@@ -148,10 +148,20 @@ struct Committed {
     request_body = TransactRequest, responses((status = OK, description = "Committed.", body = Committed))))]
 async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
     let given: TransactRequest = parse_json(&body.bytes)?;
-    let Some(partition) = given.target_partition(caller.partition())? else {
-        return commit(&caller, given, &body.headers, &body.bytes).await;
+    let partition = match given.target_partition(caller.partition())? {
+        Some(partition) => {
+            drop(given);
+            partition
+        }
+        None => {
+            let is_portable = given.is_portable();
+            match commit(&caller, given, &body.headers, &body.bytes).await {
+                // Its leases are from before their queue was partitioned.
+                Err(problem) if is_portable && problem.partitions().is_some() => 0,
+                done => return done,
+            }
+        }
     };
-    drop(given);
     // Reject a repeated header, since only one value could be forwarded.
     single_header(&body.headers, "Idempotency-Key")?;
     let answer = async |caller: Caller, (headers, bytes): (HeaderMap, Bytes)| {
@@ -257,13 +267,7 @@ impl TransactRequest {
         if named.is_some() {
             return Ok(None);
         }
-        // A KV key that all workers share would silently become a separate key in each partition.
-        // Reply keys are safe, because a reply is awaited in the partition of its request.
-        let is_portable = self.require.iter().all(|one| one.lease.is_some())
-            && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))
-            && self.cancel.is_empty()
-            && self.take_parked.is_empty();
-        if is_portable {
+        if self.is_portable() {
             return Ok(Some(partition));
         }
         let message = format!(
@@ -272,6 +276,16 @@ impl TransactRequest {
         );
         Err(cross_partition(message)
             .action("add ?partition= with the leases' partition if that is intended"))
+    }
+
+    /// Whether it means the same in any partition. A KV key that all workers share would silently
+    /// become a separate key in each. Reply keys are safe, because a reply is awaited in the
+    /// partition of its request.
+    fn is_portable(&self) -> bool {
+        self.require.iter().all(|one| one.lease.is_some())
+            && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))
+            && self.cancel.is_empty()
+            && self.take_parked.is_empty()
     }
 }
 

@@ -17,8 +17,8 @@ use crate::shards::ShardId;
 const RECOVERY_WAIT: Duration = Duration::from_secs(3);
 
 impl Directory {
-    /// Starts moving a replica. If `from` is the target of a move under way, that move is
-    /// redirected.
+    /// Starts moving a replica, and pins the shard. If `from` is the target of a move under way,
+    /// that move is redirected.
     pub async fn move_shard(
         &self,
         id: ShardId,
@@ -60,10 +60,36 @@ impl Directory {
                     format!("has too little disk space for shard {id}"),
                 ));
             }
-            layout
+            let can_pin = layout.version >= JOINS;
+            if let Some(entry) = layout.shard_mut(id) {
+                replace_node(entry, from, to);
+                entry.is_pinned = can_pin;
+            }
+            Ok(())
+        };
+        self.edit(change).await
+    }
+
+    /// Keeps a shard's leadership on a node. With an empty name, returns both its leadership and
+    /// its replicas to the planner.
+    pub async fn pin_leader(&self, id: ShardId, name: &str) -> Result<(), CatalogueError> {
+        let change = |layout: &mut Layout| {
+            if !name.is_empty() {
+                find_node(layout, name)?;
+                if layout.version < JOINS {
+                    return Err(CatalogueError::NeedsVersion(JOINS));
+                }
+            }
+            let entry = layout
                 .shard_mut(id)
-                .into_iter()
-                .for_each(|entry| replace_node(entry, from, to));
+                .ok_or(CatalogueError::UnknownShard(id))?;
+            if name.is_empty() {
+                entry.is_pinned = false;
+            } else if !entry.wants(name) {
+                let problem = format!("has no replica of shard {id}");
+                return Err(CatalogueError::unfit(name, problem));
+            }
+            entry.pinned_leader = name.into();
             Ok(())
         };
         self.edit(change).await

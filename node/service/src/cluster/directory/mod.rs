@@ -91,8 +91,8 @@ struct Inner {
     report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     reports: watch::Sender<BTreeMap<String, LastReport>>,
-    /// The disk and shard sizes that the leader of shard 0 sent in its last response. Unused on
-    /// that leader.
+    /// The disk and shard sizes that the leader of shard 0 sent in its last response. That
+    /// leader uses only the traffic.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.

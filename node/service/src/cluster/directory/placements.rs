@@ -120,7 +120,12 @@ impl Directory {
             .read(|state| {
                 names
                     .iter()
-                    .map(|name| usage_of(state, name).ok())
+                    .map(|name| {
+                        Some(NamespaceUsage {
+                            traffic: shard.traffic_of(name),
+                            ..usage_of(state, name).ok()?
+                        })
+                    })
                     .collect()
             })
             .await;

@@ -99,6 +99,11 @@ impl Directory {
                         .into_iter()
                         .map(|it| (it.name, it.free_bytes))
                         .collect(),
+                    shard_traffic: answer
+                        .shards
+                        .iter()
+                        .map(|it| (it.shard, it.traffic))
+                        .collect(),
                     shard_bytes: answer
                         .shards
                         .into_iter()
@@ -139,6 +144,13 @@ impl Directory {
             Some(view) => view.sizes(),
             None => self.0.sizes.lock().clone(),
         }
+    }
+
+    /// The last traffic that any leader of a data shard has measured. It outlives the leader, so a
+    /// move never makes a shard look idle.
+    pub(in crate::cluster) fn last_traffic(&self, id: u32) -> u64 {
+        let sizes = self.0.sizes.lock();
+        sizes.shard_traffic.get(&id).copied().unwrap_or(0)
     }
 
     /// Records another node's report. Responds when the catalogue changes, or after
@@ -193,6 +205,7 @@ impl Directory {
                 let Sizes {
                     free_bytes,
                     shard_bytes,
+                    shard_traffic,
                 } = self.sizes();
                 ReportResponse {
                     revision: self.catalogue_with(&first).revision,
@@ -202,7 +215,11 @@ impl Directory {
                         .collect(),
                     shards: shard_bytes
                         .into_iter()
-                        .map(|(shard, bytes)| ShardSize { shard, bytes })
+                        .map(|(shard, bytes)| ShardSize {
+                            shard,
+                            bytes,
+                            traffic: shard_traffic.get(&shard).copied().unwrap_or(0),
+                        })
                         .collect(),
                     ..Default::default()
                 }
@@ -260,6 +277,11 @@ impl Directory {
             .as_ref()
             .map(|node| node.name.clone())
             .unwrap_or_default();
+        let measured = report
+            .replicas
+            .iter()
+            .filter_map(|it| Some((it.shard, it.traffic?)));
+        self.0.sizes.lock().shard_traffic.extend(measured);
         let catalogue = self.catalogue();
         let mut was_up = false;
         self.0.reports.send_modify(|all| {
@@ -342,6 +364,7 @@ pub(super) fn replica_report(shard: &Shard) -> ReplicaReport {
         leads_in: if leadership.mine { leadership.term } else { 0 },
         settled_at: leadership.mine.then(settled_at).flatten().unwrap_or(0),
         bytes: shard.disk_bytes(),
+        traffic: shard.total_traffic(),
         split_outcome: outcome.encode_to_vec().into(),
     }
 }

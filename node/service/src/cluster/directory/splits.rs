@@ -68,14 +68,14 @@ impl Directory {
         bytes: u64,
     ) -> Result<Vec<String>, CatalogueError> {
         let mut view = View::from_reports(self, layout, None);
+        if nodes.is_empty() {
+            nodes = view.place_split(layout, bytes).unwrap_or_default();
+        }
         for node in view.nodes.values_mut() {
             node.free_bytes = node.free_bytes.saturating_sub(bytes + bytes / 2);
         }
         let staying = layout.nodes.iter().filter(|node| !node.is_leaving).count();
         let wanted = view.replicas.min(staying);
-        if nodes.is_empty() {
-            nodes = view.place(layout).unwrap_or_default();
-        }
         for name in &nodes {
             check_target(layout, &view, name)?;
             if !view.has_space(name, ShardId::MAX) {

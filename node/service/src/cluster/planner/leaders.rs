@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_machine::command::Layout;
+use quorate_machine::command::{Layout, ShardEntry};
 
+use super::load::Loads;
 use super::{Move, View, WEIGHT};
 use crate::shards::FIRST;
 
@@ -16,12 +17,22 @@ impl View {
         if layout.is_paused || layout.open_split().is_some() {
             return all;
         }
+        all.extend(
+            layout
+                .shards
+                .iter()
+                .filter_map(|it| self.return_to_pin(layout, it)),
+        );
+        if !all.is_empty() {
+            return all;
+        }
+        let mut measured = Loads::new(self, layout);
         loop {
             let mut busiest: Vec<&str> = loads.keys().copied().collect();
             busiest.sort_by_key(|name| std::cmp::Reverse(loads[name]));
             let Some(mut chain) = busiest
                 .into_iter()
-                .find_map(|from| self.find_chain(layout, &loads, from, &all))
+                .find_map(|from| self.find_chain(layout, &loads, &measured, from, &all))
             else {
                 break;
             };
@@ -37,9 +48,46 @@ impl View {
                     .into_iter()
                     .for_each(|load| *load -= WEIGHT);
             }
+            for step in &chain {
+                layout
+                    .shard(step.shard)
+                    .inspect(|entry| measured.apply(entry, step));
+            }
             all.append(&mut chain);
         }
+        if all.is_empty() {
+            all.extend(self.load_move(layout).filter(|step| step.is_leadership));
+        }
         all
+    }
+
+    fn may_lead(&self, layout: &Layout, name: &str) -> bool {
+        self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving)
+    }
+
+    /// Gives a shard back to its pinned leader, after an election.
+    fn return_to_pin(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
+        let to = &entry.pinned_leader;
+        let from = self.leader(entry.id).filter(|from| from != to)?;
+        (!entry.is_moving() && self.may_lead(layout, to)).then(|| Move::of_leader(entry, from, to))
+    }
+
+    /// Every leadership transfer off a node that balancing may make.
+    pub(super) fn leader_options<'a>(
+        &'a self,
+        layout: &'a Layout,
+        from: &'a str,
+    ) -> impl Iterator<Item = Move> {
+        let is_free = move |entry: &&ShardEntry| {
+            let is_steady = entry.is_active && !entry.is_moving();
+            is_steady && self.leader(entry.id) == Some(from) && entry.pinned_leader != from
+        };
+        layout.shards.iter().filter(is_free).flat_map(move |entry| {
+            let others = entry.nodes.iter().filter(move |to| *to != from);
+            others
+                .filter(|to| self.may_lead(layout, to))
+                .map(move |to| Move::of_leader(entry, from, to))
+        })
     }
 
     pub(super) fn leader_loads<'a>(&self, layout: &'a Layout) -> BTreeMap<&'a str, usize> {
@@ -63,36 +111,26 @@ impl View {
         &self,
         layout: &Layout,
         loads: &BTreeMap<&str, usize>,
+        measured: &Loads<'_>,
         start: &str,
         taken: &[Move],
     ) -> Option<Vec<Move>> {
-        let may_lead = |name: &&String| {
-            self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving)
+        let is_allowed = |step: &Move| {
+            taken.iter().all(|other| other.shard != step.shard)
+                && layout
+                    .shard(step.shard)
+                    .is_some_and(|entry| measured.allows(entry, step))
         };
-        let mut seen = vec![start];
-        let mut open = VecDeque::from([(start, Vec::new())]);
+        let mut seen = vec![start.to_owned()];
+        let mut open = VecDeque::from([(start.to_owned(), Vec::new())]);
         while let Some((from, chain)) = open.pop_front() {
-            if loads.get(from)? + WEIGHT < loads[start] {
+            if loads.get(from.as_str())? + WEIGHT < loads[start] {
                 return Some(chain);
             }
-            let led = layout
-                .shards
-                .iter()
-                .filter(|entry| self.leader(entry.id) == Some(from));
-            for entry in led.filter(|it| {
-                it.is_active && !it.is_moving() && taken.iter().all(|step| step.shard != it.id)
-            }) {
-                for to in entry.nodes.iter().filter(may_lead) {
-                    if !seen.contains(&to.as_str()) {
-                        let step = Move {
-                            shard: entry.id,
-                            from: from.into(),
-                            to: to.clone(),
-                            is_leadership: true,
-                        };
-                        seen.push(to);
-                        open.push_back((to, [chain.clone(), vec![step]].concat()));
-                    }
+            for step in self.leader_options(layout, &from) {
+                if !seen.contains(&step.to) && is_allowed(&step) {
+                    seen.push(step.to.clone());
+                    open.push_back((step.to.clone(), [chain.clone(), vec![step]].concat()));
                 }
             }
         }

@@ -4,11 +4,16 @@
 //! The decisions are pure functions of the layout and a [`View`] of the nodes. By priority, the
 //! planner replaces replicas of lost and leaving nodes, adds missing ones, keeps any zone from
 //! holding a majority, evens out replica counts (`replicas`), and then evens out leader counts
-//! (`leaders`). `voters` chooses the members of shard 0, and `blocked` explains the moves that it
-//! cannot make.
+//! (`leaders`). It relieves nodes with too much traffic or data (`load`), and `propose` finds the
+//! splits that would help. `voters` chooses the members of shard 0, and `blocked` explains the
+//! moves that it cannot make.
 
 mod blocked;
 mod leaders;
+mod load;
+#[cfg(test)]
+mod load_test;
+mod propose;
 mod replicas;
 mod split;
 mod task;
@@ -16,13 +21,15 @@ mod task;
 mod tests;
 mod voters;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_machine::command::{Layout, ShardEntry};
 
 use crate::shards::ShardId;
 
 pub use blocked::{Blocked, Cause};
+pub use load::NodeLoad;
+pub use propose::{Part, Proposal};
 pub use task::keep_planning;
 
 /// The load that a data shard's replica or leadership adds to a node; shard 0 adds 1. With these
@@ -41,6 +48,8 @@ pub struct View {
     pub shards: BTreeMap<ShardId, ShardView>,
     /// The number of voters that a data shard should have.
     pub replicas: usize,
+    /// The nodes that have been overloaded for long enough to be relieved.
+    pub overloaded: BTreeSet<String>,
 }
 
 /// A node's condition.
@@ -65,6 +74,8 @@ pub struct ShardView {
     pub leader: String,
     /// The disk space that a new replica needs.
     pub bytes: u64,
+    /// The work that its commands cause, in bytes per second.
+    pub traffic: u64,
 }
 
 /// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from
@@ -75,6 +86,8 @@ pub struct Sizes {
     pub free_bytes: BTreeMap<String, u64>,
     /// [`ShardView::bytes`] of the shards that have a leader.
     pub shard_bytes: BTreeMap<ShardId, u64>,
+    /// [`ShardView::traffic`] of those shards.
+    pub shard_traffic: BTreeMap<ShardId, u64>,
 }
 
 /// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and
@@ -91,6 +104,24 @@ pub struct Move {
     pub is_leadership: bool,
 }
 
+impl Move {
+    fn of_replica(entry: &ShardEntry, from: &str, to: &str) -> Self {
+        Self {
+            shard: entry.id,
+            from: from.into(),
+            to: to.into(),
+            is_leadership: false,
+        }
+    }
+
+    fn of_leader(entry: &ShardEntry, from: &str, to: &str) -> Self {
+        Self {
+            is_leadership: true,
+            ..Self::of_replica(entry, from, to)
+        }
+    }
+}
+
 impl View {
     /// The node that leads a shard.
     pub fn leader(&self, id: ShardId) -> Option<&str> {
@@ -104,6 +135,11 @@ impl View {
             free_bytes: up
                 .map(|(name, node)| (name.clone(), node.free_bytes))
                 .collect(),
+            shard_traffic: self
+                .shards
+                .iter()
+                .map(|(id, shard)| (*id, shard.traffic))
+                .collect(),
             shard_bytes: self
                 .shards
                 .iter()
@@ -115,16 +151,22 @@ impl View {
     /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing
     /// is not paused.
     pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
-        let mut all = self.clone().plan_roles(&mut layout);
+        let roles = self.clone().plan_roles(&mut layout);
+        [roles, self.settle(&mut layout)].concat()
+    }
+
+    /// Makes the moves that balancing would make, and returns them.
+    fn settle(&mut self, layout: &mut Layout) -> Vec<Move> {
+        let mut all = Vec::new();
         layout.is_paused = false;
         loop {
             layout
                 .shards
                 .iter_mut()
                 .for_each(|entry| self.complete_move(entry));
-            let mut next = self.start_moves(&mut layout);
+            let mut next = self.start_moves(layout);
             if next.is_empty() {
-                next = self.hand_overs(&layout);
+                next = self.hand_overs(layout);
                 for step in &next {
                     self.shards
                         .entry(step.shard)
@@ -142,6 +184,8 @@ impl View {
 
     /// Simulates the completion of a shard's move.
     fn complete_move(&mut self, entry: &mut ShardEntry) {
+        let bytes = self.shards.get(&entry.id).map_or(0, |shard| shard.bytes);
+        self.transfer_bytes(&entry.from, &entry.to, bytes);
         (entry.from, entry.to) = Default::default();
         if let Some(shard) = self
             .shards
@@ -149,6 +193,16 @@ impl View {
             .filter(|shard| !entry.wants(&shard.leader))
         {
             shard.leader = entry.nodes.first().cloned().unwrap_or_default();
+        }
+    }
+
+    /// Simulates the disk space that a move frees and takes. Either name may be empty.
+    fn transfer_bytes(&mut self, from: &str, to: &str, bytes: u64) {
+        if let Some(node) = self.nodes.get_mut(from) {
+            node.free_bytes = node.free_bytes.saturating_add(bytes);
+        }
+        if let Some(node) = self.nodes.get_mut(to) {
+            node.free_bytes = node.free_bytes.saturating_sub(bytes);
         }
     }
 
@@ -164,6 +218,9 @@ impl View {
 /// may be empty.
 pub(super) fn replace_node(entry: &mut ShardEntry, from: &str, to: &str) {
     entry.nodes.retain(|name| name != from);
+    if entry.pinned_leader == from {
+        entry.pinned_leader.clear();
+    }
     entry.nodes.extend((!to.is_empty()).then(|| to.to_owned()));
     if !entry.is_moving() {
         entry.from = from.into();

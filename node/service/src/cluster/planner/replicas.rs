@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_machine::command::{Layout, NodeEntry, ShardEntry};
 use quorate_simpoint::{Bug, planted};
 
+use super::load::Loads;
 use super::{Move, View, WEIGHT, replace_node};
 use crate::cluster::settings::REPLICAS_PER_NODE_MAX;
 use crate::shards::ShardId;
@@ -21,6 +22,7 @@ struct Round<'a> {
     /// [`ZONES_MIN`] zones.
     zones: BTreeMap<String, String>,
     loads: BTreeMap<String, usize>,
+    measured: Loads<'a>,
     /// The nodes that send or receive a replica.
     busy: BTreeSet<String>,
     started: Vec<Move>,
@@ -68,7 +70,49 @@ impl View {
             led.iter_mut().for_each(|entry| round.spread_zones(entry));
             while round.balance_replicas(&mut led) {}
         }
+        if round.started.is_empty()
+            && let Some(step) = self.load_move(layout).filter(|step| !step.is_leadership)
+            && let Some(entry) = layout.shard_mut(step.shard)
+        {
+            round.start_move(entry, &step.from, &step.to);
+        }
         round.started
+    }
+
+    /// Like [`Self::place`], for the target of a split of this size. It needs all its replicas.
+    pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
+        let mut view = self.clone();
+        for node in view.nodes.values_mut() {
+            node.free_bytes = node.free_bytes.saturating_sub(bytes + bytes / 2);
+        }
+        let staying = layout.nodes.iter().filter(|node| !node.is_leaving).count();
+        view.place(layout)
+            .filter(|nodes| nodes.len() == self.replicas.min(staying))
+    }
+
+    /// Every move of a replica off a node that balancing may make.
+    pub(super) fn replica_options(&self, layout: &Layout, from: &str) -> Vec<Move> {
+        let round = Round::new(self, layout);
+        let mut all = Vec::new();
+        for entry in &layout.shards {
+            let is_led = entry.is_active && self.leader(entry.id).is_some();
+            if is_led
+                && entry.wants(from)
+                && round.can_rebalance(entry)
+                && entry.pinned_leader != from
+            {
+                let keeps_zones = |to: &String| {
+                    round.zone_excess(entry, from, to) <= round.zone_excess(entry, "", "")
+                };
+                let targets = round.ranked_targets(entry, from).into_iter();
+                all.extend(
+                    targets
+                        .filter(keeps_zones)
+                        .map(|to| Move::of_replica(entry, from, &to)),
+                );
+            }
+        }
+        all
     }
 
     /// Whether a node has disk space for a replica of a shard, with a margin of 50%.
@@ -129,6 +173,7 @@ impl<'a> Round<'a> {
             staying,
             zones,
             loads,
+            measured: Loads::new(view, layout),
             busy: busy.cloned().collect(),
             started: Vec::new(),
         }
@@ -195,7 +240,8 @@ impl<'a> Round<'a> {
         if zone_excess == 0 || !self.can_rebalance(entry) {
             return;
         }
-        let sources = entry.nodes.iter().filter(|name| !self.busy.contains(*name));
+        let can_go = |name: &&String| !self.busy.contains(*name) && entry.pinned_leader != **name;
+        let sources = entry.nodes.iter().filter(can_go);
         let moves = sources.filter_map(|from| Some((from.clone(), self.best_target(entry, from)?)));
         let better = moves.filter(|(from, to)| self.zone_excess(entry, from, to) < zone_excess);
         if let Some((from, to)) = better.max_by_key(|(from, _)| self.load(from)) {
@@ -243,7 +289,15 @@ impl<'a> Round<'a> {
                 break;
             }
             let entry = &*shards[at];
-            let Some(to) = self.ranked_targets(entry, &from).into_iter().next() else {
+            let is_allowed = |to: &String| {
+                let step = Move::of_replica(entry, &from, to);
+                entry.pinned_leader != from && self.measured.allows(entry, &step)
+            };
+            let Some(to) = self
+                .ranked_targets(entry, &from)
+                .into_iter()
+                .find(is_allowed)
+            else {
                 continue;
             };
             let gap = load.saturating_sub(self.load(&to));
@@ -318,13 +372,14 @@ impl<'a> Round<'a> {
             .sum()
     }
 
-    /// Whether a shard may be moved for balance: it must be complete, healthy and not moving. As a
-    /// result, a node restart triggers no moves, and a shard gets its missing replicas first.
+    /// Whether a shard may be moved for balance: it must be complete, healthy, at rest and not
+    /// pinned. As a result, a node restart triggers no moves, and a shard gets its missing replicas
+    /// first.
     fn can_rebalance(&self, entry: &ShardEntry) -> bool {
         let is_healthy =
             |name: &String| self.view.node(name).is_up && self.staying.contains_key(name);
         let is_complete = entry.nodes.len() >= self.view.replicas.min(self.staying.len());
-        is_complete && !entry.is_moving() && entry.nodes.iter().all(is_healthy)
+        is_complete && !entry.is_pinned && !entry.is_moving() && entry.nodes.iter().all(is_healthy)
     }
 
     fn load(&self, name: &str) -> usize {
@@ -332,6 +387,8 @@ impl<'a> Round<'a> {
     }
 
     fn start_move(&mut self, entry: &mut ShardEntry, from: &str, to: &str) {
+        let step = Move::of_replica(entry, from, to);
+        self.measured.apply(entry, &step);
         replace_node(entry, from, to);
         self.loads
             .entry(from.into())
@@ -345,11 +402,6 @@ impl<'a> Round<'a> {
                 .filter(|name| self.view.node(name).is_up)
                 .map(String::from),
         );
-        self.started.push(Move {
-            shard: entry.id,
-            from: from.into(),
-            to: to.into(),
-            is_leadership: false,
-        });
+        self.started.push(step);
     }
 }

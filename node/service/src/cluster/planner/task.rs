@@ -38,6 +38,8 @@ struct Planner {
     changed_at: Instant,
     /// When this leader first saw each forming shard.
     forming: BTreeMap<ShardId, Instant>,
+    /// Since when each overloaded node has been so.
+    overloaded: BTreeMap<String, Instant>,
 }
 
 /// Runs the planner whenever this node leads shard 0.
@@ -58,6 +60,7 @@ pub async fn keep_planning(directory: Directory, first: Shard) {
             leads_since: now,
             changed_at: now,
             forming: BTreeMap::new(),
+            overloaded: BTreeMap::new(),
         };
         tokio::select! {
             biased;
@@ -113,8 +116,7 @@ impl Planner {
             }
             self.changed_at = Instant::now();
         } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE_DELAY {
-            let steps =
-                View::from_reports(&directory, &layout, Some(self.leads_since)).hand_overs(&layout);
+            let steps = self.view(&layout).hand_overs(&layout);
             join_all(
                 steps
                     .iter()
@@ -147,6 +149,27 @@ impl Planner {
         }
         let (_, report) = leader_of(layout.shard(id)?, reports)?;
         SplitOutcome::decode(report.split_outcome.clone()).ok()
+    }
+
+    /// The current view, with the nodes that have been overloaded for long enough. It has none
+    /// until the reports reflect the last change.
+    fn view(&mut self, layout: &Layout) -> View {
+        let mut view = View::from_reports(&self.directory, layout, Some(self.leads_since));
+        if self.changed_at.elapsed() < SETTLE_DELAY {
+            return view;
+        }
+        let before = std::mem::take(&mut self.overloaded);
+        for load in view.node_loads(layout) {
+            // The source of a split still counts the traffic that has left it.
+            if (load.is_busy || load.is_full) && layout.open_split().is_none() {
+                let since = before.get(&load.name).copied().unwrap_or_else(Instant::now);
+                if since.elapsed() >= self.directory.settings().balance_after {
+                    view.overloaded.insert(load.name.clone());
+                }
+                self.overloaded.insert(load.name, since);
+            }
+        }
+        view
     }
 
     fn is_warm(&self) -> bool {
@@ -213,7 +236,7 @@ impl Planner {
         if !self.is_warm() {
             return Vec::new();
         }
-        let view = View::from_reports(&self.directory, layout, Some(self.leads_since));
+        let view = self.view(layout);
         let mut moves = view.start_moves(layout);
         moves.extend(view.start_role_change(layout));
         moves
@@ -257,13 +280,16 @@ impl View {
                 ShardView {
                     leader: leader.clone(),
                     bytes: report.bytes,
+                    traffic: directory.last_traffic(entry.id),
                 },
             ))
         };
         let first = directory.me().ok().map(|me| {
+            let replica = directory.replica(FIRST);
             let view = ShardView {
                 leader: me.name.clone(),
-                bytes: directory.replica(FIRST).map_or(0, |it| it.disk_bytes()),
+                bytes: replica.as_ref().map_or(0, Shard::disk_bytes),
+                traffic: replica.and_then(|it| it.total_traffic()).unwrap_or(0),
             };
             (FIRST, view)
         });
@@ -280,6 +306,7 @@ impl View {
                 .chain(first)
                 .collect(),
             replicas: settings.replicas,
+            overloaded: Default::default(),
         }
     }
 }

@@ -15,13 +15,13 @@ const HEALTHY: NodeView = NodeView {
     is_member: false,
 };
 
-struct Cluster {
-    layout: Layout,
-    view: View,
+pub(super) struct Cluster {
+    pub layout: Layout,
+    pub view: View,
 }
 
 impl Cluster {
-    fn new(nodes: usize, zones: usize, replicas: usize, shards: u32) -> Self {
+    pub fn new(nodes: usize, zones: usize, replicas: usize, shards: u32) -> Self {
         let mut cluster = Self {
             layout: Layout::default(),
             view: View {
@@ -39,6 +39,7 @@ impl Cluster {
                 ShardView {
                     leader: nodes[0].clone(),
                     bytes: 1 << 20,
+                    traffic: 0,
                 },
             );
             cluster.layout.shards.push(ShardEntry {
@@ -47,11 +48,12 @@ impl Cluster {
                 nodes,
                 ..ShardEntry::default()
             });
+            cluster.layout.last_shard = id;
         }
         cluster
     }
 
-    fn add_nodes(&mut self, count: usize, zones: usize) {
+    pub fn add_nodes(&mut self, count: usize, zones: usize) {
         for nth in (self.layout.nodes.len()..).take(count) {
             let name = format!("n{nth:02}");
             let zone = if zones == 0 {
@@ -69,12 +71,12 @@ impl Cluster {
         }
     }
 
-    fn set(&mut self, name: &str, node: NodeView) {
+    pub fn set(&mut self, name: &str, node: NodeView) {
         self.view.nodes.insert(name.into(), node);
     }
 
     /// Plans until nothing is left to do, and returns the moves of replicas.
-    fn settle(&mut self) -> Vec<Move> {
+    pub fn settle(&mut self) -> Vec<Move> {
         let mut all = Vec::new();
         for _ in 0..2000 {
             let moves = self.view.start_moves(&mut self.layout);

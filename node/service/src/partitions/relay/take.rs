@@ -131,7 +131,9 @@ impl Service {
             .await?;
         let proposed = {
             let _open = served.relays.gate.read().await;
-            shard.take(command, Urgency::AtOnce, permit).await?
+            shard
+                .take(&outbox.namespace, command, Urgency::AtOnce, permit)
+                .await?
         };
         let (next, blocked, onward) =
             match proposed.answer().await.map_err(|e| shard.not_done(e))?? {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Job, Start};
+use quorate_client::{Job, Obstacle, Start};
 
 use super::*;
 
@@ -77,15 +77,14 @@ async fn queue_is_not_partitioned_while_its_workers_use_keys() {
         .start(async |job: Job<u32>| job.transaction().put("paid", "1"));
     publish(&client, [Message::new(1)]).await;
     until(async || length(&client, "q").await == 0).await;
-    let error = client
-        .queues()
-        .repartition("q", 4, 1, true)
-        .await
-        .unwrap_err();
-    assert!(
-        error.reason() == Some(&Reason::Invalid) && error.to_string().contains("job.local()"),
-        "{error}"
-    );
+    for remap_keys in [false, true] {
+        let queues = client.queues();
+        let error = queues.repartition("q", 4, 1, remap_keys).await.unwrap_err();
+        assert!(
+            error.reason() == Some(&Reason::Invalid) && error.to_string().contains("job.local()"),
+            "{error}"
+        );
+    }
     assert_eq!(client.queues().partitions("q").await.unwrap(), 0);
     worker.stop().await.unwrap();
     client.queues().repartition("q", 4, 1, true).await.unwrap();
@@ -128,4 +127,53 @@ async fn raise_does_not_take_the_local_keys_from_the_workers_of_another_queue() 
         .await
         .unwrap();
     worker.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn backlog_is_partitioned_in_order_under_a_running_producer_and_consumer() {
+    const KEYS: u32 = 8;
+    let (_cluster, client) = start(0).await;
+    let producer = client.queue::<u32>("q").producer().open().await.unwrap();
+    let send_round = async |round: u32| {
+        for key in 0..KEYS {
+            let message = Message::new(round * KEYS + key).key(format!("k{key}"));
+            producer.publish(message).await.unwrap();
+        }
+    };
+    send_round(0).await;
+    let mut consumer = attach(&client, 64).await;
+    let mut held = Vec::new();
+    for _ in 0..KEYS {
+        held.push(next(&mut consumer).await);
+    }
+
+    client.queues().repartition("q", 4, 1, false).await.unwrap();
+    send_round(1).await;
+    let subscriptions = client.subscriptions("q");
+    // Without the end of its stream, the consumer would look for partitions only after 30 s.
+    let last = client.partition(3).queues();
+    let is_attached = until(async || last.stat("q", "").await.unwrap().consumers == 1);
+    tokio::time::timeout(Duration::from_secs(20), is_attached)
+        .await
+        .unwrap();
+    let stat = client.queues().stat("q", "").await.unwrap();
+    assert_eq!((stat.leased, stat.length), (KEYS.into(), (2 * KEYS).into()));
+    let obstacles = subscriptions.explain("").await.unwrap();
+    let is_wait = |it: &&Obstacle| matches!(it, Obstacle::Partitioning { .. });
+    let waits = Vec::from_iter(obstacles.iter().filter(is_wait));
+    assert_eq!(waits, [&Obstacle::Partitioning { position: 1 }]);
+
+    let last_token = held.iter().map(|it| it.token).max().unwrap();
+    // The leases are from before the partitions, and one of them is settled in a step.
+    let step = held.pop().unwrap();
+    client.transaction().ack(&step).commit().await.unwrap();
+    for delivery in held {
+        delivery.ack().await.unwrap();
+    }
+    for _ in 0..KEYS {
+        let delivery = next(&mut consumer).await;
+        assert!(delivery.value >= KEYS && delivery.token > last_token);
+        assert_eq!(delivery.attempt, 1);
+        delivery.ack().await.unwrap();
+    }
 }

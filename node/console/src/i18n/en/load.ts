@@ -1,0 +1,15 @@
+export const load = {
+  'load.busy': 'Busy',
+  'load.full': 'Fuller than the others',
+  'load.hot': 'Hot',
+  'load.hotText': '{name} alone overloads the node that leads it. Partition its busiest queue.',
+  'load.namespace': 'Namespace or partition',
+  'load.namespaces': 'Load per namespace or partition',
+  'load.nodes': 'Load per node',
+  'load.perSecond': '{size}/s',
+  'load.shards': 'Load per shard',
+  'load.size': 'Size',
+  'load.splitText': 'A split would help: {names} from shard {source}. To run it: quorate cluster rebalance --split',
+  'load.title': 'Load',
+  'load.traffic': 'Traffic',
+};

@@ -1,0 +1,120 @@
+//! A running queue that gets partitions: they wait for the older messages in partition 0.
+
+use quorate_machine::command::{OnExhausted, Order};
+use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
+use quorate_machine::reply::Refusal;
+
+use crate::fields::require;
+use crate::naive::{At, Naive, Queue, Sub};
+use crate::namespaces::parts;
+
+/// A subscription's part in the partitioning of its queue.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Cut {
+    /// The queue's next position when it was partitioned; 0 once nothing waits.
+    pub position: u64,
+    /// Where the next check begins.
+    pub checked: u64,
+    /// Whether this partition is one that waits.
+    pub is_held: bool,
+    /// The next token of partition 0 when the wait ended.
+    pub token_floor: u64,
+}
+
+impl Sub {
+    /// Whether it grants no leases.
+    pub fn is_stopped(&self) -> bool {
+        self.is_paused || self.cut.is_held
+    }
+
+    fn skips_parked(&self) -> bool {
+        self.settings.on_exhausted() == OnExhausted::Park
+    }
+
+    fn release_cut(&mut self) {
+        self.cut = Cut {
+            token_floor: self.last_token + 1,
+            ..Cut::default()
+        };
+    }
+
+    /// The message that the other partitions wait for, as far as one check can tell.
+    fn first_before_cut(&self, skips_left: &mut u64) -> Option<u64> {
+        let unchecked = self.cut.checked..self.cut.position;
+        let unfinished = self.open().filter(|row| row.at != At::Done);
+        for row in unfinished.filter(|row| unchecked.contains(&row.position)) {
+            let is_aside = self.skips_parked() && row.at == At::Parked { blocks: false };
+            if !is_aside || *skips_left == 0 {
+                return Some(row.position);
+            }
+            *skips_left -= 1;
+        }
+        None
+    }
+}
+
+impl Queue {
+    pub(super) fn begin_cut(&mut self, now_ms: u64) -> Result<(), Refusal> {
+        let position = self.next_position();
+        for sub in self.subs.values_mut() {
+            if sub.order() != Order::Key {
+                continue;
+            }
+            let would_block =
+                |row| sub.is_parked(row) && !sub.skips_parked() || row.at == At::Delayed;
+            require(!sub.open().any(would_block), "partitions")?;
+            sub.cut.position = position;
+        }
+        self.release_finished_cuts();
+        self.schedule_cut_check(now_ms);
+        Ok(())
+    }
+
+    fn waiting_subs(&mut self) -> impl Iterator<Item = &mut Sub> {
+        self.subs.values_mut().filter(|sub| sub.cut.position != 0)
+    }
+
+    pub(super) fn release_cuts(&mut self) {
+        self.waiting_subs().for_each(Sub::release_cut);
+    }
+
+    fn release_finished_cuts(&mut self) -> bool {
+        let before = self.waiting_subs().count();
+        let mut skips_left = CUT_PARKED_MAX;
+        for sub in self.waiting_subs() {
+            match sub.first_before_cut(&mut skips_left) {
+                Some(position) => sub.cut.checked = position,
+                None => sub.release_cut(),
+            }
+        }
+        self.waiting_subs().count() < before
+    }
+
+    fn schedule_cut_check(&mut self, now_ms: u64) {
+        let is_waiting = self.waiting_subs().count() > 0;
+        self.cut_check_ms = is_waiting.then_some(now_ms + CUT_CHECK_MS);
+    }
+}
+
+impl Naive {
+    /// Fires the timer of the queue with this id.
+    pub(crate) fn check_cut(&mut self, id: u64) {
+        let found = self.queues.iter().find(|(_, queue)| queue.id == id);
+        let Some(place) = found.map(|(place, _)| place.clone()) else {
+            return;
+        };
+        let (namespace, name) = parts(&place);
+        // A full outbox postpones the release.
+        let _ = self.atomically(|own| {
+            if own.whole_queue(namespace, name)?.release_finished_cuts() {
+                let definition = own.definition(namespace, name);
+                let count = definition.partitions;
+                own.send_definition(namespace, definition, count)?;
+            }
+            Ok(())
+        });
+        if let Some(queue) = self.queues.get_mut(&place) {
+            queue.schedule_cut_check(self.now_ms);
+        }
+    }
+}

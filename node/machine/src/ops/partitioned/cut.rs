@@ -1,0 +1,192 @@
+//! Keeps the order by key when a running queue is partitioned. ADR 30 has the design.
+//!
+//! The *cut* is the queue's next position at that moment. The new partitions hold back each keyed
+//! subscription until partition 0 has finished its messages before the cut. A timer checks that.
+
+use bytes::Bytes;
+use quorate_simpoint::{Bug, planted};
+
+use super::{definitions, partition_queue};
+use crate::command::{OnExhausted, SubDefinition};
+use crate::effect::Effect;
+use crate::error::Stop;
+use crate::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
+use crate::lookup;
+use crate::reply::Refusal;
+use crate::store::{Read, Store, StoreError};
+use crate::subs::runs::{self, State};
+use crate::tables::row::{self, Queue, Sub};
+use crate::tables::{QueueId, SubId, key};
+use crate::tx::Tx;
+
+/// Records the cut in each keyed subscription. Refuses a backlog that would hold the other
+/// partitions back until an operator acts or a delay ends.
+pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
+    let cut = tx.queue(queue)?.next_position;
+    for (name, id) in lookup::subs(&tx.rows, queue)? {
+        let sub = tx.sub(id)?;
+        if !sub.is_keyed() {
+            continue;
+        }
+        if sub.delayed > 0 {
+            return Err(refuse(&name, "delayed", "wait for them or cancel them"));
+        }
+        if sub.parked > 0 && !skips_parked(sub) {
+            return Err(refuse(&name, "parked", "redrive or discard them"));
+        }
+        sub.cut = cut;
+    }
+    release_finished(tx, queue)?;
+    schedule_check(tx, queue)?;
+    tx.effects.push(Effect::Moved);
+    Ok(())
+}
+
+fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
+    let problem = format!(
+        "the subscription {sub:?} has {kind} messages, and most keys would wait for those. First \
+         {advice}, or give up their order with remap-keys"
+    );
+    let refusal = Refusal::Invalid {
+        field: "partitions",
+        problem: problem.into(),
+    };
+    refusal.into()
+}
+
+/// Ends every hold of a queue, whatever is left before the cut.
+pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+    for id in waiting_subs(tx, queue)? {
+        release(tx.sub(id)?);
+    }
+    Ok(())
+}
+
+/// Handles a queue's timer: relays the end of the holds that are over.
+pub(crate) fn check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+    let Some(row) = tx.queue(queue)?.partitioning.clone() else {
+        return Ok(());
+    };
+    let sent = tx.atomically(|tx| {
+        if release_finished(tx, queue)? {
+            let definition = definitions::of(tx, queue, &row.name)?;
+            partition_queue::send(tx, queue.namespace, &row.namespace, definition, row.count)?;
+        }
+        Ok(())
+    });
+    match sent {
+        // If the outbox is full, the next check tries again.
+        Ok(()) | Err(Stop::Refused(_)) => schedule_check(tx, queue),
+        Err(Stop::Store(error)) => Err(error),
+    }
+}
+
+/// Applies the hold and the token floor of a relayed definition.
+pub(super) fn adopt<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: SubId,
+    wanted: &SubDefinition,
+) -> Result<(), StoreError> {
+    let row = tx.queue(id.queue)?.partitioning.as_ref();
+    let is_first = row.is_some_and(|row| row.own == 0);
+    let sub = tx.sub(id)?;
+    let is_new = sub.cut != wanted.cut;
+    sub.cut = wanted.cut;
+    sub.is_held = wanted.cut != 0 && !is_first && !planted(Bug::HoldEndsEarly);
+    sub.token_floor = wanted.token_floor;
+    if !planted(Bug::TokensRestartAtCut) {
+        sub.next_token = sub.next_token.max(wanted.token_floor);
+    }
+    tx.touch(id);
+    // Partition 0 adopts a definition only after a restore, which may have lost its timer too.
+    if is_first && is_new {
+        schedule_check(tx, id.queue)?;
+    }
+    Ok(())
+}
+
+fn waiting_subs<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<Vec<SubId>, StoreError> {
+    let mut found = Vec::new();
+    for (_, id) in lookup::subs(&tx.rows, queue)? {
+        if tx.sub(id)?.cut != 0 {
+            found.push(id);
+        }
+    }
+    Ok(found)
+}
+
+fn schedule_check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+    if waiting_subs(tx, queue)?.is_empty() {
+        return Ok(());
+    }
+    let timer = key::deadline_cut(tx.now_ms + CUT_CHECK_MS, queue);
+    tx.rows.put(&timer, Bytes::new())
+}
+
+/// Returns whether it has released any subscription.
+fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
+    let mut has_released = false;
+    let mut skips_left = CUT_PARKED_MAX;
+    let row = tx.queue(queue)?.clone();
+    for id in waiting_subs(tx, queue)? {
+        let sub = *tx.sub(id)?;
+        match first_awaited(&tx.rows, id, &row, &sub, &mut skips_left)? {
+            Some(position) => tx.sub(id)?.cut_checked = position,
+            None => {
+                release(tx.sub(id)?);
+                has_released = true;
+            }
+        }
+    }
+    Ok(has_released)
+}
+
+fn release(sub: &mut Sub) {
+    sub.cut = 0;
+    sub.cut_checked = 0;
+    sub.token_floor = sub.next_token;
+}
+
+/// Whether a parked message lets the later ones of its key go on.
+fn skips_parked(sub: &Sub) -> bool {
+    sub.settings.on_exhausted() == OnExhausted::Park
+}
+
+/// In partition 0: the message that a subscription's other partitions wait for, if they do.
+pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>, StoreError> {
+    let sub: Sub = row::get(rows, &key::sub(id))?.unwrap_or_default();
+    if sub.cut == 0 || sub.is_held {
+        return Ok(None);
+    }
+    let queue: Queue = row::get(rows, &key::queue(id.queue))?.unwrap_or_default();
+    first_awaited(rows, id, &queue, &sub, &mut { CUT_PARKED_MAX })
+}
+
+/// The first message before the cut that the other partitions wait for. To bound its work, it
+/// returns a parked one once it has skipped `skips_left` of those.
+fn first_awaited(
+    rows: &impl Read,
+    id: SubId,
+    queue: &Queue,
+    sub: &Sub,
+    skips_left: &mut u64,
+) -> Result<Option<u64>, StoreError> {
+    let mut from = sub.cut_checked;
+    while let Some(run) = runs::at_or_after(rows, id, from)? {
+        let first = run.first.max(from);
+        let count = run.end().min(sub.cut).saturating_sub(first);
+        if count == 0 {
+            return Ok(None);
+        }
+        if run.state != State::Parked || !skips_parked(sub) {
+            return Ok(Some(first));
+        }
+        if count > *skips_left {
+            return Ok(Some(first + std::mem::take(skips_left)));
+        }
+        *skips_left -= count;
+        from = run.end();
+    }
+    let has_tail = queue.published_from(sub.cursor) > queue.published_from(sub.cut);
+    Ok(has_tail.then_some(sub.cursor))
+}

@@ -1,0 +1,344 @@
+//! Partitions a queue that has a backlog. Every shard is compared with the reference model.
+
+use std::collections::BTreeMap;
+
+use proptest::collection;
+use proptest::prelude::*;
+use proptest::sample::select;
+use quorate_machine::command::{
+    CreateQueue, CreateSub, OnExhausted, Op, Order, Outcome as Settled, PartitionQueue, Seek,
+    Settings, Settle, Start, StartKind,
+};
+use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX, SETTLE_RANGES_MAX};
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, Obstacle};
+use quorate_machine::reply::Reply;
+use quorate_machine::versions::OUTBOXES;
+
+use super::{
+    Cluster, PARTITIONS, attach, messages_for, partition_namespace, plain, publish,
+    raise_partition_count,
+};
+use crate::common::{Delivery, range};
+
+fn keyed(on_exhausted: OnExhausted) -> Settings {
+    Settings {
+        order: Order::Key.into(),
+        on_exhausted: on_exhausted.into(),
+        max_attempts: 1000,
+        lease_ms: 3_600_000,
+        backoff_first_ms: 1,
+        backoff_last_ms: 1,
+        ..Settings::default()
+    }
+}
+
+fn running(on_exhausted: OnExhausted) -> Cluster {
+    let create = CreateQueue {
+        settings: keyed(on_exhausted),
+        ..plain("jobs")
+    };
+    Cluster::modelled().defining([create.into()])
+}
+
+fn cut() -> PartitionQueue {
+    PartitionQueue {
+        remaps_keys: false,
+        ..raise_partition_count("jobs", PARTITIONS)
+    }
+}
+
+fn with_key(key: &str) -> Message {
+    Message {
+        key: key.to_owned().into(),
+        ..Message::default()
+    }
+}
+
+/// For the golden files: leaves a cut that is still open.
+pub fn sample_ops() -> Vec<Op> {
+    let create = CreateQueue {
+        settings: keyed(OnExhausted::Park),
+        ..plain("running")
+    };
+    let cut = PartitionQueue {
+        remaps_keys: false,
+        ..raise_partition_count("running", PARTITIONS)
+    };
+    let old = publish("", "running", &[with_key("a")]);
+    vec![create.into(), old.into(), cut.into()]
+}
+
+impl Cluster {
+    /// Gives the partition's consumer this credit, and returns what it holds.
+    fn held(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
+        let mut held = Vec::new();
+        // An attach lists only the leases from before it.
+        self.run(at, attach(&partition_namespace(at), "jobs", credit))
+            .ok();
+        if let Ok(Reply::Attached(session)) =
+            self.run(at, attach(&partition_namespace(at), "jobs", 0))
+        {
+            for lease in session.leases {
+                held.extend((0..u64::from(lease.count)).map(|nth| Delivery {
+                    consumer: session.consumer,
+                    position: lease.first_position + nth,
+                    token: lease.first_token + nth,
+                    attempt: lease.attempt,
+                }));
+            }
+        }
+        held
+    }
+
+    fn settle_held(&mut self, at: u32, credit: u32, outcome: Settled) -> Vec<Delivery> {
+        let held = self.held(at, credit);
+        for some in held.chunks(SETTLE_RANGES_MAX) {
+            let settle = Settle {
+                consumer: some[0].consumer,
+                ranges: some.iter().map(|got| range(*got, 1, outcome)).collect(),
+                reasons: Vec::new(),
+            };
+            self.ok(at, settle);
+        }
+        held
+    }
+
+    fn check_cut(&mut self) {
+        self.world(0).advance(CUT_CHECK_MS).tick();
+        self.drain();
+    }
+
+    /// Partitions the queue, and publishes a message to partition 1.
+    fn cut_and_publish(&mut self) {
+        self.define(cut());
+        self.define(publish("", "jobs", &messages_for(1, "n")));
+    }
+
+    fn awaited(&self, at: u32, sub: &str) -> Option<u64> {
+        let explained = read::explain(self.store(at), &partition_namespace(at), "jobs", sub);
+        let (obstacles, _) = explained.expect("it exists");
+        obstacles.into_iter().find_map(|it| match it {
+            Obstacle::Partitioning { position } => Some(position),
+            _ => None,
+        })
+    }
+}
+
+#[test]
+fn new_partitions_wait_for_the_backlog_and_continue_its_tokens() {
+    let mut cluster = running(OnExhausted::Park);
+    cluster.define(publish("", "jobs", &[with_key("a"), with_key("a")]));
+    cluster.cut_and_publish();
+    cluster.define(publish("", "jobs", &messages_for(0, "later")));
+    for position in [1, 2] {
+        cluster.check_cut();
+        assert_eq!(cluster.awaited(0, ""), Some(position));
+        assert_eq!(cluster.awaited(1, ""), Some(0));
+        assert_eq!(cluster.held(1, 1), []);
+        assert_eq!(
+            cluster.settle_held(0, 1, Settled::Ack)[0].position,
+            position
+        );
+    }
+    cluster.check_cut();
+    assert_eq!(
+        (cluster.awaited(0, ""), cluster.awaited(1, "")),
+        (None, None)
+    );
+    assert_eq!(cluster.held(1, 1)[0].token, 3);
+    let deadline = cluster.world(0).last.as_ref().unwrap().next_deadline_ms;
+    assert_eq!(deadline, None, "the timer has ended");
+}
+
+#[test]
+fn only_keyed_subscriptions_with_a_backlog_wait() {
+    let mut cluster = running(OnExhausted::Park);
+    for (name, settings) in [
+        ("slow", keyed(OnExhausted::Park)),
+        ("unordered", Settings::default()),
+    ] {
+        cluster.define(CreateSub {
+            queue: "jobs".into(),
+            name: name.into(),
+            settings,
+            ..CreateSub::default()
+        });
+    }
+    cluster.define(publish("", "jobs", &[with_key("a")]));
+    cluster.settle_held(0, 1, Settled::Ack);
+    cluster.cut_and_publish();
+    let waits = ["", "slow", "unordered"].map(|sub| cluster.awaited(1, sub).is_some());
+    assert_eq!(waits, [false, true, false]);
+    assert_eq!(cluster.held(1, 1)[0].token, 2);
+}
+
+#[test]
+fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
+    for (on_exhausted, holds) in [
+        (OnExhausted::Park, false),
+        (OnExhausted::ParkKey, true),
+        (OnExhausted::Block, true),
+    ] {
+        let mut cluster = running(on_exhausted);
+        cluster.define(publish("", "jobs", &[with_key("a")]));
+        cluster.cut_and_publish();
+        cluster.settle_held(0, 1, Settled::Park);
+        cluster.check_cut();
+        assert_eq!(cluster.held(1, 1).is_empty(), holds, "{on_exhausted:?}");
+        cluster.define(PartitionQueue {
+            releases: true,
+            ..cut()
+        });
+        assert_eq!(cluster.held(1, 1).len(), 1);
+    }
+}
+
+#[test]
+fn many_parked_messages_take_several_checks() {
+    let mut cluster = running(OnExhausted::Park);
+    let count = 2 * CUT_PARKED_MAX as usize + 1;
+    cluster.define(publish("", "jobs", &vec![Message::default(); count]));
+    cluster.settle_held(0, count as u32, Settled::Park);
+    cluster.cut_and_publish();
+    cluster.check_cut();
+    assert_eq!(cluster.held(1, 1), []);
+    cluster.check_cut();
+    assert_eq!(cluster.held(1, 1).len(), 1);
+}
+
+#[test]
+fn a_backlog_that_would_not_end_by_itself_is_refused() {
+    let mut cluster = running(OnExhausted::Park);
+    let delayed = Message {
+        delay_ms: 60_000,
+        ..with_key("a")
+    };
+    cluster.define(publish("", "jobs", &[delayed]));
+    cluster.assert_invalid(0, cut(), "partitions");
+
+    let mut cluster = running(OnExhausted::ParkKey);
+    cluster.define(publish("", "jobs", &[with_key("a")]));
+    cluster.settle_held(0, 1, Settled::Park);
+    cluster.assert_invalid(0, cut(), "partitions");
+}
+
+#[test]
+fn format_version_6_still_needs_remap_keys() {
+    let mut cluster = Cluster::with([plain("jobs").into()]);
+    cluster.world(0).version = Some(OUTBOXES);
+    cluster.assert_invalid(0, cut(), "partitions");
+}
+
+#[test]
+fn a_seek_keeps_the_hold() {
+    let mut cluster = running(OnExhausted::Park);
+    cluster.define(publish("", "jobs", &[with_key("a")]));
+    cluster.cut_and_publish();
+    for at in [0, 1] {
+        let seek = Seek {
+            namespace: partition_namespace(at),
+            queue: "jobs".into(),
+            to: Start {
+                kind: StartKind::Earliest.into(),
+                at: 0,
+            },
+            ..Seek::default()
+        };
+        cluster.ok(at, seek);
+    }
+    cluster.check_cut();
+    assert_eq!(cluster.held(1, 1), []);
+    cluster.settle_held(0, 1, Settled::Ack);
+    cluster.check_cut();
+    assert_eq!(cluster.held(1, 1).len(), 1);
+}
+
+#[derive(Clone, Debug)]
+enum Step {
+    Publish(Vec<&'static str>),
+    Cut,
+    Lease(u32, u32),
+    Settle(u32, Settled),
+    Tick,
+    Drain,
+}
+
+fn step() -> impl Strategy<Value = Step> {
+    let keys = collection::vec(select(&["a", "b", "c", "d", "e"][..]), 1..4);
+    let at = || prop_oneof![Just(0), 0..PARTITIONS];
+    let outcome = select(&[Settled::Ack, Settled::Ack, Settled::Release, Settled::Park][..]);
+    prop_oneof![
+        4 => keys.prop_map(Step::Publish),
+        1 => Just(Step::Cut),
+        3 => (at(), 1..4u32).prop_map(|(at, credit)| Step::Lease(at, credit)),
+        6 => (at(), outcome).prop_map(|(at, outcome)| Step::Settle(at, outcome)),
+        2 => Just(Step::Tick),
+        3 => Just(Step::Drain),
+    ]
+}
+
+/// Checks each delivery against the order of its key.
+struct Run {
+    cluster: Cluster,
+    /// By key: how many messages were published, how many have finished, and the last token.
+    keys: BTreeMap<Vec<u8>, (u8, u8, u64)>,
+}
+
+impl Run {
+    fn step(&mut self, step: Step) {
+        match step {
+            Step::Publish(keys) => {
+                let numbered = |key: &str| {
+                    let (published, ..) = self.keys.entry(key.into()).or_default();
+                    *published += 1;
+                    Message {
+                        body: vec![*published].into(),
+                        ..with_key(key)
+                    }
+                };
+                let messages = Vec::from_iter(keys.into_iter().map(numbered));
+                self.cluster.ok(0, publish("", "jobs", &messages));
+            }
+            Step::Cut => drop(self.cluster.ok(0, cut())),
+            Step::Lease(at, credit) => self.lease(at, credit, false),
+            Step::Settle(at, outcome) => {
+                self.lease(at, 3, outcome != Settled::Release);
+                self.cluster.settle_held(at, 0, outcome);
+            }
+            Step::Tick => self.cluster.world(0).advance(CUT_CHECK_MS).tick(),
+            Step::Drain => self.cluster.drain(),
+        }
+    }
+
+    fn lease(&mut self, at: u32, credit: u32, finishes: bool) {
+        for got in self.cluster.held(at, credit) {
+            let store = self.cluster.store(at);
+            let namespace = partition_namespace(at);
+            let found = read::peek(store, &namespace, "jobs", "", got.position, 1, None);
+            let encoded = found.expect("it exists").0.remove(0).message;
+            let message: Message = prost::Message::decode(encoded).expect("a message");
+            let (_, finished, token) = self.keys.get_mut(&message.key[..]).expect("it is known");
+            assert_eq!(message.body[0], *finished + 1, "{message:?}");
+            assert!(got.token >= *token, "{got:?} after the token {token}");
+            *finished += u8::from(finishes);
+            *token = got.token;
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn every_key_keeps_its_order_and_its_tokens_rise(steps in collection::vec(step(), 0..50)) {
+        let mut run = Run { cluster: running(OnExhausted::Park), keys: BTreeMap::new() };
+        steps.into_iter().for_each(|step| run.step(step));
+        while let Some(left) = run.keys.values().map(|(all, done, _)| all - done).max().filter(|left| *left > 0) {
+            let before = run.keys.clone();
+            run.cluster.check_cut();
+            (0..PARTITIONS).for_each(|at| run.step(Step::Settle(at, Settled::Ack)));
+            prop_assert_ne!(&run.keys, &before, "{} messages of a key are stuck", left);
+        }
+    }
+}

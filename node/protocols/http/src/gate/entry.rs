@@ -1,0 +1,49 @@
+//! Lets a publish with a key enter at the key's partition, so that it need not be relayed.
+
+use axum::extract::Request;
+use axum::http::Method;
+use bytes::Bytes;
+use percent_encoding::percent_decode_str;
+use quorate_net::http::port::Connection;
+use quorate_service::Target;
+use quorate_terms::partitions::bind;
+
+use crate::extract::raw_message;
+use crate::route::Node;
+
+const PUBLISH_ROUTE: &str = "/v1/queues/{queue}/messages";
+
+/// Marks a request that runs in a partition which its caller has not named.
+#[derive(Clone, Copy)]
+pub struct EnteredByKey;
+
+/// The partition at which the request should enter, unless that is its `target`.
+pub fn of(node: &Node, route: &str, request: &Request, target: &Target) -> Option<Target> {
+    let Target::Namespace(namespace) = target else {
+        return None;
+    };
+    let headers = request.headers();
+    let has_key = ["quorate-key", "quorate-key-base64"].map(|name| headers.contains_key(name));
+    // The record of an idempotency key must stay in one place.
+    if !has_key.contains(&true)
+        || (route, request.method()) != (PUBLISH_ROUTE, &Method::POST)
+        || headers.contains_key("idempotency-key")
+        || namespace.contains('@')
+    {
+        return None;
+    }
+    let message = raw_message::read(headers, Bytes::new()).ok()?;
+    if message.key.is_empty() || message.partition.is_some() {
+        return None;
+    }
+    let queue = percent_decode_str(request.uri().path().split('/').nth(3)?).decode_utf8_lossy();
+    let partition = node
+        .service
+        .partition_of_key(namespace, &queue, &message.key)?;
+    let entry = Target::Namespace(bind(namespace, partition));
+    // A node that does not know the queue forwards to partition 0, and nothing is forwarded twice.
+    let connection = request.extensions().get::<Connection>();
+    let is_unreachable = connection.is_some_and(|it| it.is_forwarded)
+        && node.is_follower(node.service.shard_for(&entry));
+    (partition > 0 && !is_unreachable).then_some(entry)
+}

@@ -1,0 +1,251 @@
+//! Balances the measured traffic and data. ADR 31 has the design.
+//!
+//! A node's *excess* is how far it is above the mean and a margin. A move for load lowers the sum
+//! of the squared excesses, and a move for even counts never raises it, so the two cannot undo each
+//! other. Data takes precedence over traffic.
+
+use std::collections::BTreeMap;
+
+use quorate_machine::command::{Layout, ShardEntry};
+use quorate_simpoint::{Bug, planted};
+
+use super::{Move, View};
+use crate::cluster::directory::hosts;
+use crate::shards::FIRST;
+
+/// A leader receives, replicates and delivers each message, while a follower only receives it.
+pub(super) const LEADER_FACTOR: u64 = 3;
+/// A node is overloaded above this multiple of the mean.
+const OVERLOAD: f64 = 1.25;
+/// The excess begins at this fraction of that level. The gap keeps noise from causing moves.
+const COMFORT: f64 = 0.88;
+/// No node is overloaded below this traffic, in bytes per second, or this fraction of its disk.
+const TRAFFIC_MIN: f64 = (1 << 20) as f64;
+const DISK_MIN: f64 = 0.5;
+/// A move leaves its target at most at this fraction of its source's former level.
+const GAIN: f64 = 0.9;
+/// A move takes at least this fraction of its source's load.
+const SHARE_MIN: f64 = 0.02;
+
+/// The use of one resource on each node that is up and stays.
+#[derive(Clone)]
+pub(super) struct Resource {
+    /// The used amount and the capacity.
+    nodes: BTreeMap<String, (f64, f64)>,
+    /// The level above which a node is overloaded.
+    limit: f64,
+}
+
+/// An amount that goes from one node to another.
+type Shift<'a> = (&'a str, &'a str, f64);
+
+impl Resource {
+    fn new(nodes: BTreeMap<String, (f64, f64)>, limit_min: f64) -> Self {
+        let used: f64 = nodes.values().map(|(used, _)| used).sum();
+        let capacity: f64 = nodes.values().map(|(_, capacity)| capacity).sum();
+        let limit = limit_min.max(OVERLOAD * used / capacity.max(1.0));
+        Self { nodes, limit }
+    }
+
+    pub(super) fn used(&self, name: &str) -> f64 {
+        self.nodes.get(name).map_or(0.0, |(used, _)| *used)
+    }
+
+    /// A node's level after it has gained `more`, relative to the limit.
+    pub(super) fn strain(&self, name: &str, more: f64) -> f64 {
+        let level = |(used, capacity): &(f64, f64)| (used + more) / capacity;
+        self.nodes.get(name).map_or(0.0, level) / self.limit
+    }
+
+    /// The overloaded nodes, the worst first.
+    pub(super) fn overloaded(&self) -> Vec<&str> {
+        let names = self.nodes.keys().map(String::as_str);
+        let mut found = Vec::from_iter(names.filter(|name| self.strain(name, 0.0) > 1.0));
+        found.sort_by(|one, other| self.strain(other, 0.0).total_cmp(&self.strain(one, 0.0)));
+        found
+    }
+
+    /// By how much the shifts change the sum of the squared excesses.
+    fn cost(&self, shifts: &[Shift<'_>]) -> f64 {
+        let mut changes = BTreeMap::<&str, f64>::new();
+        for (from, to, amount) in shifts {
+            *changes.entry(from).or_default() -= amount;
+            *changes.entry(to).or_default() += amount;
+        }
+        let squared = |name, more| (self.strain(name, more) - COMFORT).max(0.0).powi(2);
+        let cost = |(name, more)| squared(name, more) - squared(name, 0.0);
+        changes.into_iter().map(cost).sum()
+    }
+
+    /// Whether the first shift is worth a move.
+    fn is_relief(&self, shifts: &[Shift<'_>]) -> bool {
+        shifts.first().is_some_and(|(from, to, amount)| {
+            *amount >= SHARE_MIN * self.used(from)
+                && self.strain(to, *amount) <= GAIN * self.strain(from, 0.0)
+                && self.cost(shifts) < 0.0
+        })
+    }
+
+    fn apply(&mut self, shifts: &[Shift<'_>]) {
+        for (from, to, amount) in shifts {
+            for (name, change) in [(from, -amount), (to, *amount)] {
+                if let Some((used, _)) = self.nodes.get_mut(*name) {
+                    *used += change;
+                }
+            }
+        }
+    }
+}
+
+/// The load of the nodes, as if the moves under way were done.
+#[derive(Clone)]
+pub(super) struct Loads<'a> {
+    view: &'a View,
+    pub(super) disk: Resource,
+    pub(super) traffic: Resource,
+}
+
+/// A node's load.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeLoad {
+    /// The node.
+    pub name: String,
+    /// The traffic of its replicas, in which those that lead count three times.
+    pub traffic: u64,
+    /// The size of its replicas.
+    pub bytes: u64,
+    /// Whether it has much more traffic than the others.
+    pub is_busy: bool,
+    /// Whether its disk is much fuller than the others.
+    pub is_full: bool,
+}
+
+impl<'a> Loads<'a> {
+    pub(super) fn new(view: &'a View, layout: &Layout) -> Self {
+        let mut used = BTreeMap::<&str, (u64, u64)>::new();
+        let first = hosts(layout, FIRST).map(|node| (FIRST, &node.name));
+        let others = layout
+            .shards
+            .iter()
+            .flat_map(|entry| entry.nodes.iter().map(|name| (entry.id, name)));
+        for (id, name) in first.chain(others) {
+            if let Some(shard) = view.shards.get(&id) {
+                let factor = if shard.leader == *name {
+                    LEADER_FACTOR
+                } else {
+                    1
+                };
+                let (bytes, traffic) = used.entry(name).or_default();
+                *bytes = bytes.saturating_add(shard.bytes);
+                *traffic = traffic.saturating_add(shard.traffic.saturating_mul(factor));
+            }
+        }
+        let mut disk = BTreeMap::new();
+        let mut traffic = BTreeMap::new();
+        for node in layout.nodes.iter().filter(|node| !node.is_leaving) {
+            let seen = view.node(&node.name);
+            if seen.is_up {
+                let (bytes, rate) = used.get(node.name.as_str()).copied().unwrap_or_default();
+                let capacity = bytes.saturating_add(seen.free_bytes).max(1);
+                disk.insert(node.name.clone(), (bytes as f64, capacity as f64));
+                traffic.insert(node.name.clone(), (rate as f64, 1.0));
+            }
+        }
+        Self {
+            view,
+            disk: Resource::new(disk, DISK_MIN),
+            traffic: Resource::new(traffic, TRAFFIC_MIN),
+        }
+    }
+
+    /// The data and the traffic that a move shifts.
+    fn shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 2] {
+        let shard = self.view.shards.get(&entry.id).cloned().unwrap_or_default();
+        let shift = |to: &'m str, amount: u64| (step.from.as_str(), to, amount as f64);
+        let leading = shard.traffic.saturating_mul(LEADER_FACTOR - 1);
+        if step.is_leadership {
+            return [Vec::new(), vec![shift(&step.to, leading)]];
+        }
+        let mut traffic = vec![shift(&step.to, shard.traffic)];
+        if shard.leader == step.from {
+            // Any other replica may take over, so assume the worst.
+            let others = entry.nodes.iter().filter(|name| **name != step.from);
+            let used = |name: &&String| self.traffic.used(name) as u64;
+            let heir = others.chain([&step.to]).max_by_key(used);
+            traffic.extend(heir.map(|heir| shift(heir, leading)));
+        }
+        [vec![shift(&step.to, shard.bytes)], traffic]
+    }
+
+    /// Whether a move for even counts leaves the load at least as even.
+    pub(super) fn allows(&self, entry: &ShardEntry, step: &Move) -> bool {
+        let [disk, traffic] = self.shifts(entry, step);
+        let cost = (self.disk.cost(&disk), self.traffic.cost(&traffic));
+        cost <= (0.0, 0.0) || planted(Bug::CountsIgnoreLoad)
+    }
+
+    pub(super) fn apply(&mut self, entry: &ShardEntry, step: &Move) {
+        let [disk, traffic] = self.shifts(entry, step);
+        self.disk.apply(&disk);
+        self.traffic.apply(&traffic);
+    }
+
+    /// The move that relieves its source the most, of data or else of traffic.
+    fn best(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
+        let rate = |step: Move| {
+            let [disk, traffic] = self.shifts(layout.shard(step.shard)?, &step);
+            let disk_cost = self.disk.cost(&disk);
+            let cost = match is_for_disk {
+                true => self.disk.is_relief(&disk).then_some(disk_cost),
+                false => (disk_cost <= 0.0 && self.traffic.is_relief(&traffic))
+                    .then(|| self.traffic.cost(&traffic)),
+            };
+            Some((cost?, step))
+        };
+        let rated = options.into_iter().filter_map(rate);
+        Some(rated.min_by(|one, other| one.0.total_cmp(&other.0))?.1)
+    }
+}
+
+impl View {
+    /// The load of each node that is up and stays.
+    pub fn node_loads(&self, layout: &Layout) -> Vec<NodeLoad> {
+        let Loads { disk, traffic, .. } = Loads::new(self, layout);
+        let load = |name: &String| NodeLoad {
+            name: name.clone(),
+            traffic: traffic.used(name) as u64,
+            bytes: disk.used(name) as u64,
+            is_busy: traffic.strain(name, 0.0) > 1.0,
+            is_full: disk.strain(name, 0.0) > 1.0,
+        };
+        disk.nodes.keys().map(load).collect()
+    }
+
+    /// The traffic above which one namespace or partition overloads any node that leads it.
+    pub fn hot_traffic(&self, layout: &Layout) -> u64 {
+        Loads::new(self, layout).traffic.limit as u64 / LEADER_FACTOR
+    }
+
+    /// The next move off a node in [`View::overloaded`]. Only one runs at a time, and a leadership
+    /// is preferred, because it copies nothing.
+    pub(super) fn load_move(&self, layout: &Layout) -> Option<Move> {
+        let is_waiting = layout.is_paused
+            || layout.open_split().is_some()
+            || layout.shards.iter().any(ShardEntry::is_moving);
+        if is_waiting || self.overloaded.is_empty() {
+            return None;
+        }
+        let loads = Loads::new(self, layout);
+        let is_due = |name: &&str| self.overloaded.contains(*name);
+        let mut full = loads.disk.overloaded().into_iter().filter(is_due);
+        let mut busy = loads.traffic.overloaded().into_iter().filter(is_due);
+        full.find_map(|from| loads.best(layout, self.replica_options(layout, from), true))
+            .or_else(|| {
+                busy.find_map(|from| {
+                    loads
+                        .best(layout, self.leader_options(layout, from).collect(), false)
+                        .or_else(|| loads.best(layout, self.replica_options(layout, from), false))
+                })
+            })
+    }
+}

@@ -1,0 +1,185 @@
+//! Proposes the splits that would relieve a node which no move can.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use quorate_machine::command::{Layout, ShardEntry};
+use quorate_machine::limits::SPLIT_NAMESPACES_MAX;
+
+use super::load::{LEADER_FACTOR, Loads};
+use super::{ShardView, View};
+use crate::shards::ShardId;
+
+/// Bounds the work of one request. Repeating it proposes further splits.
+const SPLITS_MAX: usize = 16;
+/// Splits are proposed only if they lower the worst node to this fraction.
+const GAIN: f64 = 0.9;
+
+/// A namespace or partition, which a split cannot divide.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Part {
+    /// Its stored name.
+    pub name: String,
+    /// Its shard.
+    pub shard: ShardId,
+    /// In bytes per second.
+    pub traffic: u64,
+    /// Its size.
+    pub bytes: u64,
+}
+
+/// A split that would help.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Proposal {
+    /// The shard that has the namespaces.
+    pub source: ShardId,
+    /// The namespaces and partitions of the new shard.
+    pub namespaces: Vec<String>,
+    /// Their traffic.
+    pub traffic: u64,
+    /// Their size.
+    pub bytes: u64,
+}
+
+/// A cluster in which splits and moves take no time.
+struct Trial {
+    view: View,
+    layout: Layout,
+    parts: Vec<Part>,
+}
+
+impl View {
+    /// The splits after which balancing would leave the worst node clearly better off. The cluster
+    /// gets at most `shards_max` data shards.
+    pub fn propose_splits(
+        self,
+        layout: Layout,
+        parts: &[Part],
+        shards_max: usize,
+    ) -> Vec<Proposal> {
+        let mut trial = Trial {
+            view: self,
+            layout,
+            parts: parts.into(),
+        };
+        let mut best = (trial.settle(), parts.to_vec());
+        // One split may gain nothing before the next, if several nodes are equally loaded.
+        for _ in 0..SPLITS_MAX.min(shards_max.saturating_sub(trial.layout.shards.len())) {
+            if trial.split().is_none() {
+                break;
+            }
+            let strain = trial.settle();
+            if strain <= GAIN * best.0 {
+                best = (strain, trial.parts.clone());
+            }
+        }
+        // Each part moves once, even if the trial has split its new shard again.
+        let mut proposals = BTreeMap::<ShardId, Proposal>::new();
+        for (part, after) in parts.iter().zip(best.1) {
+            if after.shard != part.shard {
+                let proposal = proposals.entry(after.shard).or_default();
+                proposal.source = part.shard;
+                proposal.namespaces.push(after.name);
+                proposal.traffic += part.traffic;
+                proposal.bytes += part.bytes;
+            }
+        }
+        proposals.into_values().collect()
+    }
+}
+
+impl Trial {
+    /// Balances the cluster, and returns the load of the worst node relative to its limit.
+    fn settle(&mut self) -> f64 {
+        self.view.overloaded = self.view.nodes.keys().cloned().collect();
+        self.view.settle(&mut self.layout);
+        let Loads { disk, traffic, .. } = Loads::new(&self.view, &self.layout);
+        let strain = |name: &String| disk.strain(name, 0.0).max(traffic.strain(name, 0.0));
+        self.view.nodes.keys().map(strain).fold(0.0, f64::max)
+    }
+
+    /// Halves the shard that weighs most on an overloaded node.
+    fn split(&mut self) -> Option<()> {
+        let Loads { disk, traffic, .. } = Loads::new(&self.view, &self.layout);
+        let full = disk.overloaded().into_iter().map(|name| (name, true));
+        let busy = traffic.overloaded().into_iter().map(|name| (name, false));
+        let (source, moving) = full.chain(busy).find_map(|(name, is_for_disk)| {
+            let burden = |(id, shard): &(&ShardId, &ShardView)| match is_for_disk {
+                true => (shard.bytes, **id),
+                false if shard.leader == name => (shard.traffic * LEADER_FACTOR, **id),
+                false => (shard.traffic, **id),
+            };
+            let mut own = Vec::from_iter(self.view.shards.iter());
+            own.retain(|(id, _)| self.hosts(**id).any(|host| host == name));
+            own.sort_by_key(|shard| Reverse(burden(shard)));
+            own.into_iter()
+                .find_map(|(id, _)| Some((*id, self.half_of(*id, is_for_disk)?)))
+        })?;
+        self.move_parts(source, &moving)
+    }
+
+    fn hosts(&self, id: ShardId) -> impl Iterator<Item = &str> {
+        crate::cluster::directory::hosts(&self.layout, id).map(|node| node.name.as_str())
+    }
+
+    /// The indexes of the parts that make up about half of a shard, if it can be divided. Idle
+    /// parts stay.
+    fn half_of(&self, id: ShardId, is_for_disk: bool) -> Option<Vec<usize>> {
+        let size = |part: &Part| {
+            if is_for_disk {
+                part.bytes
+            } else {
+                part.traffic
+            }
+        };
+        let mut own = Vec::from_iter(self.parts.iter().enumerate());
+        own.retain(|(_, part)| part.shard == id && size(part) > 0);
+        // The first part stays, and partition 0 of `default` must.
+        own.sort_by_key(|(_, part)| (part.name != "default", Reverse(size(part))));
+        let mut staying = 0;
+        let mut moved = 0;
+        let mut moving = Vec::new();
+        for (index, part) in own {
+            if moved < staying && moving.len() < SPLIT_NAMESPACES_MAX {
+                moved += size(part);
+                moving.push(index);
+            } else {
+                staying += size(part);
+            }
+        }
+        // A new shard is permanent, so it must take a real share.
+        (moved > 0 && 10 * moved.min(staying) >= moved.max(staying)).then_some(moving)
+    }
+
+    fn move_parts(&mut self, source: ShardId, moving: &[usize]) -> Option<()> {
+        let sum = |of: fn(&Part) -> u64| moving.iter().map(|at| of(&self.parts[*at])).sum::<u64>();
+        let bytes = sum(|part| part.bytes);
+        let traffic = sum(|part| part.traffic);
+        let nodes = self.view.place_split(&self.layout, bytes)?;
+        for name in Vec::from_iter(self.hosts(source).map(String::from)) {
+            self.view.transfer_bytes(&name, "", bytes);
+        }
+        for name in &nodes {
+            self.view.transfer_bytes("", name, bytes);
+        }
+        let old = self.view.shards.get_mut(&source)?;
+        old.bytes = old.bytes.saturating_sub(bytes);
+        old.traffic = old.traffic.saturating_sub(traffic);
+        self.layout.last_shard += 1;
+        let id = self.layout.last_shard;
+        let shard = ShardView {
+            leader: nodes.first()?.clone(),
+            bytes,
+            traffic,
+        };
+        self.view.shards.insert(id, shard);
+        self.layout.shards.push(ShardEntry {
+            id,
+            is_active: true,
+            nodes,
+            ..ShardEntry::default()
+        });
+        moving.iter().for_each(|at| self.parts[*at].shard = id);
+        Some(())
+    }
+}

@@ -1,0 +1,96 @@
+//! One namespace has ten times the traffic of the others. The layout must settle, and then stay.
+
+use bytes::Bytes;
+use quorate_client::{Client, Compression, OnFull, QueueSettings};
+use tokio::time::sleep;
+
+use super::{SLOW, audit, layout, place, replica, settle};
+use crate::drills::harness::{Outcome, Shape, Stage, ms};
+
+pub(in crate::drills) const SHAPE: Shape = Shape {
+    data_nodes: 2,
+    ..super::split::SHAPE
+};
+
+/// The first is the busy one.
+const NAMES: [&str; 5] = ["hot", "a", "b", "c", "d"];
+const QUEUE: &str = "bulk";
+/// Several times `balance_after` of the simulated nodes.
+const STILL_MS: u64 = 25_000;
+
+pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
+    stage.kept_down.clear();
+    let mut shards = Vec::new();
+    for name in NAMES {
+        shards.push(
+            stage.operator_call("create a namespace", move |client| async move {
+                let shard = place(&client, name).await?;
+                let queues = client.in_namespace(name).with_timeout(SLOW).queues();
+                let newest = QueueSettings {
+                    max_length: Some(2),
+                    on_full: Some(OnFull::DropOldest),
+                    ..QueueSettings::default()
+                };
+                queues.create(QUEUE, newest).await?;
+                queues.set_compression(QUEUE, Compression::None).await?;
+                Ok(shard)
+            })?,
+        );
+    }
+    settle(stage)?;
+    let before = places(stage);
+    for (nth, name) in NAMES.into_iter().enumerate() {
+        let bytes = if nth == 0 { 200_000 } else { 20_000 };
+        stage.add_load(move |client| publish(client.in_namespace(name), bytes));
+    }
+
+    // The leader of the busy shard is overloaded until it has nothing else.
+    let is_alone = |stage: &Stage| {
+        let all = places(stage);
+        let leader = all
+            .iter()
+            .find(|(id, ..)| *id == shards[0])
+            .and_then(|it| it.2.clone());
+        let hosted = |leader: String| all.iter().filter(|it| it.1.contains(&leader)).count();
+        leader.map(hosted) == Some(1)
+    };
+    if is_alone(stage) {
+        return Err(format!("there is nothing to balance in {before:?}"));
+    }
+    stage.until("the busy leader has no other shard", is_alone)?;
+    stage.wait(ms(STILL_MS))?;
+    let settled = places(stage);
+    for _ in 0..STILL_MS / 250 {
+        stage.wait(ms(250))?;
+        if places(stage) != settled {
+            return Err(format!("{settled:?} has become {:?}", places(stage)));
+        }
+    }
+    let load = stage.operator_call("read the load", async |client| {
+        client.cluster().load().await
+    })?;
+    if load.namespaces.first().is_none_or(|it| it.name != NAMES[0]) {
+        return Err(format!("the busy namespace is not the first in {load:?}"));
+    }
+    audit(stage)
+}
+
+async fn publish(client: Client, bytes: usize) {
+    let queue = client.raw_queue(QUEUE);
+    let body = Bytes::from(vec![7; bytes]);
+    loop {
+        let publish = client.transaction().publish(&queue, body.clone()).commit();
+        drop(futures::join!(publish, sleep(ms(500))));
+    }
+}
+
+/// The nodes and the leader of each data shard.
+fn places(stage: &Stage) -> Vec<(u32, Vec<String>, Option<String>)> {
+    let leader = |id| {
+        let mut nodes = 0..stage.world.nodes.len();
+        let leads = |node: &usize| replica(stage, *node, id).is_some_and(|it| it.leads());
+        nodes.find(leads).map(|node| stage.world.nodes[node].name())
+    };
+    let shards = layout(stage).shards.into_iter();
+    shards.map(|it| (it.id, it.nodes, leader(it.id))).collect()
+}
