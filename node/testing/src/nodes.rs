@@ -15,8 +15,10 @@ use quorate_machine::limits::{LEASE_MS_MIN, PRODUCER_TTL_MS_MAX};
 use quorate_machine::read;
 use quorate_node::clock::Clock as _;
 use quorate_node::shards::{FIRST, Shard};
-use quorate_node::{Components, Config, Node, config};
+use quorate_node::{Components, Config, Node, StartError, config};
+use quorate_storage::Error::InUse;
 use tempfile::TempDir;
+use tokio::time::Instant;
 
 use crate::clock::SkippableClock;
 use crate::network::{Network, Service};
@@ -26,6 +28,7 @@ use crate::producers::Producers;
 /// default, a process with many clusters would run out of address space.
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// A larger cluster has at least this many voters.
 const VOTERS_MIN: usize = 3;
 /// Bounds the real time that one advance takes. After stopping for this many due schedules, it
@@ -154,9 +157,16 @@ impl Nodes {
             transport: self.network.transport(node),
             ..self.parts.clone()
         };
-        let started = Node::start(self.configs[node].clone(), parts)
-            .await
-            .map_err(io::Error::other)?;
+        let deadline = Instant::now() + UNLOCK_TIMEOUT;
+        let started = loop {
+            match Node::start(self.configs[node].clone(), parts.clone()).await {
+                // A task of the killed node may still hold its directory.
+                Err(StartError::Storage(InUse { .. })) if Instant::now() < deadline => {
+                    tokio::time::sleep(POLL).await;
+                }
+                started => break started.map_err(io::Error::other)?,
+            }
+        };
         self.running.lock()[node] = Some(started);
         Ok(())
     }
