@@ -1,5 +1,6 @@
 """Decides what a replay can compare: the data in arguments and decoded values."""
 
+import copy
 import inspect
 import re
 from collections.abc import Iterator
@@ -85,6 +86,15 @@ def argument_json(value: Any) -> bytes | None:
     return None if json is None or _holds_service(value) else json
 
 
+def faithful_copy(value: Any, json: bytes | None) -> tuple[Any, bytes | None]:
+    """A copy with its JSON, or else the value alone. Copying calls constructors, which may convert again."""
+    if json and type(value) not in IMMUTABLE:
+        with suppress(Exception):
+            if stable_json(copied := copy.deepcopy(value)) == json:
+                return copied, json
+    return value, None
+
+
 def bound_json(value: Any) -> bytes | None:
     """What a partial binds is shared with the step, so only an immutable value is the same in a replay."""
     json = argument_json(value)
@@ -108,8 +118,6 @@ def visible_json(value: Any) -> bytes | None:
         json = stable_json(it) if _is_immutable(it) else None
         return json if json and not _holds_service(it) else b'"?"'
 
-    if (declared := fields(value)) is not None and _is_immutable(value):
-        value = declared
     if not isinstance(value, dict | list | tuple):
         return None
     items = sorted(map(part, value.items())) if isinstance(value, dict) else map(part, value)
@@ -126,7 +134,6 @@ def decode_repeatably(codec: Codec[T], body: bytes, what: str) -> T:
         if value == again:
             return value
     if stable_json(value) != stable_json(again):
-        # No DecodeError, which the code may catch to skip a signal.
         raise ConfigError(
             f"{what} would differ in each replay, because its type fills in a random or current value; "
             "give that field a constant default"

@@ -42,7 +42,7 @@ class Execution:
         self._attempts: dict[Future[None], Attempt] = {}
         self.code = code
         self.listeners: dict[int, Listener] = {}
-        self.scheduler = Scheduler(self._end_with_bug)
+        self.scheduler = Scheduler(self.end_with_bug)
         self.id, self.key = "", b""
 
     def _post(self, request: object, data: bytes | bytearray = b"") -> tuple[Any, bytes]:
@@ -98,7 +98,7 @@ class Execution:
         try:
             value = decode_repeatably(self.code.input, data[slice(*run["input"])], "the input")
         except (DecodeError, ConfigError) as error:
-            return self._end_with_bug(error)
+            return self.end_with_bug(error)
         self.scheduler.spawn(self.code.start(self, value), self._on_end)
         self.scheduler.run_until_blocked()
 
@@ -120,17 +120,17 @@ class Execution:
         elif isinstance(result.error, Fail):
             self.end({"fail": report(result.error)})
         elif result.error:
-            self._end_with_bug(result.error)
+            self.end_with_bug(result.error)
         else:
             self.scheduler.warn_of_unused()
             try:
                 value = encode(self.code.result, result.value)
             except EncodeError as error:
-                return self._end_with_bug(EncodeError(str(error).replace("the value", "the result", 1)))
+                return self.end_with_bug(EncodeError(str(error).replace("the value", "the result", 1)))
             data = bytearray()
             self.end({"return": span(value, data)}, data)
 
-    def _end_with_bug(self, error: BaseException) -> None:
+    def end_with_bug(self, error: BaseException) -> None:
         if self._job:
             log.error("the code of the run %r failed", self.id, exc_info=error)
         self.end({"bug": report(error)})
@@ -139,7 +139,7 @@ class Execution:
         try:
             op, _ = self._post({"step": (undo.name, {**undo.wire, "has_undo": False})}, undo.data)
         except QuorateError as error:
-            return self._end_with_bug(error)
+            return self.end_with_bug(error)
         if undo.body:
             self._bodies[op] = undo.body
 

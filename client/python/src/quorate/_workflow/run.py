@@ -59,8 +59,11 @@ class _Recorded(Operation[Any]):
         else:
             try:
                 self._settle(Result(decode_repeatably(self._codec, data, f"the value of {self._name}")))
-            except (DecodeError, ConfigError) as error:
-                if isinstance(self, _Wait) and isinstance(error, DecodeError):
+            except ConfigError as error:
+                # If the code could catch this, it might skip a valid signal.
+                self._execution.end_with_bug(error)
+            except DecodeError as error:
+                if isinstance(self, _Wait):
                     error.args = (f"{error}; the code can catch DecodeError to skip this signal",)
                 self._settle(Result(error=error))
 

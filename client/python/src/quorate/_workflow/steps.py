@@ -15,7 +15,7 @@ from .._wire import convert, integer, seconds, span, text
 from .._worker import BaseWorker
 from ..errors import ConfigError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
-from .arguments import IMMUTABLE, argument_json, bound_json, stable_json, visible_json
+from .arguments import argument_json, bound_json, faithful_copy, stable_json, visible_json
 from .guards import warn_once
 from .signatures import bound_keywords, check_call, result_codec, unfilled, unwrapped
 
@@ -106,10 +106,7 @@ def _function(target: object) -> Callable[..., Any]:
 def _snapshot(arguments: tuple[Any, ...]) -> tuple[list[tuple[Any, bytes | None]], list[bytes | None]]:
     """Copies data, because a replay would not repeat the changes that a step makes to it."""
     parts = [argument_json(argument) for argument in arguments]
-    kept: list[tuple[Any, bytes | None]] = [
-        (copy.deepcopy(argument), json) if json and type(argument) not in IMMUTABLE else (argument, None)
-        for argument, json in zip(arguments, parts, strict=True)
-    ]
+    kept = list(map(faithful_copy, arguments, parts))
     return kept, [json or visible_json(argument) for argument, json in zip(arguments, parts, strict=True)]
 
 
