@@ -231,6 +231,13 @@ def test_a_backlog_leaves_other_publishers_a_share_of_the_rate(commands, databas
     assert values(orders).index(1) < 1000
 
 
+def test_a_new_quota_applies_to_the_next_batch(commands, database, relay):
+    orders = commands.create("orders")
+    limit_rate(commands, 4)
+    database.sql(BACKLOG)
+    assert until("the first rows", lambda: orders.stats().length) < 1000
+
+
 def test_retries_leave_new_rows_a_share_of_the_rate(commands, database, relay):
     orders = commands.create("orders")
     database.sql(INVALID_ROWS)

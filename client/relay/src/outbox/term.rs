@@ -28,6 +28,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 /// How long a partition that is down can delay a batch with a signal for it.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Before a larger transaction, the rate quota is read again, because it may be new.
+const UNCHECKED_ROWS_MAX: usize = 64;
 /// An estimate of the bytes that a message takes besides its body and headers.
 const ROW_OVERHEAD: usize = 1024;
 
@@ -125,21 +127,7 @@ impl<'a> Term<'a> {
         if backlog.held > 0 {
             self.passes.iter_mut().for_each(Pass::wake);
         }
-        // A transaction may overdraw the limit, and then other publishers wait until it is repaid.
-        let first = format!("{}@0", self.client.namespace());
-        let namespaces = self.client.with_timeout(REFRESH_INTERVAL).namespaces();
-        match namespaces.show(&first).await {
-            Ok(namespace) => {
-                self.rows_max = match namespace.quotas.messages_per_second {
-                    0 => ROWS_MAX,
-                    rate => rate.div_ceil(2).min(ROWS_MAX as u64) as usize,
-                };
-            }
-            Err(error) if error.reason() == Some(&Reason::Unauthenticated) => {
-                return Err(error.into());
-            }
-            Err(_) => {}
-        }
+        self.rows_max = read_rows_max(self.client).await?.unwrap_or(self.rows_max);
         Ok(())
     }
 
@@ -287,7 +275,7 @@ impl<'a> Term<'a> {
         self.table.non_empty_lists(&lists).await
     }
 
-    /// Returns false if one of the rows is locked or has changed.
+    /// Returns false if one of the rows is locked or has changed, or if they exceed a new quota.
     async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<bool, Error> {
         // A transaction has few batches, and each is for one queue. The sort is stable.
         let mut sorted = Vec::from_iter(rows);
@@ -302,16 +290,26 @@ impl<'a> Term<'a> {
         if !self.table.claim(&claimed).await? {
             return Ok(false);
         }
+        let commit = async {
+            if ids.len() > UNCHECKED_ROWS_MAX {
+                self.rows_max = read_rows_max(self.client).await?.unwrap_or(self.rows_max);
+            }
+            if ids.len() > self.rows_max {
+                return Ok(false);
+            }
+            self.marker.commit(all, &ids).await.map(|()| true)
+        };
         let published = tokio::select! {
             biased;
-            published = self.marker.commit(all, &ids) => published,
+            published = commit => published,
             error = self.table.keep_claim() => return Err(error),
         };
-        if published.is_ok() {
+        let is_published = matches!(published, Ok(true));
+        if is_published {
             self.metrics.published.inc_by(ids.len() as u64);
         }
-        let ended = self.table.end_claim(published.is_ok()).await;
-        published.and(ended).map(|()| true)
+        let ended = self.table.end_claim(is_published).await;
+        published.and(ended).map(|()| is_published)
     }
 
     /// Holds a row, and the others that would be refused for the same reason.
@@ -360,6 +358,21 @@ impl<'a> Term<'a> {
             );
         }
         Ok(())
+    }
+}
+
+/// The rows per transaction that the rate quota allows; `None` if it cannot be read. A larger one
+/// would overdraw it, and other publishers would wait until that is repaid.
+async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
+    let first = format!("{}@0", client.namespace());
+    let namespaces = client.with_timeout(REFRESH_INTERVAL).namespaces();
+    match Box::pin(namespaces.show(&first)).await {
+        Ok(namespace) => Ok(Some(match namespace.quotas.messages_per_second {
+            0 => ROWS_MAX,
+            rate => rate.div_ceil(2).min(ROWS_MAX as u64) as usize,
+        })),
+        Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(error.into()),
+        Err(_) => Ok(None),
     }
 }
 
