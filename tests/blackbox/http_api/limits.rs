@@ -175,12 +175,12 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     });
     admin.call(receive, "").fails(409, "QUOTA_REACHED");
     let batch = format!(r#"{{"messages":[{}]}}"#, [r#"{"body":""}"#; 100].join(","));
-    admin
-        .header(BATCH)
-        .ok("POST /v1/queues/q/messages?namespace=shop", batch);
-    admin
-        .call("POST /v1/queues/q/messages?namespace=shop", "x")
-        .fails(429, "rate limit");
+    let publish = "POST /v1/queues/q/messages?namespace=shop";
+    let batches = admin.header(BATCH);
+    batches.ok(publish, batch.clone());
+    batches.call(publish, batch).fails(429, "rate limit");
+    // The batch's debt does not block small requests.
+    admin.ok(publish, "x");
     poll.join().unwrap();
 }
 

@@ -362,7 +362,7 @@ impl<'a> Term<'a> {
 }
 
 /// The rows per transaction that the rate quota allows; `None` if it cannot be read. A larger one
-/// would overdraw it, and other publishers would wait until that is repaid.
+/// would overdraw it, and slow other publishers until that is repaid.
 async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
     let first = format!("{}@0", client.namespace());
     let namespaces = client.with_timeout(REFRESH_INTERVAL).namespaces();

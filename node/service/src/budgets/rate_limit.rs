@@ -2,7 +2,8 @@
 //! them in memory, so they reset when the leader changes.
 //!
 //! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance
-//! can be spent as a burst.
+//! can be spent as a burst. A request that exceeds the allowance leaves a debt, and other requests
+//! keep half of the rate until it is paid.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,10 +49,12 @@ struct Usage {
     refreshed_at: Instant,
     /// The time at which all usage so far is paid off.
     until: Instant,
-    /// The time at which the borrowers' debt is paid off.
+    /// The time at which the debt of borrowers and large requests is paid off.
     borrowed_until: Instant,
-    /// Like `until`, for the half of the rate that non-borrowers keep while borrowers are in debt.
+    /// Like `until`, for the half of the rate that small requests keep during that debt.
     share_until: Instant,
+    /// Like `share_until`, for requests that exceed the burst, so that they do not block small ones.
+    large_until: Instant,
     /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that
     /// an old debt does not block small borrowers.
     cheap_until: Instant,
@@ -66,6 +69,7 @@ impl Usage {
             until,
             borrowed_until: until,
             share_until: until,
+            large_until: until,
             cheap_until: until,
         }
     }
@@ -79,18 +83,25 @@ impl Usage {
 
     /// Consumes `amount`, or returns how long to wait until that is possible.
     fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
+        let cost = self.cost(amount);
+        let is_large = cost > BURST;
         let is_shared = now < self.borrowed_until;
+        let share_until = if is_large {
+            &mut self.large_until
+        } else {
+            &mut self.share_until
+        };
         let from = if is_shared {
-            self.share_until.min(self.until)
+            self.until.min(*share_until)
         } else {
             self.until
         };
         if from > now {
             return Err(from - now);
         }
-        self.until = paid_off_at(self.until, self.cost(amount), now);
-        if is_shared {
-            self.share_until = paid_off_at(self.share_until, 2 * self.cost(amount), now);
+        self.until = paid_off_at(self.until, cost, now);
+        if is_shared || is_large {
+            *share_until = paid_off_at(*share_until, 2 * cost, now);
             self.borrowed_until = self.until;
         }
         Ok(())
@@ -248,15 +259,33 @@ mod tests {
         assert!((1100..=1110).contains(&taken), "{taken}");
         assert!(
             take(&all, "b", 1_000_000, || Some(100)).is_ok(),
-            "whoever begins may"
+            "a request of any size passes when there is no debt"
         );
         assert!(
-            take(&all, "b", 1, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000))
+            take(&all, "b", 101, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000))
         );
         assert!(
             (0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()),
             "0 is no bound"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn large_and_small_requests_share_the_rate() {
+        let began = Instant::now();
+        let mut usage = Usage::new(10, began);
+        let mut large = 0;
+        let mut small = 0;
+        for step in 0..199_000 {
+            let now = began + step * Duration::from_millis(10);
+            large += usage.take(1000, now).map_or(0, |()| 1000);
+            match usage.take(1, now) {
+                Ok(()) => small += 1,
+                Err(wait) => assert!(wait <= Duration::from_millis(200), "{wait:?}"),
+            }
+        }
+        assert_eq!(large, 10_000);
+        assert!((9900..=10_100).contains(&small), "{small}");
     }
 
     const PAUSE_MAX: Duration = Duration::from_secs(10);
