@@ -379,7 +379,7 @@ mod tests {
             resource: "queue",
             name: name(),
         };
-        let others: [&dyn Describe; 27] = [
+        let others: [&dyn Describe; 28] = [
             &AdmitError::Unauthenticated(Unauthenticated::Missing),
             &AdmitError::Unauthenticated(Unauthenticated::Wrong),
             &denied,
@@ -389,6 +389,7 @@ mod tests {
             },
             &Unavailable::NoQuorum,
             &Unavailable::Forming,
+            &Unavailable::Moving,
             &Unavailable::ShuttingDown,
             &Unavailable::WrongShard(1),
             &Unavailable::ClientTooOld(1),

@@ -89,6 +89,7 @@ impl Describe for Unavailable {
                     "no quorum: this node knows of no leader backed by a majority of the members";
                 Description::new(Reason::NoQuorum, message)
             }
+            Self::Moving => describe_shards::moving(),
             Self::Forming => {
                 let message = "no quorum: the cluster has not formed yet; waiting for the other --bootstrap nodes";
                 Description::new(Reason::NoQuorum, message)

@@ -58,6 +58,12 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
     .with([("shard", &id)])
 }
 
+/// Released clients retry `NO_QUORUM`, and then learn the namespace's new shard.
+pub(crate) fn moving() -> Description {
+    Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
+        .action("retry; if it lasts, check that shard 0 and the new shard have leaders")
+}
+
 pub(crate) fn catalogue_outdated() -> Description {
     let message = "this node has not reached the leader of shard 0 within --catalogue-max-age, so its users may be \
                    out of date";

@@ -241,7 +241,7 @@ impl From<Refusal> for CommandError {
             // Report this as retriable: the command itself is valid, and the user's updated
             // permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
-            Refusal::Moved => Self::Unavailable(Unavailable::NoQuorum),
+            Refusal::Moved => Self::Unavailable(Unavailable::Moving),
             refusal => Self::Refused(refusal),
         }
     }
@@ -250,8 +250,7 @@ impl From<Refusal> for CommandError {
 impl From<Refusal> for QueryError {
     fn from(refusal: Refusal) -> Self {
         match refusal {
-            // Clients retry this, and then learn the namespace's new shard.
-            Refusal::Moved => Self::Unavailable(Unavailable::NoQuorum),
+            Refusal::Moved => Self::Unavailable(Unavailable::Moving),
             refusal => Self::Refused(refusal),
         }
     }

@@ -12,6 +12,8 @@ pub enum Unavailable {
     },
     /// No leader is known, or the leader cannot reach a majority.
     NoQuorum,
+    /// A split is handing the namespace over to another shard.
+    Moving,
     /// The node is not part of a cluster yet.
     Forming,
     /// The node is about to stop.

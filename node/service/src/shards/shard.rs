@@ -144,7 +144,7 @@ impl Shard {
         tokio::select! {
             biased;
             why = self.lost_leadership() => why,
-            () = self.await_departure(name) => Unavailable::NoQuorum,
+            () = self.await_departure(name) => Unavailable::Moving,
         }
     }
 

@@ -45,6 +45,8 @@ const UNREADABLE: [&str; 4] = [
     "protocol error",
     "Missing request",
 ];
+/// Some random calls are valid splits, and others then meet the handover.
+const MOVING: &str = "the namespace is moving to another shard";
 /// The prefix for outcomes that indicate a server error instead of bad input.
 const SERVER_ERROR: &str = "a fault of the node";
 
@@ -123,6 +125,7 @@ async fn call_outcome(
         let is_unreadable = UNREADABLE.iter().any(|why| status.message().contains(why));
         Some(match status.code() {
             _ if is_unreadable => "unreadable".into(),
+            Code::Unavailable if status.message() == MOVING => "moving".into(),
             Code::Internal | Code::Unknown | Code::DataLoss | Code::Unavailable => {
                 format!("{SERVER_ERROR}, {path}: {status}")
             }
