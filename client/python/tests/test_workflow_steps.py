@@ -11,11 +11,13 @@ from datetime import timedelta, timezone
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
+from types import SimpleNamespace
 from uuid import UUID, uuid4
 
 import pydantic
 import pytest
 from support import PATIENCE, until
+from test_workflow_mistakes import assert_parks
 from test_workflows import FAST, await_event, outcome, same, serving
 
 from quorate import Fail, StepFailed, current_step, errors
@@ -288,6 +290,38 @@ def test_replays_compare_data_that_json_lacks(client):
     assert "s3cret" not in repr(flow.show("model"))
     numbers.append(2)
     assert {it.id for it in flow.check()} == set(ARGUMENTS)
+
+
+SERVICE = object()
+
+
+def cyclic(name):
+    item = SimpleNamespace(name=name)
+    item.siblings = [item]
+    return item
+
+
+@pytest.mark.parametrize(
+    "make", [lambda name: SimpleNamespace(name=name), lambda name: (SERVICE, [name]), cyclic]
+)
+def test_repeats_must_not_differ_only_in_what_replays_cannot_compare(client, make):
+    @client.workflow("w")
+    async def flow(run):
+        for name in "ab":
+            await run.step(bool, make(name))
+
+    assert_parks(flow, "replays cannot compare")
+
+
+def test_repeats_may_share_a_service_or_differ_in_data_too(client):
+    @client.workflow("w")
+    async def flow(run):
+        for name in "ab":
+            await run.step(bool, {"db": SERVICE})
+            await run.step(lambda *_: 1, SimpleNamespace(name=name), name, name="deploy")
+        return "done"
+
+    assert outcome(flow) == "done"
 
 
 def test_a_copy_does_not_convert_an_argument_again(client):

@@ -81,3 +81,27 @@ test('a step changes only its copy of an instance that has nothing but fields', 
   workflow.worker();
   assert.equal(await workflow.result(await workflow.start()), 'tea?');
 });
+
+test('repeats of a step must not differ only in what replays cannot compare', async (t) => {
+  class Host {
+    constructor(readonly name: string) {}
+    restart() {}
+  }
+  const cyclic = (name: string) => {
+    const item = { name, all: [] as unknown[] };
+    item.all.push(item);
+    return item;
+  };
+  const loop = async (make: (name: string) => unknown) => {
+    const workflow = await define(t, async (run) => {
+      for (const name of ['a', 'b']) await run.step('deploy', () => 1, make(name));
+    });
+    return outcome(workflow, undefined);
+  };
+  const shared = new Host('c');
+  await loop(() => ({ shared }));
+  await loop((name) => ({ host: new Host(name), name }));
+  for (const make of [(name: string) => new Host(name), (name: string) => new Set([name]), cyclic]) {
+    await assert.rejects(loop(make), { message: /replays cannot compare/ });
+  }
+});

@@ -10,6 +10,7 @@ import { Group, Operation } from './operation';
 import {
   duration,
   type LocalStepOptions,
+  OpaqueArguments,
   prepareCall,
   type Prepared,
   prepareLocal,
@@ -123,6 +124,7 @@ class Wait<T> extends Operation<T> {
  */
 export class Run {
   readonly #execution: Execution;
+  readonly #opaque = new OpaqueArguments();
 
   /** @internal */
   constructor(execution: Execution) {
@@ -183,6 +185,7 @@ export class Run {
   }
 
   #issue(step: Prepared, argument: unknown, options?: QueueStepOptions<unknown, unknown>): Promise<unknown> {
+    this.#opaque.check(step, argument);
     return new Call(this.#execution, step, prepareUndo(this.#execution.engine, argument, options));
   }
 

@@ -1,4 +1,5 @@
 // Turns the arguments of `Run.step` into a request for the engine.
+import { isDeepStrictEqual } from 'node:util';
 import { isDate, isPromise } from 'node:util/types';
 import * as check from '../check';
 import { type Codec, json } from '../codec';
@@ -58,6 +59,8 @@ export interface Prepared {
   data?: Buffer | undefined;
   codec?: Codec<unknown>;
   body?: Body;
+  /** What the journal records of a local step's argument, if that is not all of it. */
+  incomplete?: string | undefined;
 }
 
 /** @internal The time until a deadline is negative once that has passed, and `Infinity` stands for never. */
@@ -115,13 +118,15 @@ function membersOf(value: object): PropertyDescriptor[] {
   return prototype && Object.getPrototypeOf(prototype) ? [...own, ...membersOf(prototype)] : own;
 }
 
+const INSTANCE = '(an instance)';
+
 const isMethod = (member: PropertyDescriptor) => typeof member.value === 'function';
 
 /** An object with methods may be a service, whose state differs in each replay. `toJSON` marks it as data. */
 function withoutServices(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutServices);
   if (!value || typeof value !== 'object' || 'toJSON' in value) return value;
-  if (membersOf(value).some(isMethod)) return '(an instance)';
+  if (membersOf(value).some(isMethod)) return INSTANCE;
   return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutServices(item)]));
 }
 
@@ -178,7 +183,25 @@ export function prepareLocal(
     keepsResult: true,
     timeout: timeout as number | undefined,
   };
-  return { name: check.nonEmpty(name, "a step's name"), wire, data: packer.data, body };
+  const isComplete = argument === undefined || (whole !== undefined && !whole.includes(INSTANCE));
+  const incomplete = isComplete ? undefined : (text ?? '');
+  return { name: check.nonEmpty(name, "a step's name"), wire, data: packer.data, body, incomplete };
+}
+
+/** @internal Refuses repeats of a step that differ only in what the journal lacks: a replay could swap them. */
+export class OpaqueArguments {
+  readonly #first = new Map<string, unknown>();
+
+  check({ name, incomplete }: Prepared, argument: unknown): void {
+    if (incomplete === undefined) return;
+    const key = `${name}\0${incomplete}`;
+    if (!this.#first.has(key)) this.#first.set(key, argument);
+    if (isDeepStrictEqual(this.#first.get(key), argument)) return;
+    throw invalid(
+      `the step "${name}" repeats with another argument that replays cannot compare; ` +
+        'also pass an id or other plain data, give it a toJSON, or reuse the object if it is a service',
+    );
+  }
 }
 
 /** @internal */

@@ -124,6 +124,31 @@ def visible_json(value: Any) -> bytes | None:
     return b"[%b]" % b",".join(items)
 
 
+def _is_same(first: object, second: object) -> bool:
+    with suppress(Exception):  # arrays have no truth value, and cycles no end
+        return first is second or bool(first == second)
+    return False
+
+
+class OpaqueArguments:
+    """Refuses repeats of a step that differ only in what the journal lacks: a replay could swap them."""
+
+    def __init__(self) -> None:
+        self._first: dict[tuple[str, int], list[object]] = {}
+
+    def check(self, step: str, fingerprint: bytes, opaque: list[object]) -> None:
+        if not opaque:
+            return
+        for first, value in zip(
+            self._first.setdefault((step, hash(fingerprint)), opaque), opaque, strict=False
+        ):
+            if not _is_same(first, value):
+                raise ConfigError(
+                    f"the step {step!r} repeats with another {type(value).__name__}, which replays cannot "
+                    "compare; also pass an id or other plain data, or reuse the object if it is a service"
+                )
+
+
 def decode_repeatably(codec: Codec[T], body: bytes, what: str) -> T:
     """Refuses a value to which its type adds something new each time, such as a random default."""
     value = decode(codec, body, what)

@@ -14,7 +14,7 @@ from .._transaction import BaseQueue, BaseWorkflow
 from .._wire import SECONDS_MAX, moment, span, text
 from ..errors import ConfigError, DecodeError
 from ..options import Duration, LocalStepOptions, QueueStepOptions
-from .arguments import decode_repeatably
+from .arguments import OpaqueArguments, decode_repeatably
 from .execution import Execution
 from .failures import Cancelled, EventTimeout, StepFailed
 from .guards import guarded
@@ -124,6 +124,7 @@ class Run:
     def __init__(self, execution: Execution) -> None:
         self._execution = execution
         self._modules: dict[str, str] = {}
+        self._opaque = OpaqueArguments()
 
     def _check_name(self, name: str, target: object) -> None:
         """A replay could not tell `hotel.book` from `car.book`."""
@@ -200,6 +201,7 @@ class Run:
         step = prepare(target, arguments, options)
         if "name" not in options:
             self._check_name(step.name, target)
+        self._opaque.check(step.name, step.fingerprint, step.opaque)
         undoing = None if undo is None else prepare_undo(undo, arguments, options, step)
         return _Step(self._execution, step, undoing)
 

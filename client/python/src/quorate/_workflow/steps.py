@@ -56,6 +56,9 @@ class Prepared:
     wire: dict[str, Any]
     data: bytearray = field(default_factory=bytearray)
     body: Body | None = None
+    # What the journal records of a local step's arguments, and those that it does not record whole.
+    fingerprint: bytes = b""
+    opaque: list[object] = field(default_factory=list)
 
 
 def time_left(name: str, duration: Duration) -> float:
@@ -147,6 +150,8 @@ def _local(function: Callable[..., Any], arguments: tuple[Any, ...], options: Ma
         parts += (bound_json(it) and stable_json({key: it}) for key, it in sorted(function.keywords.items()))
     step = Prepared(name, codec, {}, body=(body := Body(function, kept, codec)))
     step.wire["argument"] = _fingerprint(parts, step.data)
+    if opaque := [it for it, json in kept if json is None and argument_json(it) is None]:
+        step.fingerprint, step.opaque = bytes(step.data), opaque
     if (attempts := options.get("attempts")) is not None:
         step.wire["attempts"] = integer("attempts", attempts, 1, ATTEMPTS_MAX)
     if (backoff := options.get("backoff")) is not None:
