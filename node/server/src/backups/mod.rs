@@ -15,15 +15,20 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 pub use names::PARTIAL;
 use names::{backup_name, names_to_delete, parse_backup_time};
+use quorate_machine::command::Layout;
 use quorate_raft::hex;
 use quorate_service::Service;
 use quorate_service::error::describe::Describe;
 use quorate_service::shards::Shard;
 use quorate_simpoint::{Bug, planted};
 use quorate_storage::backup::Summary;
+use tokio::time::timeout;
 
 /// How long to wait before retrying a failed backup, unless the next backup is due earlier.
 const RETRY: Duration = Duration::from_secs(60);
+/// A split causes a backup once no other has followed for this long. A backup for each of a series
+/// would displace the older ones that are kept.
+const SPLITS_SETTLE: Duration = Duration::from_secs(30);
 
 /// The bytes of a backup, or the error that ended it.
 pub type BackupBytes = BoxStream<'static, Result<Bytes, String>>;
@@ -58,21 +63,33 @@ impl Schedule {
     pub(crate) async fn run(self, service: Service, shard: Shard) {
         service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();
+        let mut backed_up = newest_split_shard(&service.directory().catalogue().layout);
         while leadership.wait_for(|now| now.mine).await.is_ok() {
-            let pause = self
-                .back_up_if_due(&service, &shard)
-                .await
-                .unwrap_or_else(|error| {
+            let newest = newest_split_shard(&service.directory().catalogue().layout);
+            let is_outdated = newest != backed_up;
+            let pause = match self.back_up_if_due(&service, &shard, is_outdated).await {
+                Ok(pause) => {
+                    backed_up = newest;
+                    pause
+                }
+                Err(error) => {
                     tracing::error!("scheduled backup failed: {error}");
                     service.meters().failed_backup();
                     RETRY.min(self.every)
-                });
-            tokio::time::sleep(pause).await;
+                }
+            };
+            // Either ends the pause.
+            let _ = timeout(pause, await_splits(&service, newest)).await;
         }
     }
 
     /// Writes a backup if one is due, and prunes old ones. Returns the time until the next check.
-    async fn back_up_if_due(&self, service: &Service, shard: &Shard) -> Result<Duration, String> {
+    async fn back_up_if_due(
+        &self,
+        service: &Service,
+        shard: &Shard,
+        is_outdated: bool,
+    ) -> Result<Duration, String> {
         let context = service.admit_node(String::new()).map_err(error_message)?;
         let prefix = format!("{}-", hex(&shard.replica.me().cluster_id));
         // One object with an odd name can fail a listing, and that must not stop the backups.
@@ -92,7 +109,7 @@ impl Schedule {
             let left = self
                 .every
                 .saturating_sub(Duration::from_millis(now_ms.saturating_sub(last_ms)));
-            if !left.is_zero() {
+            if !left.is_zero() && !is_outdated {
                 return Ok(left);
             }
         }
@@ -120,6 +137,33 @@ impl Schedule {
         Ok(self.every.saturating_sub(Duration::from_millis(
             shard.time.now_ms().saturating_sub(now_ms),
         )))
+    }
+}
+
+/// The last shard that a split has created. No earlier backup can restore it on its own.
+fn newest_split_shard(layout: &Layout) -> Option<u32> {
+    let shards = layout.shards.iter();
+    let split_off = shards.filter(|entry| entry.is_active && entry.imports > 0);
+    split_off.map(|entry| entry.id).max()
+}
+
+/// Returns once splits have created a shard after `known`, and then have paused.
+async fn await_splits(service: &Service, known: Option<u32>) {
+    let directory = service.directory();
+    let after = |known| async move {
+        let mut catalogues = directory.subscribe();
+        // The directory has the sender.
+        let _ = catalogues
+            .wait_for(|now| newest_split_shard(&now.layout) != known)
+            .await;
+    };
+    after(known).await;
+    loop {
+        let newest = newest_split_shard(&directory.catalogue().layout);
+        let is_quiet = timeout(SPLITS_SETTLE, after(newest)).await.is_err();
+        if is_quiet && directory.catalogue().layout.open_split().is_none() {
+            return;
+        }
     }
 }
 
