@@ -106,6 +106,7 @@ impl Base {
             proposer,
             time,
             hub,
+            throttle: Arc::default(),
             traffic: Arc::new(quorate_service::shards::Traffic::new(
                 config.sharding.traffic_window(),
             )),

@@ -5,9 +5,12 @@ pub mod error;
 pub mod intercept;
 pub mod proposal;
 mod shard;
+mod throttle;
 mod traffic;
 
 pub use shard::Shard;
+pub use throttle::Throttle;
+pub(crate) use throttle::Throttled;
 pub use traffic::Traffic;
 
 /// A shard's id.

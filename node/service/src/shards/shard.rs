@@ -46,6 +46,8 @@ pub struct Shard {
     pub hub: Arc<Hub>,
     /// The work that its namespaces cause, while this node leads.
     pub traffic: Arc<Traffic>,
+    /// Slows the namespaces that a split is copying.
+    pub throttle: Arc<super::Throttle>,
     /// Its current leader and term.
     pub leadership: watch::Receiver<Leadership>,
     /// Injects faults into commands, in a test cluster.
@@ -204,7 +206,8 @@ impl Shard {
         permit: Permit,
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
-        self.traffic.add(self.term(), namespace, &command);
+        let cost = self.traffic.add(self.term(), namespace, &command);
+        self.throttle.admit(namespace, cost).await;
         let intercepted = self.interceptor.as_ref().zip(command.op());
         let rewrite =
             match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {

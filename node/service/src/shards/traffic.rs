@@ -46,9 +46,11 @@ impl Traffic {
         }
     }
 
-    pub(super) fn add(&self, term: u64, namespace: &str, command: &Measured) {
+    /// Counts a command, and returns its cost in bytes.
+    pub(super) fn add(&self, term: u64, namespace: &str, command: &Measured) -> u64 {
         let cost = command.bytes() as u64 + ROW_BYTES * command.weight();
         self.add_cost(term, namespace, cost as f64);
+        cost
     }
 
     fn add_cost(&self, term: u64, namespace: &str, cost: f64) {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{EndSplit, Import, Op, Split, SplitOutcome, SplitState};
-use quorate_machine::limits::{IMPORT_ROWS_MAX, REASON_BYTES_MAX};
+use quorate_machine::limits::REASON_BYTES_MAX;
 use quorate_machine::read;
 use quorate_machine::split::{self, Copier};
 use quorate_raft::directory::ImportResponse;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::Service;
 use crate::served::Served;
-use crate::shards::Shard;
+use crate::shards::{Shard, Throttled};
 
 pub(super) const LEADER_CHANGED: &str = "the source's leader has changed";
 const TOO_BUSY: &str = "the namespaces change faster than they can be copied";
@@ -27,9 +27,11 @@ const CHANGED_BYTES_MAX: usize = 64 << 20;
 /// out of time, because a slow link may never do with less.
 const HOLD_FIRST: Duration = Duration::from_millis(500);
 const HOLD_LAST: Duration = Duration::from_secs(2);
-/// A release is tried after this many imports, even if many changed rows are left. The hold then
-/// slows the writers down, so that the copy catches up.
-const IMPORTS_PER_ATTEMPT: u32 = 8;
+/// If the changed rows do not get fewer within this many holds' time, a release is tried anyway.
+/// Attempts that run out of time are at least that far apart.
+const HOLDS_PER_ROUND: u32 = 4;
+/// The writers may cause half as much traffic as each import copies, and at least this much.
+const ALLOWANCE_MIN: usize = 64 << 10;
 /// The split fails if the target stores nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -106,6 +108,7 @@ struct Transfer<'a> {
     shard: &'a Shard,
     target: u32,
     changes: Changes,
+    throttled: Throttled<'a>,
     copier: Copier,
     /// The import that the target has not confirmed yet.
     unconfirmed: Option<Import>,
@@ -124,6 +127,9 @@ impl<'a> Transfer<'a> {
             shard,
             target: split.target,
             changes,
+            throttled: shard
+                .throttle
+                .begin(split.names().map(String::from).collect()),
             copier: copier.map_err(|e| e.to_string())?,
             unconfirmed: None,
             digest: [0; 16],
@@ -133,20 +139,40 @@ impl<'a> Transfer<'a> {
 
     async fn run(mut self) -> Result<(), String> {
         let mut hold = HOLD_FIRST;
+        let mut earliest = Instant::now();
         loop {
-            let mut imports = 0;
-            while imports < IMPORTS_PER_ATTEMPT {
-                self.send_next().await?;
-                match self.copier.rows_left() {
-                    Some(left) if left < IMPORT_ROWS_MAX => break,
-                    Some(_) => imports += 1,
-                    None => {}
-                }
-            }
+            self.catch_up(earliest, HOLDS_PER_ROUND * hold).await?;
             match self.try_release(hold).await? {
                 Some(true) => return Ok(()),
                 Some(false) => sleep(RETRY_PAUSE).await,
-                None => hold = HOLD_LAST.min(2 * hold),
+                None => {
+                    earliest = Instant::now() + HOLDS_PER_ROUND * hold;
+                    hold = HOLD_LAST.min(2 * hold);
+                }
+            }
+        }
+    }
+
+    /// Copies at least until `earliest`, and then until one import has taken all that was left, or
+    /// a `round` has made no progress.
+    async fn catch_up(&mut self, earliest: Instant, round: Duration) -> Result<(), String> {
+        let mut fewest = usize::MAX;
+        let mut progressed_at = Instant::now();
+        loop {
+            self.send_next().await?;
+            let Some(left) = self.copier.rows_left() else {
+                continue;
+            };
+            let now = Instant::now();
+            if left < fewest {
+                fewest = left;
+                progressed_at = now;
+            }
+            if now >= earliest && (left == 0 || now >= progressed_at + round) {
+                return Ok(());
+            }
+            if left == 0 {
+                sleep(RETRY_PAUSE).await;
             }
         }
     }
@@ -205,6 +231,8 @@ impl<'a> Transfer<'a> {
                 Err(_) => sleep(RETRY_PAUSE).await,
             }
         }
+        let allowance = ALLOWANCE_MIN.max(import.encoded_len() / 2);
+        self.throttled.allow(allowance as u64);
         self.unconfirmed = None;
         self.confirmed_at = Instant::now();
         Ok(())
