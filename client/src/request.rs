@@ -29,6 +29,10 @@ pub const REPLY_TO: &str = "quorate-reply-to";
 /// Name of the header that carries the partition in which the requester waits. Absent means 0.
 pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
+/// Name of the header that names the queue instead, if the requester knows no partitions of it. It
+/// then waits wherever that queue stores the request.
+const REPLY_QUEUE: &str = "quorate-reply-queue";
+
 /// TTL of a reply: longer than any gap between the polls of a waiting requester.
 const REPLY_TTL: Duration = Duration::from_secs(60);
 /// How long a partition may take to answer before further ones are asked.
@@ -99,15 +103,16 @@ impl<T, C: Codec<T>> Queue<T, C> {
         Ok((first..partitions).chain(0..first).collect())
     }
 
-    /// Publishes a request, and returns the client of the partition in which its reply is written.
+    /// Publishes a request, and returns a client for each partition that may get its reply.
     async fn send_request(
         &self,
         body: Bytes,
         mut meta: Meta,
         key: &str,
         end: Instant,
-    ) -> Result<Core, Error> {
-        meta.headers.retain(|(name, _)| name != REPLY_PARTITION);
+    ) -> Result<Vec<Core>, Error> {
+        meta.headers
+            .retain(|(name, _)| name != REPLY_PARTITION && name != REPLY_QUEUE);
         let mut candidates = self.candidates(&meta, end).await?;
         let mut full = None;
         let mut sent_bytes = 0;
@@ -133,6 +138,9 @@ impl<T, C: Codec<T>> Queue<T, C> {
                 meta.headers
                     .push((REPLY_PARTITION.into(), partition.to_string().into()));
                 core = self.core().partition(partition);
+            } else {
+                let name = self.name().to_owned();
+                meta.headers.push((REPLY_QUEUE.into(), name.into()));
             }
             meta.ttl = Some(end.saturating_duration_since(Instant::now()).max(TTL_MIN));
             sent_bytes += body.len();
@@ -151,12 +159,14 @@ impl<T, C: Codec<T>> Queue<T, C> {
                     if core.calls.bound().is_none()
                         && done.receipts().any(|it| it.position == 0) =>
                 {
+                    // The queue has just been partitioned, and the request is relayed.
                     core.counts().forget(self.name());
-                    let why =
-                        "the queue has just been partitioned, so this request cannot be answered";
-                    return Err(cross_partition_error(why, "send the request again").unknown());
+                    let calls = &with_deadline(end, &core).calls;
+                    let count = core.counts().get(calls, self.name()).await;
+                    let all = 0..count.map_err(Error::unknown)?.max(1);
+                    return Ok(all.map(|partition| core.partition(partition)).collect());
                 }
-                done => return done.map(|_| core),
+                done => return done.map(|_| vec![core]),
             }
         }
     }
@@ -175,12 +185,14 @@ impl<T, C: Codec<T>> Queue<T, C> {
         );
         let Message { value, meta } = message.header(REPLY_TO, key.clone());
         let body = self.codec.encode(&value).map_err(Error::Encode)?;
-        let core = Box::pin(self.send_request(body, meta, &key, end)).await?;
+        let cores = Box::pin(self.send_request(body, meta, &key, end)).await?;
         let left = end.saturating_duration_since(Instant::now());
-        let kv = Kv::new(core.calls.clone());
-        let answer = timeout_at(end, kv.wait(&key, 0, left))
-            .await
-            .unwrap_or(Ok(None))?;
+        let wait = async |core: Core| Kv::new(core.calls).wait(&key, 0, left).await;
+        let first = select_ok(cores.into_iter().map(|core| Box::pin(wait(core))));
+        let answer = match timeout_at(end, first).await {
+            Ok(waited) => waited?.0,
+            Err(_) => None,
+        };
         answer.ok_or_else(|| Error::OutOfTime {
             waited: at_most,
             last: "no reply received".into(),
@@ -262,7 +274,11 @@ impl Transaction {
         };
         let there = delivery.reply_partition();
         let here = delivery.partition().unwrap_or(0);
-        if there != here && acked.build_error.is_none() {
+        let waits_here = delivery
+            .meta
+            .header(REPLY_QUEUE)
+            .is_some_and(|it| it == delivery.queue().as_bytes());
+        if there != here && !waits_here && acked.build_error.is_none() {
             acked.build_error = Some(cross_partition_error(
                 format!(
                     "the requester waits in partition {there}, but the request is in partition {here}"
