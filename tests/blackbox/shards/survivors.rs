@@ -124,11 +124,11 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         cluster.restart(5);
         for name in ["n5", "n6"].repeat(3) {
             let only = format!("--endpoint http://{}", cluster.nodes()[4].client_addr);
-            run(
-                &cluster,
-                &format!("cluster transfer-leader {name} --shard 1 {only} --timeout 60s"),
-            )
-            .ok();
+            let transfer = format!("cluster transfer-leader {name} --shard 1 {only}");
+            // A transfer is refused if the other node is slow to answer.
+            until("a transfer", s(120), || {
+                (run(&cluster, &transfer).code == 0).then_some(())
+            });
         }
         let plan = || run(&cluster, "cluster recover plan --shard 1").stdout;
         until("they have the catalogue", s(60), || {

@@ -6,6 +6,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::run::run;
 
+const MESSAGE_CHARS_MAX: usize = 300;
+
 static SUMMARY: Mutex<Summary> = Mutex::new(Summary::EMPTY);
 
 struct Summary {
@@ -15,6 +17,10 @@ struct Summary {
     passed: u64,
     failed: u64,
     failures: Vec<String>,
+    /// Where tests have panicked, each with the first line of its message. A log that is cut to its
+    /// end still has these.
+    panics: Vec<String>,
+    awaits_message: bool,
 }
 
 impl Summary {
@@ -24,10 +30,13 @@ impl Summary {
         passed: 0,
         failed: 0,
         failures: Vec::new(),
+        panics: Vec::new(),
+        awaits_message: false,
     };
 
     /// Parses one output line of nextest or `cargo test`. nextest indents a failed test's output.
     fn read(&mut self, line: &str) {
+        self.read_panic(line.trim());
         let words: Vec<&str> = line
             .split([' ', ',', ';'])
             .filter(|word| !word.is_empty())
@@ -52,6 +61,20 @@ impl Summary {
                 self.failures.push(name.into());
             }
             _ => {}
+        }
+    }
+
+    fn read_panic(&mut self, line: &str) {
+        if std::mem::take(&mut self.awaits_message)
+            && let Some(last) = self.panics.last_mut()
+        {
+            last.push(' ');
+            last.extend(line.chars().take(MESSAGE_CHARS_MAX));
+        }
+        let is_known = self.panics.iter().any(|known| known.starts_with(line));
+        if line.starts_with("thread '") && line.contains(" panicked at ") && !is_known {
+            self.panics.push(line.into());
+            self.awaits_message = true;
         }
     }
 }
@@ -116,6 +139,7 @@ pub fn print(done: bool) {
         passed,
         failed,
         failures,
+        panics,
         ..
     } = &*summary();
     if steps.len() < 2 {
@@ -125,6 +149,9 @@ pub fn print(done: bool) {
     failures
         .iter()
         .for_each(|name| println!("failed test: {name}"));
+    if !failures.is_empty() {
+        panics.iter().for_each(|line| println!("{line}"));
+    }
     if passed + failed > 0 {
         println!("Rust: {passed} passed, {failed} failed");
     }
@@ -136,7 +163,11 @@ fn summary_counts_each_cargo_test_and_nextest_result_once() {
     let output = "test a::b ... FAILED
 test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured
         FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d
+    thread 'c::d' (7) panicked at c.rs:1:5:
+    it is wrong
     test c::d ... FAILED
+    thread 'c::d' (7) panicked at c.rs:1:5:
+    it is wrong
     test result: FAILED. 0 passed; 1 failed; 0 ignored
      Summary [   1.0s] 9 tests run: 7 passed (1 slow), 1 failed, 1 timed out, 4 skipped
         FAIL [   0.1s] (2/9) quorate-cli::blackbox c::d";
@@ -144,4 +175,6 @@ test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured
     output.lines().for_each(|line| summary.read(line));
     assert_eq!((summary.passed, summary.failed), (10, 3));
     assert_eq!(summary.failures, ["a::b", "c::d"]);
+    let panic = "thread 'c::d' (7) panicked at c.rs:1:5: it is wrong";
+    assert_eq!(summary.panics, [panic]);
 }
