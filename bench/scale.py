@@ -30,6 +30,8 @@ BUSY_PERCENT = 85
 ATTEMPTS = 3
 BACKLOG_SHARDS = 12
 BACKLOG_MESSAGE_BYTES = 16 << 10
+GROWTH_PARTITIONS = 24
+GROWTH_SECONDS = 120
 MIB = 1 << 20
 
 
@@ -40,6 +42,7 @@ class RunError(Exception):
 class Cluster:
     def __init__(self, options: argparse.Namespace) -> None:
         self.options = options
+        self.quorate: str = options.quorate
         self.directory: Path = options.scratch / "cluster"
         self.servers: dict[str, Popen[bytes]] = {}
         # No variable or saved context of the user's applies.
@@ -49,35 +52,52 @@ class Cluster:
         return f"{self.options.network}.{node}:{port}"
 
     def grow(self, size: int) -> None:
-        first = {f"n{node}": self.address(node, PEER_PORT) for node in range(1, VOTERS + 1)}
         for node in range(len(self.servers) + 1, size + 1):
-            name = f"n{node}"
-            settings = {
-                "name": name,
-                "data-dir": self.directory / name,
-                "client-addr": self.address(node, CLIENT_PORT),
-                "peer-addr": self.address(node, PEER_PORT),
-                "http-addr": self.address(node, HTTP_PORT),
-                "voters-max": VOTERS,
-                "threads": 1,
-                # A heartbeat must be answered within its interval, and waits in the full links' buffers.
-                # With the defaults, the idle shard 0 keeps electing.
-                "heartbeat": "750ms",
-                "election-timeout": "5s",
-            }
-            if name in first:
-                settings["bootstrap"] = ",".join(map("=".join, first.items()))
-            else:
-                settings["join"] = ",".join(first.values())
-            flags = [f"--{key}={value}" for key, value in settings.items()]
-            command = ["ip", "netns", "exec", name, self.options.quorate, "serve", "--insecure", *flags]
-            with (self.directory / f"{name}.log").open("wb") as log:
-                self.servers[name] = Popen(command, env=self.environment, stdout=log, stderr=log)
+            self.serve(node)
         self.until(f"{size} nodes", lambda: len(self.rows("cluster version")) == size)
+
+    def serve(self, node: int) -> None:
+        first = {f"n{node}": self.address(node, PEER_PORT) for node in range(1, VOTERS + 1)}
+        name = f"n{node}"
+        settings = {
+            "name": name,
+            "data-dir": self.directory / name,
+            "client-addr": self.address(node, CLIENT_PORT),
+            "peer-addr": self.address(node, PEER_PORT),
+            "http-addr": self.address(node, HTTP_PORT),
+            "voters-max": VOTERS,
+            "threads": 1,
+            # A heartbeat must be answered within its interval, and waits in the full links' buffers.
+            # With the defaults, the idle shard 0 keeps electing.
+            "heartbeat": "750ms",
+            "election-timeout": "5s",
+        }
+        if name in first:
+            settings["bootstrap"] = ",".join(map("=".join, first.items()))
+        else:
+            settings["join"] = ",".join(first.values())
+        flags = [f"--{key}={value}" for key, value in settings.items()]
+        command = ["ip", "netns", "exec", name, self.quorate, "serve", "--insecure", *flags]
+        with (self.directory / f"{name}.log").open("ab") as log:
+            self.servers[name] = Popen(command, env=self.environment, stdout=log, stderr=log)
+
+    def upgrade(self) -> None:
+        """Restarts the nodes one by one with the program under test, and finalizes."""
+
+        def is_whole() -> bool:
+            return all(row["role"] in ("leader", "follower") for row in self.rows("cluster status"))
+
+        self.quorate = self.options.quorate
+        for node, server in enumerate(list(self.servers.values()), 1):
+            server.terminate()
+            server.wait(PATIENCE)
+            self.serve(node)
+            self.until("all members", is_whole)
+        self.until("the finalization", lambda: bool(self.run("cluster upgrade finalize")))
 
     def start(self, arguments: str) -> Popen[bytes]:
         endpoint = f"http://{self.address(1, CLIENT_PORT)}"
-        command = [self.options.quorate, *arguments.split(), "--endpoint", endpoint]
+        command = [self.quorate, *arguments.split(), "--endpoint", endpoint]
         return Popen(command, env=self.environment, stdin=PIPE, stdout=PIPE, stderr=PIPE)
 
     def run(self, arguments: str, stdin: bytes = b"") -> bytes:
@@ -345,6 +365,52 @@ def storage(options: argparse.Namespace) -> None:
     print_table(["nodes", "data replicas per node", "MiB per node", "MiB in total"], rows)
 
 
+def growth(options: argparse.Namespace) -> None:
+    """Three nodes with a partitioned queue in shard 0 grow to six, while its clients keep running."""
+    shape = f"--partitions {GROWTH_PARTITIONS} --shards 1 --keys 24000 --producers 1 --consumers 2 --window 8"
+
+    def pipeline(seconds: int) -> Popen[bytes]:
+        return cluster.start(f"bench pipeline {shape} --warmup {WARM_UP}s --seconds {seconds} --output json")
+
+    def report_of(load: Popen[bytes]) -> Any:
+        report = json.loads(output_of(load).splitlines()[-1])
+        if not report["verified"]:
+            raise RunError("what arrived is not what was sent")
+        return report
+
+    with new_cluster(options) as cluster:
+        cluster.quorate = options.released or options.quorate
+        cluster.grow(VOTERS)
+        backlog = "".join(f"{number}\n" for number in range(10_000)).encode()
+        cluster.run("queue create backlog")
+        cluster.run("publish backlog --file -", backlog)
+        before = report_of(pipeline(options.seconds))
+        load = pipeline(GROWTH_SECONDS)
+        try:
+            time.sleep(WARM_UP)
+            if options.released:
+                cluster.upgrade()
+            cluster.grow(2 * VOTERS)
+            cluster.until("a proposal", lambda: bool(cluster.rows("cluster rebalance")[0]["load"]["splits"]))
+            new_shards = cluster.rows("cluster rebalance --split")[0]["new_shards"]
+            cluster.run("cluster rebalance --wait")
+            if load.poll() is not None:
+                raise RunError(f"the growth took longer than {GROWTH_SECONDS} s")
+            during = report_of(load)
+        finally:
+            load.kill()
+            load.wait()
+        after = report_of(pipeline(options.seconds))
+        if cluster.run("read backlog --body") != backlog:
+            raise RunError("the backlog has changed")
+    record(options, {"before": before, "during": during, "after": after, "mbit": options.mbit})
+    rates = [report["msgs_per_second"] for report in (before, after)]
+    delays = [f"{report['end_to_end_us']['max'] / 1e6:.1f}" for report in (before, during)]
+    row = [*(f"{rate:,.0f}" for rate in rates), f"{rates[1] / rates[0]:.2f}", str(len(new_shards)), *delays]
+    columns = ["messages/s before", "after", "ratio", "new shards", "longest delay before, s", "during, s"]
+    print_table(columns, [row])
+
+
 def publish(options: argparse.Namespace, body: str, setting: str) -> tuple[float, float]:
     """The rate of confirmed publishes, and the bytes that a follower receives for each."""
     with new_cluster(options) as cluster:
@@ -372,10 +438,12 @@ def compression(options: argparse.Namespace) -> None:
 
 def main() -> None:
     measurements = {**dict.fromkeys(LOADS, rate), "storage": storage, "compression": compression}
+    measurements["growth"] = growth
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("measurement", choices=measurements)
     for name in ("quorate", "network", "results"):
         parser.add_argument(f"--{name}", required=True)
+    parser.add_argument("--released")
     parser.add_argument("--scratch", type=Path, required=True)
     parser.add_argument("--sizes", type=int, nargs="+", required=True)
     for name in ("runs", "seconds", "mbit", "backlog"):

@@ -11,14 +11,14 @@ network=10.79.0
 
 usage() {
     echo "usage: bench/scale.sh [--runs 3] [--seconds 20] [--mbit 4] [--backlog 384] [--nodes 3,6,9]"
-    echo "                      [--only rate|queue|transact|compression|storage]"
+    echo "                      [--only rate|queue|transact|compression|storage|growth]"
 }
 
 read_arguments() {
     while (($#)); do
         if [[ $1 =~ ^--(runs|seconds|mbit|backlog)$ && ${2:-} =~ ^[1-9][0-9]*$ ]]; then
             declare -g "${1#--}=$2"
-        elif [[ $1 == --only && ${2:-} =~ ^(rate|queue|transact|compression|storage)$ ]]; then
+        elif [[ $1 == --only && ${2:-} =~ ^(rate|queue|transact|compression|storage|growth)$ ]]; then
             only=$2
         elif [[ $1 == --nodes && ${2:-} =~ ^[3-9](,[3-9])*$ ]]; then
             mapfile -t sizes < <(tr , '\n' <<<"$2" | sort -nu)
@@ -57,7 +57,7 @@ caps() {
 
 measure() {
     python3 -B "$bench/scale.py" "$@" --quorate "$QUORATE" --network $network --scratch /run/scale \
-        --results "$results" --sizes "${sizes[@]}" &
+        --released "${QUORATE_RELEASED:-}" --results "$results" --sizes "${sizes[@]}" &
     # As process 1, the shell must be free to run its trap.
     wait $!
 }

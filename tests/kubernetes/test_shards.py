@@ -77,3 +77,37 @@ def test_scaling_to_six_and_back_moves_the_shards(space, release):
     for name in NAMESPACES:
         assert release.quorate(f"read kept --body --namespace {name}") == KEPT
     assert release.containers() == before
+
+
+def test_a_busy_cluster_grows_by_splits_and_replaces_a_lost_volume(space, release):
+    def splits():
+        # About 12 MiB, over all partitions.
+        release.quorate(
+            "bench publish --partitions 8 --shards 1 --size 256KiB --rate 16 --seconds 2 --keys 99"
+        )
+        return release.rows("cluster rebalance --split")[0]["new_shards"]
+
+    def is_whole():
+        return all(shard["tolerance"] == 1 for shard in release.rows("shard list"))
+
+    release.install(" ".join(f"--set '{value}'" for value in [*VALUES, "votersMax=3"]))
+    start_client(space)
+    release.quorate("queue create kept --partitions 8 --shards 1")
+    for key in range(16):
+        release.quorate(f"publish kept {key} --key {key}")
+    before = release.members()
+
+    with under_load(space, "3 to 6 with splits, and a volume lost", graceful=False, rate=10) as load:
+        space.run(documented("replicaCount=6", GUIDE))
+        release.settle(6, voters=3)
+        until("a split", splits)
+        release.quorate("cluster rebalance --wait")
+        shards = release.rows("shard list")[1:]
+        assert {"quorate-3", "quorate-4", "quorate-5"} <= {pod for it in shards for pod in it["nodes"]}
+        load.flow()
+
+        space.run(documented("delete pvc data-quorate-1", GUIDE))
+        release.settle(6, voters=3)
+        until("three voters in each shard", is_whole)
+    assert before["quorate-1"]["id"] not in [member["id"] for member in release.members().values()]
+    assert sorted(map(int, release.quorate("receive kept --count 16 --body").split())) == list(range(16))
