@@ -883,6 +883,10 @@ pub struct Attached {
     /// Current time, in Unix milliseconds (cluster clock).
     #[prost(uint64, tag = "5")]
     pub now_ms: u64,
+    /// Whether the queue's new partitions wait for older messages in this one, so
+    /// that it should get all of the credit. The stream ends when they stop waiting.
+    #[prost(bool, tag = "6")]
+    pub holds_others: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreditSet {

@@ -119,6 +119,8 @@ pub(super) struct State {
     pub(super) error: Option<Error>,
     pub(super) ended: bool,
     pub(super) connected: bool,
+    /// Whether the other partitions deliver nothing yet. False while that is unknown.
+    pub(super) holds_others: bool,
     /// Held leases whose transactions wait for this partition.
     pub(super) stalled: usize,
     /// Maximum leases that the application may hold while any is stalled.

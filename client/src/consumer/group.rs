@@ -273,6 +273,10 @@ impl Group {
     /// to call it again soon even if no load changes.
     pub(super) fn balance(&self) -> bool {
         let state = &mut *self.state.lock();
+        let only_first = state.sessions[0].common.shared.holds_others();
+        if state.turns.set_only_first(only_first) {
+            self.credit_changed(state);
+        }
         if !state.turns.is_scarce() || state.is_closing {
             return false;
         }

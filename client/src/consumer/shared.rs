@@ -442,6 +442,17 @@ impl SessionBuffer {
         state.again.clear();
         state.connected = true;
         state.error = None;
+        self.set_holds_others(&mut state, attached.holds_others);
+    }
+
+    fn set_holds_others(&self, state: &mut State, holds_others: bool) {
+        if std::mem::replace(&mut state.holds_others, holds_others) != holds_others {
+            self.signal.wake();
+        }
+    }
+
+    pub(super) fn holds_others(&self) -> bool {
+        self.state.lock().holds_others
     }
 
     /// Drops prefetched messages after the stream was lost, since another consumer may have them by
@@ -453,6 +464,7 @@ impl SessionBuffer {
         }
         state.resent.stream_lost();
         state.connected = false;
+        self.set_holds_others(&mut state, false);
     }
 
     /// Records that a transaction has settled the lease.

@@ -26,6 +26,10 @@ impl Signal {
         }
     }
 
+    pub(super) fn wake(&self) {
+        self.notify.notify_one();
+    }
+
     pub(super) fn report_partition_count(&self, partitions: u32) {
         self.raised.store(partitions, Ordering::Relaxed);
         self.notify.notify_one();

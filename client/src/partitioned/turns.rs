@@ -42,6 +42,8 @@ pub(crate) struct Turns {
     /// Consecutive turns that yielded no message. Each allows one more concurrent turn.
     misses: usize,
     surplus_since: Option<Instant>,
+    /// Whether only partition 0 delivers, because the queue has just been partitioned.
+    only_first: bool,
 }
 
 impl Turns {
@@ -55,6 +57,7 @@ impl Turns {
             invited: Vec::new(),
             misses: 0,
             surplus_since: None,
+            only_first: false,
         }
     }
 
@@ -73,9 +76,19 @@ impl Turns {
         self.invited.clear();
     }
 
+    /// Gives all credit to partition 0, or divides it again. Returns whether that is a change.
+    pub(crate) fn set_only_first(&mut self, only_first: bool) -> bool {
+        let is_change = std::mem::replace(&mut self.only_first, only_first) != only_first;
+        if is_change {
+            self.set_partitions(self.releases.len());
+        }
+        is_change
+    }
+
     /// Whether the partitions together may lease more than the credit.
     pub(crate) fn is_scarce(&self) -> bool {
         self.releases.len() > 1
+            && !self.only_first
             && (1..self.floor as usize * self.releases.len()).contains(&self.limit())
     }
 
@@ -86,6 +99,9 @@ impl Turns {
 
     /// The credit that a partition has when it is not waiting for its turn.
     pub(crate) fn base_credit(&self, partition: usize) -> u32 {
+        if self.only_first {
+            return if partition == 0 { self.credit } else { 0 };
+        }
         let partitions = self.releases.len() as u32;
         let even =
             self.credit / partitions + u32::from((partition as u32) < self.credit % partitions);

@@ -103,3 +103,10 @@ pub(crate) fn draining_allowance<S: Store>(
         0
     })
 }
+
+/// Whether the quotas on queues and subscriptions apply. Partition 0 checks them for the others,
+/// where a refusal would hold up every later definition.
+pub(crate) fn limits_definitions(version: u32, namespace: &str) -> bool {
+    let partition = quorate_terms::partitions::split(namespace).1;
+    version < crate::versions::JOINS || partition.unwrap_or(0) == 0
+}

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::{place, run, start};
-use crate::harness::{Cluster, Load};
+use crate::harness::{Cluster, Load, s, until};
 
 fn shard_of(cluster: &Cluster, name: &str) -> serde_json::Value {
     let shown = run(cluster, &format!("namespace show {name} -o json"));
@@ -88,4 +88,38 @@ fn impossible_splits_are_refused() {
         );
     }
     assert_eq!(super::shards(&cluster).len(), 2);
+}
+
+#[test]
+fn series_of_splits_causes_one_scheduled_backup() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let cluster = Cluster::start(1, &["--backup-to", &folder.path().display().to_string()]);
+    let backups = || {
+        let files = std::fs::read_dir(&folder).expect("the folder").flatten();
+        let paths = files.map(|file| file.path().display().to_string());
+        Vec::from_iter(paths.filter(|path| path.ends_with(".backup")))
+    };
+    let first = until("the first backup", s(60), || backups().pop());
+    for name in ["shop", "mail"] {
+        run(&cluster, &format!("namespace create {name}")).ok();
+    }
+    for name in ["shop", "mail"] {
+        run(&cluster, &format!("shard split {name}")).ok();
+    }
+    let second = until("another backup", s(120), || {
+        backups().into_iter().find(|path| *path != first)
+    });
+    let verified = run(&cluster, &format!("backup verify {second}")).ok();
+    assert!(verified.stdout.contains("3 shards"), "{}", verified.stdout);
+}
+
+#[test]
+fn partition_0_leaves_shard_0_after_the_other_partitions() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "namespace create shop").ok();
+    run(&cluster, "namespace update shop --partitions 3 --shards 1").ok();
+    run(&cluster, "shard split shop@0 shop@1").fails(1, &["before shop@2"]);
+    run(&cluster, "shard split shop@2").ok();
+    run(&cluster, "shard split shop@0 shop@1").ok();
+    run(&cluster, "queue create q --partitions 3 --namespace shop").ok();
 }

@@ -154,3 +154,13 @@ def test_native_keys_go_to_the_partitions_that_java_chooses(served):
     producer = Producer(settings(cluster.bootstrap, {"partitioner": "murmur2_random"}))
     assert {it.key(): it.partition() for it in send(producer, topic, [{"key": it} for it in keys])} == native
     assert len(set(native.values())) == 5
+
+
+@pytest.mark.parametrize("use", [lambda *at: write(*at, [b"a"], key="k"), read_all], ids=["produce", "fetch"])
+def test_a_queue_with_kafka_clients_is_not_partitioned_in_order(served, use):
+    cluster, queue = served[0], unique()
+    cluster.cli("queue", "create", queue, "--order=key")
+    cluster.cli("publish", queue, "first")
+    use(cluster.bootstrap, queue)
+    refused = cluster.run("queue", "update", queue, "--partitions=2", "--shards=1")
+    assert refused.returncode == 1 and "Kafka clients" in refused.stderr

@@ -7,7 +7,7 @@ use super::load;
 use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
-use crate::output::{Format, print_json, print_line};
+use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::LOOKUP_MAX;
 use crate::shard::{blocked, move_text, pins, wait};
 
@@ -86,7 +86,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     };
     match args.options.output {
         Format::Json => print_object(&layout, load.as_ref(), new_shards),
-        Format::Table => print_text(&layout, &load.unwrap_or_default()),
+        Format::Table => print_text(&layout, load.as_ref()),
     }
 }
 
@@ -130,7 +130,7 @@ fn print_object(
     print_json(&object)
 }
 
-fn print_text(layout: &Layout, load: &ClusterLoad) -> Result<(), Failure> {
+fn print_text(layout: &Layout, load: Option<&ClusterLoad>) -> Result<(), Failure> {
     let moving = layout.shards.iter().filter(|shard| shard.is_moving());
     for shard in moving.clone() {
         print_line(&format!(
@@ -157,8 +157,13 @@ fn print_text(layout: &Layout, load: &ClusterLoad) -> Result<(), Failure> {
             move_text(from.as_deref(), to.as_deref())
         ))?;
     }
-    let findings = load::findings(load);
+    let findings = load.map(load::findings).unwrap_or_default();
     let is_even = findings.is_empty();
+    if load.is_none() {
+        warn(
+            "the load could not be read, so only the numbers of replicas and leaders are compared",
+        );
+    }
     let mut lines = blocked(layout).chain(pins(layout)).chain(findings);
     lines.try_for_each(|line| print_line(&line))?;
     print_line(

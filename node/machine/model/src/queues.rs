@@ -51,12 +51,14 @@ impl Naive {
         }
         self.check_forward_targets(&command.namespace, &command.forward)?;
         let held = self.held_in(&command.namespace, space.id);
-        check("queues", held.queues + 1, space.quotas.queues)?;
-        check(
-            "subscriptions",
-            held.subscriptions + 1,
-            space.quotas.subscriptions,
-        )?;
+        if !self.follows_partition_zero(&command.namespace) {
+            check("queues", held.queues + 1, space.quotas.queues)?;
+            check(
+                "subscriptions",
+                held.subscriptions + 1,
+                space.quotas.subscriptions,
+            )?;
+        }
         self.last_queue += 1;
         let begin = self
             .former

@@ -326,6 +326,7 @@ impl Naive {
             });
         }
         self.check_forward_targets(&command.namespace, &command.forward)?;
+        let has_quota = !self.follows_partition_zero(&command.namespace);
         let queue = self.queue(&command.namespace, &command.queue)?;
         fields::require(!queue.settings.workflow(), "name")?;
         if queue.settings.priorities && settings.order() != Order::None {
@@ -339,7 +340,9 @@ impl Naive {
             });
         }
         queue.resolve_start(&command.start, now_ms)?;
-        check("subscriptions", held + 1, space.quotas.subscriptions)?;
+        if has_quota {
+            check("subscriptions", held + 1, space.quotas.subscriptions)?;
+        }
         let new = NewSub {
             queue: &command.queue,
             name: &command.name,

@@ -76,8 +76,8 @@ pub use topology::{
 };
 pub use trace::{Trace, TraceEvent, trace};
 pub use transit::{
-    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, in_transit, outboxes,
-    partitions, relay, routed_to, waiting, waiting_from,
+    Outbound, Waiting, awaited_queue, check_target, defining, has_outbox, holds_other_partitions,
+    in_transit, outboxes, partitions, relay, routed_to, waiting, waiting_from,
 };
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
 pub use warnings::{Warning, forwarded_from, warnings};

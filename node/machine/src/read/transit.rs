@@ -272,6 +272,22 @@ pub fn partitions(store: &impl Read, namespace: &str, queue: &str) -> Result<u32
     Ok(lookup::whole_queue(store, namespace, queue)?.1)
 }
 
+/// Whether the other partitions of a subscription wait for older messages in this one.
+///
+/// # Errors
+/// The subscription does not exist, or the store failed.
+pub fn holds_other_partitions(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    subscription: &str,
+) -> Result<bool, ReadError> {
+    let (queue, _) = lookup::whole_queue(store, namespace, queue)?;
+    let id = lookup::sub(store, queue, subscription)?;
+    let sub: row::Sub = row::get(store, &key::sub(id))?.unwrap_or_default();
+    Ok(sub.cut != 0 && !sub.is_held)
+}
+
 /// The queues that a subject is routed to.
 pub fn routed_to(
     store: &impl Read,

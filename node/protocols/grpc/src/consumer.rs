@@ -121,6 +121,7 @@ fn event_out(event: Event) -> Res {
             resumed,
             settings,
             now_ms,
+            holds_others,
         } => {
             let lease_ms = settings.lease_ms;
             let auto_ack = settings.auto_ack;
@@ -131,6 +132,7 @@ fn event_out(event: Event) -> Res {
                 order,
                 auto_ack,
                 now_ms,
+                holds_others,
             })
         }
         Event::Deliveries { deliveries, now_ms } => {

@@ -152,6 +152,8 @@ impl Service {
     ) -> Result<Records, QueryError> {
         let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue)));
         may(Permission::Consume).or_else(|denied| may(Permission::Peek).map_err(|_| denied))?;
+        let kafka_use = &context.served()?.order_hazards.kafka;
+        kafka_use.note(context.namespace(), queue);
         self.read_applied(context, |state| {
             read::records(state, context.namespace(), queue, wanted)
         })
@@ -299,6 +301,8 @@ impl Service {
             (batch.lengths, batch.messages) = quorate_machine::command::Publish::pack(&each);
         }
         let served = context.served()?;
+        let kafka_use = &served.order_hazards.kafka;
+        kafka_use.note(context.namespace(), &batch.queue);
         let count = batch.lengths.len() as u64;
         batch.sent_bytes = batch
             .sent_bytes

@@ -96,6 +96,8 @@ struct Session<E> {
     session_timeout: Duration,
     /// The replicated time at which the attach was requested.
     now_ms: u64,
+    /// Whether the subscription's other partitions waited for this one at the attach.
+    holds_others: bool,
     _old: Option<OldStream>,
     events: Outgoing<Result<Event, ConsumerEnded<E>>>,
 }
@@ -168,6 +170,7 @@ impl Service {
         let old = context
             .is_legacy
             .then(|| old_consumers.add(consumer, generation));
+        let holds_others = holds_others(&shard, context, &source);
         let service = self.clone();
         let context = context.clone();
         let session = Session {
@@ -180,6 +183,7 @@ impl Service {
             is_ordered,
             session_timeout,
             now_ms,
+            holds_others,
             _old: old,
             events,
         };
@@ -202,6 +206,14 @@ impl Service {
         };
         refusal.into()
     }
+}
+
+/// Whether the subscription's other partitions wait for the one that `context` names.
+fn holds_others(shard: &Shard, context: &Context, (queue, sub): &(String, String)) -> bool {
+    let namespace = context.namespace();
+    namespace.ends_with("@0")
+        && read::holds_other_partitions(&shard.state().read(), namespace, queue, sub)
+            .unwrap_or(false)
 }
 
 impl<E> Session<E> {
@@ -246,16 +258,17 @@ impl<E> Session<E> {
         }
     }
 
-    /// Returns when the queue has been partitioned, unless the stream names a partition. The client
-    /// finds the new partitions when it attaches again.
+    /// Returns when the queue has been partitioned under a stream that names no partition, or when
+    /// the other partitions stop waiting for this one. The client learns that when it attaches again.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
-        let is_partitioned = || {
-            read::partitions(&self.shard.state().read(), namespace, &self.source.0)
-                .is_ok_and(|count| count > 0)
+        let has_changed = || match namespace.contains('@') {
+            true => self.holds_others && !holds_others(&self.shard, &self.context, &self.source),
+            false => read::partitions(&self.shard.state().read(), namespace, &self.source.0)
+                .is_ok_and(|count| count > 0),
         };
         let mut moves = self.shard.hub.moves();
-        while namespace.contains('@') || *moves.borrow_and_update() == 0 || !is_partitioned() {
+        while *moves.borrow_and_update() == 0 || !has_changed() {
             // The hub has the sender.
             let _ = moves.changed().await;
         }
@@ -378,6 +391,7 @@ impl<E> Session<E> {
             resumed,
             settings,
             now_ms,
+            holds_others: self.holds_others,
         })
         .await?;
         // Leases assigned from now on arrive as notifications; earlier ones are in the state.

@@ -446,7 +446,9 @@ impl Service {
             .into(),
         )?;
         if let Some(Op::Transact(checked)) = command.op() {
-            context.served()?.key_use.note(checked);
+            let served = context.served()?;
+            served.key_use.note(checked);
+            served.order_hazards.note(checked);
         }
         let concerns_runs = |it: &Transact| it.record.is_some() || !it.addresses.is_empty();
         let may_be_postponed =

@@ -193,7 +193,10 @@ impl Service {
                 if read::partitions(state, namespace, &name)? > 0 {
                     return Ok(None);
                 }
-                if let Some(refusal) = served.old_consumers.check(state, namespace, &name)? {
+                let hazards = &served.order_hazards;
+                let old = served.old_consumers.check(state, namespace, &name)?;
+                let hazard = hazards.check(&served.key_use, state, namespace, &name)?;
+                if let Some(refusal) = old.or(hazard) {
                     return Ok(Some(refusal));
                 }
             }
@@ -321,6 +324,12 @@ impl Service {
                     self.0.directory.await_spread(self.shard(context)?).await;
                 }
                 return Ok(have.len() as u32);
+            }
+            let catalogue = self.0.directory.catalogue();
+            let split = catalogue.layout.open_split();
+            if split.is_some_and(|split| split.names().any(|moving| moving == name)) {
+                // A new partition could be left in shard 0, where partition 0 would not find it.
+                return Err(Refusal::Moved.into());
             }
             let add =
                 |k: usize, shard| self.add_partition(context, bind(&name, k as u32), quotas, shard);

@@ -5,41 +5,33 @@
 //! effects, until its messages are parked. So the leader of partition 0 remembers which queues were
 //! settled in transactions that also use keys or cancels.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use quorate_machine::command::{Condition, IDEMPOTENCY_PREFIX, SettleLease, Transact};
 use quorate_machine::read::{self, ConsumerInfo, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
 use quorate_terms::partitions::{REPLY_PREFIX, bind, split};
-use tokio::time::Instant;
 
+use super::last_use::LastUse;
 use crate::shards::Shard;
 
 const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
-/// The maximum number of tracked namespaces, and of tracked queues in each.
-const REMEMBERED_MAX: usize = 1024;
+pub(super) const ADAPT_WORKERS: &str = "With partitions, such uses fail or see another KV store. Change \
+    shared state from an unpartitioned queue. Or drain this queue, stop its workers, copy each key to its \
+    partition, and use job.local()";
 
-/// The last time that a transaction settled a lease of each queue and also used keys or cancels, by
-/// namespace and queue.
+/// The last time that a transaction settled a lease of each queue and also used keys or cancels.
 #[derive(Default)]
-pub(crate) struct KeyUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
+pub(crate) struct KeyUse(pub(super) LastUse);
 
 impl KeyUse {
     pub(crate) fn note(&self, transaction: &Transact) {
         if transaction.settle.is_empty() || !depends_on_partition(transaction) {
             return;
         }
-        let (namespace, None | Some(0)) = split(&transaction.namespace) else {
-            return;
-        };
-        let mut all = self.0.lock();
-        let queues = get_or_insert(&mut all, namespace, BTreeMap::new);
-        let now = Instant::now();
         for SettleLease { queue, .. } in &transaction.settle {
-            *get_or_insert(queues, queue, || now) = now;
+            self.0.note(&transaction.namespace, queue);
         }
     }
 
@@ -52,13 +44,7 @@ impl KeyUse {
         queue: &str,
         partitions: u32,
     ) -> Result<Option<Refusal>, ReadError> {
-        let mut noted = self
-            .0
-            .lock()
-            .get(split(namespace).0)
-            .cloned()
-            .unwrap_or_default();
-        noted.retain(|_, at| at.elapsed() < REMEMBERED_FOR);
+        let noted = self.0.within(namespace, REMEMBERED_FOR);
         let first = bind(namespace, 0);
         let before = read::partitions(state, &first, queue)?;
         let refuse = |problem: String| {
@@ -69,22 +55,23 @@ impl KeyUse {
         };
         if before == 0 {
             let consumers = queue_consumers(state, &first, queue)?;
-            let uses = if noted.contains_key(queue) && !consumers.is_empty() {
-                "use"
-            } else if consumers.iter().any(|it| is_inherited(it, shard))
+            if noted.iter().any(|it| it == queue) && !consumers.is_empty() {
+                return refuse(format!(
+                    "the running workers of {queue:?} use KV keys, requirements or cancels in their transactions. \
+                     {ADAPT_WORKERS}"
+                ));
+            }
+            if consumers.iter().any(|it| is_inherited(it, shard))
                 && read::namespace(state, split(&first).0)?.keys > 0
             {
-                "may use"
-            } else {
-                return Ok(None);
-            };
-            return refuse(format!(
-                "the running workers of {queue:?} {uses} KV keys, requirements or cancels in their transactions. \
-                 With partitions, those fail or see another KV store. Stop the workers first; then keep such \
-                 state under the message's key with job.local(), or change it from an unpartitioned queue"
-            ));
+                return refuse(format!(
+                    "the workers of {queue:?} have run since before a leader change or a split, so it is unknown \
+                     whether they use KV keys in their transactions. If they do not, restart them. {ADAPT_WORKERS}"
+                ));
+            }
+            return Ok(None);
         }
-        for other in noted.keys().filter(|other| *other != queue) {
+        for other in noted.iter().filter(|other| *other != queue) {
             let Ok(count @ 2..) = read::partitions(state, &first, other) else {
                 continue;
             };
@@ -134,20 +121,4 @@ pub(super) fn queue_consumers(
         all.extend(read::consumers_of(state, namespace, queue, &sub.name)?);
     }
     Ok(all)
-}
-
-/// Returns the map's value for `name`, inserting one if needed; a full map evicts its first entry.
-/// Allocates a key only for a new name.
-fn get_or_insert<'a, V>(
-    map: &'a mut BTreeMap<String, V>,
-    name: &str,
-    new: impl FnOnce() -> V,
-) -> &'a mut V {
-    if !map.contains_key(name) {
-        if map.len() == REMEMBERED_MAX {
-            map.pop_first();
-        }
-        map.insert(name.into(), new());
-    }
-    map.get_mut(name).expect("it was just inserted")
 }

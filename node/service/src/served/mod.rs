@@ -3,7 +3,9 @@
 
 mod key_use;
 pub(crate) mod lanes;
+mod last_use;
 pub(crate) mod old_consumers;
+mod order_hazards;
 pub(crate) mod rate_history;
 pub(crate) mod relays;
 pub(crate) mod silence;
@@ -36,6 +38,7 @@ pub(crate) struct Served {
     pub(crate) idempotency: tokio::sync::Mutex<BTreeMap<String, (ProducerOpened, u64)>>,
     pub(crate) key_use: key_use::KeyUse,
     pub(crate) old_consumers: old_consumers::OldConsumers,
+    pub(crate) order_hazards: order_hazards::OrderHazards,
     /// Stops the replica's background tasks.
     pub(crate) stop: CancellationToken,
 }
@@ -73,6 +76,7 @@ impl Served {
             idempotency: Default::default(),
             key_use: Default::default(),
             old_consumers: Default::default(),
+            order_hazards: Default::default(),
             stop,
         }
     }

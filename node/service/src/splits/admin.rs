@@ -9,7 +9,7 @@ use quorate_machine::limits::{NAMESPACES_MAX, NODE_NAME_BYTES_MAX, SPLIT_NAMESPA
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_storage::state::StateReader;
-use quorate_terms::partitions::stored;
+use quorate_terms::partitions::{bind, stored};
 use tokio::time::Instant;
 
 use crate::access::Need;
@@ -86,6 +86,14 @@ impl Service {
                 )));
             }
         };
+        if source == FIRST {
+            let find = |state: &StateReader<'_>| left_behind(state, &names);
+            if let (Some((first, other)), _) = self.query(context, [Need::Admin], find).await? {
+                return Err(invalid(format!(
+                    "partition 0 of {first} cannot leave shard 0 before {other}; name that too"
+                )));
+            }
+        }
         let bytes = match source {
             FIRST => found.iter().map(|(_, bytes)| bytes).sum(),
             _ => {
@@ -135,6 +143,23 @@ fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), Re
         ..Placement::default()
     };
     Ok((placement, info.bytes))
+}
+
+/// A namespace whose partition 0 would leave another partition in shard 0, and that partition. A
+/// data shard's catalogue does not list the namespaces in shard 0, so it would not find it.
+fn left_behind(
+    state: &StateReader<'_>,
+    names: &BTreeSet<String>,
+) -> Result<Option<(String, String)>, ReadError> {
+    for name in names.iter().filter(|name| !name.contains('@')) {
+        for (partition, shard) in read::partition_shards(state, name)? {
+            let other = bind(name, partition);
+            if shard == FIRST && !names.contains(&other) {
+                return Ok(Some((name.clone(), other)));
+            }
+        }
+    }
+    Ok(None)
 }
 
 fn shard_of(placement: &Placement) -> ShardId {

@@ -1,6 +1,6 @@
 //! A running queue that gets partitions: they wait for the older messages in partition 0.
 
-use quorate_machine::command::{OnExhausted, Order};
+use quorate_machine::command::{Definition, OnExhausted, Order};
 use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
 use quorate_machine::reply::Refusal;
 
@@ -28,7 +28,7 @@ impl Sub {
     }
 
     fn skips_parked(&self) -> bool {
-        self.settings.on_exhausted() == OnExhausted::Park
+        ![OnExhausted::ParkKey, OnExhausted::Block].contains(&self.settings.on_exhausted())
     }
 
     fn release_cut(&mut self) {
@@ -68,6 +68,16 @@ impl Queue {
         self.release_finished_cuts();
         self.schedule_cut_check(now_ms);
         Ok(())
+    }
+
+    /// A new keyed subscription waits too, while another one does.
+    pub(super) fn extend_cut(&mut self, before: &Definition) {
+        let position = before.subs.iter().map(|sub| sub.cut).max().unwrap_or(0);
+        for (name, sub) in &mut self.subs {
+            if sub.order() == Order::Key && !before.subs.iter().any(|old| old.name == *name) {
+                sub.cut.position = position;
+            }
+        }
     }
 
     fn waiting_subs(&mut self) -> impl Iterator<Item = &mut Sub> {

@@ -60,6 +60,12 @@ fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
 }
 
 impl Naive {
+    /// Whether a namespace takes its queues and subscriptions whatever its quotas are.
+    pub(crate) fn follows_partition_zero(&self, namespace: &str) -> bool {
+        let partition = quorate_terms::partitions::split(namespace).1;
+        self.version() >= quorate_machine::versions::JOINS && partition > Some(0)
+    }
+
     /// The definition of a queue in a partition. A missing queue has no partitions.
     pub fn definition(&self, namespace: &str, name: &str) -> Definition {
         let key_partitions = self
@@ -113,6 +119,9 @@ impl Naive {
             }
             let mut before = own.definition(namespace, name);
             let reply = own.dispatch(&bound)?;
+            if let Ok(queue) = own.whole_queue(namespace, name) {
+                queue.extend_cut(&before);
+            }
             own.check_partitionable(namespace, name)?;
             let mut after = own.definition(namespace, name);
             if after != before {

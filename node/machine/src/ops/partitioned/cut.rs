@@ -7,7 +7,7 @@ use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
 use super::{definitions, partition_queue};
-use crate::command::{OnExhausted, SubDefinition};
+use crate::command::{Definition, OnExhausted, SubDefinition};
 use crate::effect::Effect;
 use crate::error::Stop;
 use crate::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
@@ -42,6 +42,23 @@ pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
     Ok(())
 }
 
+/// Holds the keyed subscriptions that `before` lacks, if the cut is still open for another one.
+pub(super) fn extend<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+    before: &Definition,
+) -> Result<(), StoreError> {
+    let Some(cut) = before.subs.iter().map(|it| it.cut).find(|cut| *cut != 0) else {
+        return Ok(());
+    };
+    for (name, id) in lookup::subs(&tx.rows, queue)? {
+        if before.subs.iter().all(|old| old.name != name) && tx.sub(id)?.is_keyed() {
+            tx.sub(id)?.cut = cut;
+        }
+    }
+    Ok(())
+}
+
 fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
     let problem = format!(
         "the subscription {sub:?} has {kind} messages, and most keys would wait for those. First \
@@ -57,7 +74,7 @@ fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
 /// Ends every hold of a queue, whatever is left before the cut.
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     for id in waiting_subs(tx, queue)? {
-        release(tx.sub(id)?);
+        release(tx, id)?;
     }
     Ok(())
 }
@@ -133,7 +150,7 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
         match first_awaited(&tx.rows, id, &row, &sub, &mut skips_left)? {
             Some(position) => tx.sub(id)?.cut_checked = position,
             None => {
-                release(tx.sub(id)?);
+                release(tx, id)?;
                 has_released = true;
             }
         }
@@ -141,15 +158,21 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
     Ok(has_released)
 }
 
-fn release(sub: &mut Sub) {
+fn release<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+    let sub = tx.sub(id)?;
     sub.cut = 0;
     sub.cut_checked = 0;
     sub.token_floor = sub.next_token;
+    tx.effects.push(Effect::Moved);
+    Ok(())
 }
 
 /// Whether a parked message lets the later ones of its key go on.
 fn skips_parked(sub: &Sub) -> bool {
-    sub.settings.on_exhausted() == OnExhausted::Park
+    !matches!(
+        sub.settings.on_exhausted(),
+        OnExhausted::ParkKey | OnExhausted::Block
+    )
 }
 
 /// In partition 0: the message that a subscription's other partitions wait for, if they do.

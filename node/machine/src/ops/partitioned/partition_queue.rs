@@ -100,7 +100,7 @@ fn check_raise<S: Store>(
     command: &PartitionQueue,
 ) -> Result<(), Stop> {
     // Kafka consumers read a log by offset, so nothing could hold them back.
-    let keeps_order = before == 0 && tx.version >= JOINS && tx.queue(id)?.log.is_none();
+    let is_plain = before == 0 && tx.queue(id)?.log.is_none();
     let problem = if command.releases {
         format!("must be the current number, {before}, to release them")
     } else if command.partitions < before {
@@ -110,7 +110,11 @@ fn check_raise<S: Store>(
             .into()
     } else if tx.queue(id)?.workflow.is_some() {
         "cannot be raised for a workflow, because its runs cannot move".into()
-    } else if !command.remaps_keys && !keeps_order {
+    } else if !command.remaps_keys && is_plain && tx.version < JOINS {
+        "keep the order by key only with format version 7. Finalize the upgrade first, or give up the order \
+         with remap-keys"
+            .into()
+    } else if !command.remaps_keys && !is_plain {
         "raising them moves keys to other partitions. Order by key survives only if producers are stopped and \
          the queue is drained; local KV keys, message ids and fencing tokens do not follow. Confirm with \
          remap-keys"
@@ -154,6 +158,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         let mut before = definitions::of(tx, id, &name)?;
         let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
+        cut::extend(tx, id, &before)?;
         let targets_end = if has_workers {
             local_keys::on_worker_subscription(tx, id, partitions)?
         } else {

@@ -41,12 +41,14 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         }
         .into());
     }
-    quotas::check("queues", counts.queues + 1, counts.quotas().queues)?;
-    quotas::check(
-        "subscriptions",
-        counts.subscriptions + 1,
-        counts.quotas().subscriptions,
-    )?;
+    if quotas::limits_definitions(tx.version, &command.namespace) {
+        quotas::check("queues", counts.queues + 1, counts.quotas().queues)?;
+        quotas::check(
+            "subscriptions",
+            counts.subscriptions + 1,
+            counts.quotas().subscriptions,
+        )?;
+    }
     let mut ids: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     ids.last_queue += 1;
     let id = QueueId {

@@ -53,12 +53,15 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
         .into());
     }
     let start = position_of(tx, queue, &command.start)?;
+    let is_limited = quotas::limits_definitions(tx.version, &command.namespace);
     let counts = tx.namespace(queue.namespace)?;
-    quotas::check(
-        "subscriptions",
-        counts.subscriptions + 1,
-        counts.quotas().subscriptions,
-    )?;
+    if is_limited {
+        quotas::check(
+            "subscriptions",
+            counts.subscriptions + 1,
+            counts.quotas().subscriptions,
+        )?;
+    }
     counts.subscriptions += 1;
     let sub = add_sub(tx, queue, name, resolved, filter, start)?;
     forward::set(

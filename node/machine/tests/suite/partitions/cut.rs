@@ -174,8 +174,31 @@ fn only_keyed_subscriptions_with_a_backlog_wait() {
 }
 
 #[test]
+fn keyed_subscription_that_is_created_during_the_hold_waits_too() {
+    let mut cluster = running(OnExhausted::Park);
+    cluster.define(publish("", "jobs", &[with_key("a")]));
+    cluster.cut_and_publish();
+    cluster.define(CreateSub {
+        queue: "jobs".into(),
+        name: "late".into(),
+        settings: keyed(OnExhausted::Park),
+        start: Start {
+            kind: StartKind::Earliest.into(),
+            at: 0,
+        },
+        ..CreateSub::default()
+    });
+    cluster.settle_held(0, 1, Settled::Ack);
+    cluster.check_cut();
+    let waits = ["", "late"].map(|sub| cluster.awaited(1, sub).is_some());
+    assert_eq!(waits, [false, true]);
+}
+
+#[test]
 fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
     for (on_exhausted, holds) in [
+        (OnExhausted::Unspecified, false),
+        (OnExhausted::Discard, false),
         (OnExhausted::Park, false),
         (OnExhausted::ParkKey, true),
         (OnExhausted::Block, true),

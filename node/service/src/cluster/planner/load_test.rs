@@ -31,7 +31,7 @@ impl Cluster {
     /// proposed shards.
     fn proposed(mut self, traffic: &[u64], shards_max: usize) -> Vec<usize> {
         let part = |(nth, mib): (usize, &u64)| Part {
-            name: quorate_terms::partitions::stored(&format!("default@{nth}")).into(),
+            name: quorate_terms::partitions::stored(&format!("shop@{nth}")).into(),
             traffic: mib * MIB,
             ..Part::default()
         };
@@ -44,7 +44,7 @@ impl Cluster {
         self.view.shards.insert(0, first);
         let proposals = self.view.propose_splits(self.layout, &parts, shards_max);
         let names = Vec::from_iter(proposals.iter().flat_map(|it| &it.namespaces));
-        assert!(names.iter().all(|name| *name != "default"), "{names:?}");
+        assert!(names.iter().all(|name| *name != "shop"), "{names:?}");
         proposals.iter().map(|it| it.namespaces.len()).collect()
     }
 }

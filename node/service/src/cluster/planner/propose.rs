@@ -1,14 +1,14 @@
 //! Proposes the splits that would relieve a node which no move can.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_machine::command::{Layout, ShardEntry};
 use quorate_machine::limits::SPLIT_NAMESPACES_MAX;
 
 use super::load::{LEADER_FACTOR, Loads};
 use super::{ShardView, View};
-use crate::shards::ShardId;
+use crate::shards::{FIRST, ShardId};
 
 /// Bounds the work of one request. Repeating it proposes further splits.
 const SPLITS_MAX: usize = 16;
@@ -46,6 +46,8 @@ struct Trial {
     view: View,
     layout: Layout,
     parts: Vec<Part>,
+    /// The namespaces whose partition 0 must stay in shard 0.
+    staying: BTreeSet<String>,
 }
 
 impl View {
@@ -57,7 +59,10 @@ impl View {
         parts: &[Part],
         shards_max: usize,
     ) -> Vec<Proposal> {
+        let in_first = parts.iter().filter(|part| part.shard == FIRST);
+        let partitioned = in_first.filter_map(|part| Some(part.name.split_once('@')?.0));
         let mut trial = Trial {
+            staying: partitioned.chain(["default"]).map(String::from).collect(),
             view: self,
             layout,
             parts: parts.into(),
@@ -134,13 +139,13 @@ impl Trial {
         };
         let mut own = Vec::from_iter(self.parts.iter().enumerate());
         own.retain(|(_, part)| part.shard == id && size(part) > 0);
-        // The first part stays, and partition 0 of `default` must.
-        own.sort_by_key(|(_, part)| (part.name != "default", Reverse(size(part))));
+        let may_move = |part: &Part| !self.staying.contains(&part.name);
+        own.sort_by_key(|(_, part)| (may_move(part), Reverse(size(part))));
         let mut staying = 0;
         let mut moved = 0;
         let mut moving = Vec::new();
         for (index, part) in own {
-            if moved < staying && moving.len() < SPLIT_NAMESPACES_MAX {
+            if may_move(part) && moved < staying && moving.len() < SPLIT_NAMESPACES_MAX {
                 moved += size(part);
                 moving.push(index);
             } else {

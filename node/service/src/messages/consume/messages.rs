@@ -57,6 +57,8 @@ pub enum Event {
         settings: command::Settings,
         /// The replicated time at which the attach was requested, in milliseconds.
         now_ms: u64,
+        /// Whether the other partitions deliver nothing until this one has finished older messages.
+        holds_others: bool,
     },
     /// Messages that the consumer holds now.
     Deliveries {

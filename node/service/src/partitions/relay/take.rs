@@ -119,6 +119,10 @@ impl Service {
             command.floor = 0;
             Op::Relay(command.clone()).check_before_joins()?;
         }
+        if command.cargo() == Cargo::Unplaced {
+            let passed_on = &served.order_hazards.passed_on;
+            passed_on.note(&command.namespace, &command.queue);
+        }
         let numbers: Vec<u64> = command.parcels.iter().map(|parcel| parcel.number).collect();
         let outbox = Relay {
             parcels: Vec::new(),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_client::{Job, Obstacle, Start};
+use quorate_client::{Job, Obstacle, Quotas, Start, Transaction};
 
 use super::*;
 
@@ -176,4 +176,110 @@ async fn backlog_is_partitioned_in_order_under_a_running_producer_and_consumer()
         assert_eq!(delivery.attempt, 1);
         delivery.ack().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn backlog_gets_all_of_the_credit_until_the_new_partitions_deliver() {
+    const CREDIT: u32 = 8;
+    let (_cluster, client) = start(0).await;
+    let old = (0..CREDIT).map(|n| Message::new(n).key(format!("k{n}")));
+    publish(&client, old).await;
+    client.queues().repartition("q", 4, 1, false).await.unwrap();
+    publish(&client, [Message::new(CREDIT).key(key_in(3, 4))]).await;
+    let mut consumer = attach(&client, CREDIT).await;
+    let mut held = Vec::new();
+    for _ in 0..CREDIT {
+        held.push(next(&mut consumer).await);
+    }
+    for delivery in held {
+        delivery.ack().await.unwrap();
+    }
+    assert_eq!(next(&mut consumer).await.value, CREDIT);
+}
+
+#[tokio::test]
+async fn requests_are_answered_before_the_requester_knows_the_partitions() {
+    let (cluster, client) = start(0).await;
+    let queue = client.queue::<u32>("q");
+    let echo = async |job: Job<u32>| job.transaction().reply(&job, &job.value);
+    let _worker = queue.worker().start(echo);
+    let ask = |n: u32| queue.request::<u32>(Message::new(n).key(format!("k{n}")), TEST_TIMEOUT);
+    assert_eq!(ask(0).await.unwrap(), 0);
+    let admin = cluster.client().queues();
+    admin.repartition("q", 4, 1, false).await.unwrap();
+    let answers = futures::future::try_join_all((0..12).map(ask)).await;
+    assert_eq!(answers.unwrap(), Vec::from_iter(0..12));
+}
+
+async fn assert_not_partitioned_in_order(client: &Client, queue: &str, why: &str) {
+    let queues = client.queues();
+    let error = queues.repartition(queue, 2, 1, false).await.unwrap_err();
+    assert!(error.to_string().contains(why), "{error}");
+    queues.repartition(queue, 2, 1, true).await.unwrap();
+}
+
+#[tokio::test]
+async fn queue_that_other_partitions_publish_to_is_not_partitioned_in_order() {
+    let (_cluster, client) = start(2).await;
+    create(&client, "next", 0).await;
+    fill(&client, 2, 2).await;
+    let mut consumer = attach(&client, 2).await;
+    for _ in 0..2 {
+        let step = client.transaction().ack(&next(&mut consumer).await);
+        let step = step.publish(&client.queue::<u32>("next"), 1);
+        step.commit().await.unwrap();
+    }
+    until(async || length(&client, "next").await == 2).await;
+    assert_not_partitioned_in_order(&client, "next", "other partitions have published").await;
+}
+
+#[tokio::test]
+async fn limited_queue_that_feeds_itself_is_not_partitioned_in_order() {
+    let (_cluster, client) = start(0).await;
+    let limited = QueueSettings {
+        max_length: Some(9),
+        ..QueueSettings::default()
+    };
+    let by_key = SubscriptionSettings {
+        order: DeliveryOrder::Key,
+        ..SubscriptionSettings::default()
+    };
+    let queues = client.queues();
+    queues.delete("q").await.unwrap();
+    let created = queues.create_partitioned("q", 0, 1, by_key, limited);
+    created.await.unwrap();
+    fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+    assert_not_partitioned_in_order(&client, "q", "its workers publish to it").await;
+}
+
+#[tokio::test]
+async fn queue_whose_workers_have_just_used_keys_is_not_partitioned_in_order() {
+    let (_cluster, client) = start(0).await;
+    fill_one_and_step(&client, |step| step.put("paid", "1")).await;
+    assert_not_partitioned_in_order(&client, "q", "have used KV keys").await;
+}
+
+/// Settles one message in a transaction, and leaves no consumer.
+async fn fill_one_and_step(client: &Client, add: impl FnOnce(Transaction) -> Transaction) {
+    publish(client, [Message::new(1)]).await;
+    let mut consumer = attach(client, 1).await;
+    let step = client.transaction().ack(&next(&mut consumer).await);
+    add(step).commit().await.unwrap();
+    consumer.detach().await.unwrap();
+}
+
+#[tokio::test]
+async fn lowered_quota_does_not_block_the_definitions() {
+    let (_cluster, client) = start(2).await;
+    create(&client, "other", 0).await;
+    let quotas = Quotas {
+        queues: 1,
+        subscriptions: 1,
+        ..Quotas::default()
+    };
+    let namespaces = client.namespaces();
+    namespaces.update("default", quotas, None).await.unwrap();
+    let queues = client.queues();
+    queues.repartition("other", 2, 1, false).await.unwrap();
+    assert_eq!(length(&client.partition(1), "other").await, 0);
 }
