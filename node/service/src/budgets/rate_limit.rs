@@ -2,7 +2,7 @@
 //! them in memory, so they reset when the leader changes.
 //!
 //! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance
-//! can be spent as a burst. A request that exceeds the allowance leaves a debt, and other requests
+//! can be spent as a burst. A large request that exceeds the allowance leaves a debt, and small ones
 //! keep half of the rate until it is paid.
 
 use std::collections::BTreeMap;
@@ -13,6 +13,8 @@ use tokio::time::Instant;
 
 /// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
+/// A request of several messages is large if it takes longer than this at the allowed rate.
+const LARGE_COST: Duration = Duration::from_millis(100);
 /// How often a namespace's quota is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It
@@ -53,7 +55,7 @@ struct Usage {
     borrowed_until: Instant,
     /// Like `until`, for the half of the rate that small requests keep during that debt.
     share_until: Instant,
-    /// Like `share_until`, for requests that exceed the burst, so that they do not block small ones.
+    /// Like `share_until`, for large requests, so that they do not block small ones.
     large_until: Instant,
     /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that
     /// an old debt does not block small borrowers.
@@ -84,7 +86,7 @@ impl Usage {
     /// Consumes `amount`, or returns how long to wait until that is possible.
     fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
         let cost = self.cost(amount);
-        let is_large = cost > BURST;
+        let is_large = amount > 1 && cost > LARGE_COST;
         let is_shared = now < self.borrowed_until;
         let share_until = if is_large {
             &mut self.large_until
@@ -101,7 +103,9 @@ impl Usage {
         }
         self.until = paid_off_at(self.until, cost, now);
         if is_shared || is_large {
-            *share_until = paid_off_at(*share_until, 2 * cost, now);
+            // What was taken while there was no debt does not count against the share.
+            let before = if is_shared { *share_until } else { now };
+            *share_until = paid_off_at(before, 2 * cost, now);
             self.borrowed_until = self.until;
         }
         Ok(())
@@ -272,20 +276,23 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_and_small_requests_share_the_rate() {
-        let began = Instant::now();
-        let mut usage = Usage::new(10, began);
-        let mut large = 0;
-        let mut small = 0;
-        for step in 0..199_000 {
-            let now = began + step * Duration::from_millis(10);
-            large += usage.take(1000, now).map_or(0, |()| 1000);
-            match usage.take(1, now) {
-                Ok(()) => small += 1,
-                Err(wait) => assert!(wait <= Duration::from_millis(200), "{wait:?}"),
+        for batch in [5, 1000] {
+            let began = Instant::now();
+            let mut usage = Usage::new(10, began);
+            let mut large = 0;
+            let mut small = 0;
+            for step in 0..199_000 {
+                let now = began + step * Duration::from_millis(10);
+                large += usage.take(batch, now).map_or(0, |()| batch);
+                match usage.take(1, now) {
+                    Ok(()) => small += 1,
+                    Err(wait) => assert!(wait <= Duration::from_millis(200), "{wait:?}"),
+                }
             }
+            let half = 9900..=10_100;
+            assert!(half.contains(&large), "{large} in batches of {batch}");
+            assert!(half.contains(&small), "{small} beside batches of {batch}");
         }
-        assert_eq!(large, 10_000);
-        assert!((9900..=10_100).contains(&small), "{small}");
     }
 
     const PAUSE_MAX: Duration = Duration::from_secs(10);
