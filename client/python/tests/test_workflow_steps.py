@@ -308,7 +308,8 @@ def test_repeats_must_not_differ_only_in_what_replays_cannot_compare(client, mak
     @client.workflow("w")
     async def flow(run):
         for name in "ab":
-            await run.step(bool, make(name))
+            with suppress(BaseException):
+                await run.step(bool, make(name))
 
     assert_parks(flow, "replays cannot compare")
 
@@ -353,6 +354,27 @@ def test_a_value_with_a_random_default_is_refused(client):
         until(lambda: "would differ in each replay" in (flow.show("partial").error or ""))
         flow.signal(whole, "go", {})
         until(lambda: "would differ in each replay" in (flow.show(whole).error or ""))
+
+
+class Unresolved(pydantic.BaseModel):
+    amount: "Missing | None" = None  # noqa: F821
+
+
+@dataclass
+class Buggy:
+    def __post_init__(self):
+        self.missing.strip()
+
+
+@pytest.mark.parametrize("kind", [Unresolved, Buggy])
+def test_a_bug_in_a_type_does_not_skip_a_signal(client, kind):
+    @client.workflow("w")
+    async def flow(run):
+        await run.step(lambda: flow.signal(run.id, "go", {}), name="signal")
+        with suppress(errors.DecodeError):
+            await run.event("go", kind)
+
+    assert_parks(flow, "its type has raised")
 
 
 def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):

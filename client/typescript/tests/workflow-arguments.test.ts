@@ -94,14 +94,32 @@ test('repeats of a step must not differ only in what replays cannot compare', as
   };
   const loop = async (make: (name: string) => unknown) => {
     const workflow = await define(t, async (run) => {
-      for (const name of ['a', 'b']) await run.step('deploy', () => 1, make(name));
+      for (const name of ['a', 'b']) {
+        try {
+          await run.step('deploy', () => 1, make(name));
+        } catch {
+          // The refusal must end the run anyway.
+        }
+      }
     });
     return outcome(workflow, undefined);
   };
   const shared = new Host('c');
   await loop(() => ({ shared }));
+  await loop((name) => ({ name, log: console.log }));
   await loop((name) => ({ host: new Host(name), name }));
   for (const make of [(name: string) => new Host(name), (name: string) => new Set([name]), cyclic]) {
     await assert.rejects(loop(make), { message: /replays cannot compare/ });
   }
+});
+
+test('a bug in a validator does not skip a signal', async (t) => {
+  const validate = () => {
+    throw new ReferenceError('schema is not defined');
+  };
+  const workflow = await define(t, async (run) => {
+    await run.step('signal', (): Promise<unknown> => workflow.signal(run.id, 'go', 1));
+    await run.event('go', { validate }).catch(() => undefined);
+  });
+  await assert.rejects(outcome(workflow, undefined), { message: /schema is not defined/ });
 });

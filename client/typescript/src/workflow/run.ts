@@ -103,8 +103,14 @@ class Wait<T> extends Operation<T> {
   #receive(resolution: Resolution, data: Uint8Array): void {
     this.execution.waits.delete(this);
     this.settle(() => {
-      const value = resultOf(resolution, data, this.event ?? 'a sleep', this.codec);
-      return this.event === undefined ? undefined : value;
+      try {
+        const value = resultOf(resolution, data, this.event ?? 'a sleep', this.codec);
+        return this.event === undefined ? undefined : value;
+      } catch (error) {
+        // The validator is at fault. If the code could catch this, it would skip a valid signal.
+        if ((error as Error).cause instanceof ReferenceError) this.execution.endWithBug(error);
+        throw error;
+      }
     });
   }
 
@@ -185,7 +191,9 @@ export class Run {
   }
 
   #issue(step: Prepared, argument: unknown, options?: QueueStepOptions<unknown, unknown>): Promise<unknown> {
-    this.#opaque.check(step, argument);
+    const ambiguous = this.#opaque.check(step, argument);
+    // If the code could catch this, it would skip the step.
+    if (ambiguous) this.#execution.endWithBug(ambiguous);
     return new Call(this.#execution, step, prepareUndo(this.#execution.engine, argument, options));
   }
 

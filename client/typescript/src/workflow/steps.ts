@@ -104,7 +104,7 @@ function partialFingerprint(value: unknown): string | undefined {
   const lenient = (_: string, item: unknown) =>
     typeof item === 'bigint' || (typeof item === 'number' && !Number.isFinite(item)) ? String(item) : item;
   try {
-    return JSON.stringify(withoutServices(value), lenient);
+    return JSON.stringify(isBundle(value) ? membersWithoutServices(value) : withoutServices(value), lenient);
   } catch {
     return undefined;
   }
@@ -126,8 +126,18 @@ const isMethod = (member: PropertyDescriptor) => typeof member.value === 'functi
 function withoutServices(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(withoutServices);
   if (!value || typeof value !== 'object' || 'toJSON' in value) return value;
-  if (membersOf(value).some(isMethod)) return INSTANCE;
-  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutServices(item)]));
+  return membersOf(value).some(isMethod) ? INSTANCE : membersWithoutServices(value);
+}
+
+const membersWithoutServices = (value: object) =>
+  Object.fromEntries(Object.entries(value).map(([name, item]) => [name, withoutServices(item)]));
+
+/** Whether it is a literal such as `{ id, fetch }`, whose functions do not use its other members. */
+function isBundle(value: unknown): value is object {
+  if (!value || Object.getPrototypeOf(value) !== Object.prototype) return false;
+  const usesThis = (member: unknown) =>
+    typeof member === 'function' && /\bthis\b/.test(Function.prototype.toString.call(member));
+  return !Object.hasOwn(value, 'toJSON') && !Object.values(value).some(usesThis);
 }
 
 function copyOf(value: unknown): unknown {
@@ -192,14 +202,15 @@ export function prepareLocal(
 export class OpaqueArguments {
   readonly #first = new Map<string, unknown>();
 
-  check({ name, incomplete }: Prepared, argument: unknown): void {
-    if (incomplete === undefined) return;
+  /** Returns the error for such a repeat. */
+  check({ name, incomplete }: Prepared, argument: unknown): Error | undefined {
+    if (incomplete === undefined) return undefined;
     const key = `${name}\0${incomplete}`;
     if (!this.#first.has(key)) this.#first.set(key, argument);
-    if (isDeepStrictEqual(this.#first.get(key), argument)) return;
-    throw invalid(
+    if (isDeepStrictEqual(this.#first.get(key), argument)) return undefined;
+    return invalid(
       `the step "${name}" repeats with another argument that replays cannot compare; ` +
-        'also pass an id or other plain data, give it a toJSON, or reuse the object if it is a service',
+        'pass { id, item } with a plain id, give its class a toJSON, or reuse the object if it is a service',
     );
   }
 }

@@ -15,12 +15,14 @@ import msgspec
 
 from .._codec import Codec, T, decode
 from .._equal import fields, is_model
-from ..errors import ConfigError
+from ..errors import ConfigError, DecodeError
 
 IMMUTABLE = {str, int, float, bool, bytes, type(None)}
 # Immutable values that msgspec cannot encode. The text of pydantic's secrets is a mask.
 AS_TEXT = (str, PurePath, Number, range, re.Pattern, tzinfo)
 AS_TEXT_MODULES = {"ipaddress", "pydantic.networks", "pydantic.types"}
+# What decoders and validators raise for a wrong value. Anything else is a bug in the type.
+INVALID_VALUE = (ValueError, msgspec.DecodeError, RecursionError)
 
 
 def _text(value: object) -> str:
@@ -145,16 +147,28 @@ class OpaqueArguments:
             if not _is_same(first, value):
                 raise ConfigError(
                     f"the step {step!r} repeats with another {type(value).__name__}, which replays cannot "
-                    "compare; also pass an id or other plain data, or reuse the object if it is a service"
+                    "compare, because some part of it is not plain data; pass its id as a further argument, "
+                    "or reuse the object if it is a service"
                 )
 
 
 def decode_repeatably(codec: Codec[T], body: bytes, what: str) -> T:
-    """Refuses a value to which its type adds something new each time, such as a random default."""
-    value = decode(codec, body, what)
+    """Refuses a value to which its type adds something new each time, such as a random default.
+
+    Raises `DecodeError` only if the value is at fault, and `ConfigError` if its type is.
+    """
+    try:
+        value = decode(codec, body, what)
+    except DecodeError as error:
+        if isinstance(error.__cause__, INVALID_VALUE):
+            raise
+        raise ConfigError(f"its type has raised {type(error.__cause__).__name__}, so {error}") from error
     if type(value) in IMMUTABLE:
         return value
-    again = decode(codec, body, what)
+    try:
+        again = decode(codec, body, what)
+    except DecodeError as error:
+        raise ConfigError(f"its type accepts a value only once, so in a replay {error}") from error
     with suppress(Exception):  # arrays have no truth value
         if value == again:
             return value

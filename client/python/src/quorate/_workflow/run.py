@@ -201,7 +201,12 @@ class Run:
         step = prepare(target, arguments, options)
         if "name" not in options:
             self._check_name(step.name, target)
-        self._opaque.check(step.name, step.fingerprint, step.opaque)
+        try:
+            self._opaque.check(step.name, step.fingerprint, step.opaque)
+        except ConfigError as error:
+            # If the code could catch this, it would skip the step.
+            self._execution.end_with_bug(error)
+            raise
         undoing = None if undo is None else prepare_undo(undo, arguments, options, step)
         return _Step(self._execution, step, undoing)
 
