@@ -2,8 +2,8 @@
 //! them in memory, so they reset when the leader changes.
 //!
 //! Uses the generic cell rate algorithm (GCRA, ITU-T I.371). Up to one second of unused allowance
-//! can be spent as a burst. A large request that exceeds the allowance leaves a debt, and small ones
-//! keep half of the rate until it is paid.
+//! can be spent as a burst. A large request that exceeds the allowance leaves a debt, and smaller
+//! ones keep a share of the rate until it is paid.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,8 +13,15 @@ use tokio::time::Instant;
 
 /// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
-/// A request of several messages is large if it takes longer than this at the allowed rate.
-const LARGE_COST: Duration = Duration::from_millis(100);
+/// During a debt, requests of each size keep a share of the rate, so that none waits for a much
+/// larger one. Each class has its highest cost, as time at the allowed rate, and the divisor of its
+/// share. A single message is always in the first.
+const CLASSES: [(Duration, u32); 4] = [
+    (Duration::from_millis(100), 2),
+    (Duration::from_secs(1), 4),
+    (Duration::from_secs(10), 8),
+    (Duration::MAX, 8),
+];
 /// How often a namespace's quota is read again.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It
@@ -53,10 +60,8 @@ struct Usage {
     until: Instant,
     /// The time at which the debt of borrowers and large requests is paid off.
     borrowed_until: Instant,
-    /// Like `until`, for the half of the rate that small requests keep during that debt.
-    share_until: Instant,
-    /// Like `share_until`, for large requests, so that they do not block small ones.
-    large_until: Instant,
+    /// Like `until`, for the share that each of the [`CLASSES`] keeps during that debt.
+    shares_until: [Instant; CLASSES.len()],
     /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that
     /// an old debt does not block small borrowers.
     cheap_until: Instant,
@@ -70,8 +75,7 @@ impl Usage {
             refreshed_at: until,
             until,
             borrowed_until: until,
-            share_until: until,
-            large_until: until,
+            shares_until: [until; CLASSES.len()],
             cheap_until: until,
         }
     }
@@ -86,13 +90,9 @@ impl Usage {
     /// Consumes `amount`, or returns how long to wait until that is possible.
     fn take(&mut self, amount: u64, now: Instant) -> Result<(), Duration> {
         let cost = self.cost(amount);
-        let is_large = amount > 1 && cost > LARGE_COST;
+        let class = CLASSES.partition_point(|(cost_max, _)| amount > 1 && cost > *cost_max);
+        let share_until = &mut self.shares_until[class];
         let is_shared = now < self.borrowed_until;
-        let share_until = if is_large {
-            &mut self.large_until
-        } else {
-            &mut self.share_until
-        };
         let from = if is_shared {
             self.until.min(*share_until)
         } else {
@@ -102,10 +102,10 @@ impl Usage {
             return Err(from - now);
         }
         self.until = paid_off_at(self.until, cost, now);
-        if is_shared || is_large {
+        if is_shared || class > 0 {
             // What was taken while there was no debt does not count against the share.
             let before = if is_shared { *share_until } else { now };
-            *share_until = paid_off_at(before, 2 * cost, now);
+            *share_until = paid_off_at(before, CLASSES[class].1 * cost, now);
             self.borrowed_until = self.until;
         }
         Ok(())
@@ -266,7 +266,8 @@ mod tests {
             "a request of any size passes when there is no debt"
         );
         assert!(
-            take(&all, "b", 101, || Some(100)).is_err_and(|wait| wait > Duration::from_secs(9_000))
+            take(&all, "b", 10_000, || Some(100))
+                .is_err_and(|wait| wait > Duration::from_secs(9_000))
         );
         assert!(
             (0..9).all(|_| take(&all, "c", 1_000_000, || Some(0)).is_ok()),
@@ -293,6 +294,21 @@ mod tests {
             assert!(half.contains(&large), "{large} in batches of {batch}");
             assert!(half.contains(&small), "{small} beside batches of {batch}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_of_all_sizes_keep_a_share_and_together_the_rate() {
+        let began = Instant::now();
+        let mut usage = Usage::new(100, began);
+        let mut taken = [(5000, 0), (500, 0), (50, 0), (5, 0)];
+        for step in 0..400_000 {
+            let now = began + step * Duration::from_millis(10);
+            for (batch, sum) in &mut taken {
+                *sum += usage.take(*batch, now).map_or(0, |()| *batch);
+            }
+        }
+        let eighths = taken.map(|(_, sum)| (sum as f64 / 50_000.0).round());
+        assert_eq!(eighths, [1.0, 1.0, 2.0, 4.0], "{taken:?}");
     }
 
     const PAUSE_MAX: Duration = Duration::from_secs(10);
