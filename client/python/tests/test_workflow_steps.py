@@ -7,7 +7,7 @@ import time
 from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from datetime import timedelta, timezone
+from datetime import date, timedelta, timezone
 from functools import partial
 from ipaddress import ip_address
 from pathlib import Path
@@ -268,6 +268,7 @@ ARGUMENTS = {
     "model": lambda number: Page(number=number),
     "beside a stream": lambda number: (Upload(lines=iter("ab")), number),
     "subclass": lambda number: type("Sku", (str,), {})(number),
+    "date subclass": lambda number: type("Day", (date,), {})(2027, 1, number),
     "large": lambda number: 10**40 + number,
     "beside a service": lambda number: {"db": object(), "id": number, "cache": [uuid4()]},
     "zone and pattern": lambda number: [[timezone.utc, re.compile("a"), number]],

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import is_dataclass
-from datetime import tzinfo
+from datetime import date, time, timedelta, tzinfo
 from numbers import Number
 from pathlib import PurePath
 from typing import Any
@@ -19,7 +19,7 @@ from ..errors import ConfigError, DecodeError
 
 IMMUTABLE = {str, int, float, bool, bytes, type(None)}
 # Immutable values that msgspec cannot encode. The text of pydantic's secrets is a mask.
-AS_TEXT = (str, PurePath, Number, range, re.Pattern, tzinfo)
+AS_TEXT = (str, PurePath, Number, range, re.Pattern, tzinfo, date, time, timedelta)
 AS_TEXT_MODULES = {"ipaddress", "pydantic.networks", "pydantic.types"}
 # What decoders and validators raise for a wrong value. Anything else is a bug in the type.
 INVALID_VALUE = (ValueError, msgspec.DecodeError, RecursionError)
