@@ -163,4 +163,5 @@ def test_a_queue_with_kafka_clients_is_not_partitioned_in_order(served, use):
     cluster.cli("publish", queue, "first")
     use(cluster.bootstrap, queue)
     refused = cluster.run("queue", "update", queue, "--partitions=2", "--shards=1")
-    assert refused.returncode == 1 and "Kafka clients" in refused.stderr
+    assert refused.returncode == 1
+    assert "Kafka clients" in refused.stderr

@@ -88,9 +88,13 @@ fn print_unchanged(shard: &ShardInfo, args: &Args) -> Result<(), Failure> {
 async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
     let cluster = &client.cluster();
     let target = if args.cancel {
-        let running = cluster.layout().await?.split.filter(SplitInfo::is_running);
+        let before = cluster.layout().await?.split;
         cluster.cancel_split().await?;
-        let Some(running) = running else {
+        // A split may have begun since the first read.
+        let known = before.as_ref().map(|split| split.target);
+        let after = cluster.layout().await?.split;
+        let new = after.filter(|split| Some(split.target) > known);
+        let Some(running) = new.or(before.filter(SplitInfo::is_running)) else {
             return match args.options.output {
                 Format::Json => print_json(&json!({ "shard": null, "moved": false })),
                 Format::Table => print_line("no split is under way"),
