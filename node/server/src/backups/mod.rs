@@ -63,7 +63,7 @@ impl Schedule {
     pub(crate) async fn run(self, service: Service, shard: Shard) {
         service.meters().set_backup_interval(self.every);
         let mut leadership = shard.leadership.clone();
-        let mut backed_up = newest_split_shard(&service.directory().catalogue().layout);
+        let mut backed_up = newest_split_shard(&service.directory().catalogue_with(&shard).layout);
         while leadership.wait_for(|now| now.mine).await.is_ok() {
             let newest = newest_split_shard(&service.directory().catalogue().layout);
             let is_outdated = newest != backed_up;

@@ -259,7 +259,7 @@ impl<E> Session<E> {
     }
 
     /// Returns when the queue has been partitioned under a stream that names no partition, or when
-    /// the other partitions stop waiting for this one. The client learns that when it attaches again.
+    /// the other partitions stop waiting for this one. The client learns it at its next attach.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
         let has_changed = || match namespace.contains('@') {
