@@ -94,7 +94,8 @@ async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
         let known = before.as_ref().map(|split| split.target);
         let after = cluster.layout().await?.split;
         let new = after.filter(|split| Some(split.target) > known);
-        let Some(running) = new.or(before.filter(SplitInfo::is_running)) else {
+        let running = before.filter(SplitInfo::is_running);
+        let Some(running) = new.or(running) else {
             return match args.options.output {
                 Format::Json => print_json(&json!({ "shard": null, "moved": false })),
                 Format::Table => print_line("no split is under way"),
