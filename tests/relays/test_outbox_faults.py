@@ -212,13 +212,19 @@ def limit_rate(commands, per_second):
     commands.run("namespace", "update", namespace, f"--max-messages-per-second={per_second}")
 
 
-def overdraw_rate(commands, queue):
-    """Publishes 200 messages, which makes the next publish wait for about 9 s."""
+def claim_slowly(commands, database, queue):
+    """Publishes 220 messages, and inserts 60 rows whose publish has to wait for the rate quota.
+
+    That takes about 10 s, or 3 s if the relay has read the quota already and sends smaller batches.
+    """
     limit_rate(commands, 20)
-    transaction = commands.client.transaction()
-    for _ in range(200):
-        transaction.publish(queue, 0)
-    transaction.commit()
+    for size in 200, 20:
+        transaction = commands.client.transaction()
+        for _ in range(size):
+            transaction.publish(queue, 0)
+        transaction.commit()
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '1' FROM generate_series(1, 60)")
+    until("the claim", lambda: len(database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED")) < 60)
 
 
 def test_a_backlog_leaves_other_publishers_a_share_of_the_rate(commands, database):
@@ -301,22 +307,19 @@ def test_rows_that_all_fail_use_little_of_the_rate(commands, database):
 
 def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
     orders = commands.create("orders")
-    overdraw_rate(commands, orders)
-    database.insert("orders", body="1")
-    until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
-    assert database.sql("UPDATE quorate_outbox SET body = '2' RETURNING body") == []
-    assert values(orders)[200:] == [1]
+    claim_slowly(commands, database, orders)
+    assert database.sql("UPDATE quorate_outbox SET body = '2' WHERE serial = 1 RETURNING body") == []
+    database.await_rows(0)
+    assert values(orders)[220:] == [1] * 60
 
 
 def test_a_migration_does_not_wait_for_a_slow_publish(commands, database, relay):
     orders = commands.create("orders")
-    overdraw_rate(commands, orders)
-    database.insert("orders", body="1")
-    until("the claim", lambda: not database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED"))
+    claim_slowly(commands, database, orders)
     database.sql("ALTER TABLE quorate_outbox ADD note text")
     relay.await_log("waits to lock")
     database.await_rows(0)
-    assert values(orders)[200:] == [1]
+    assert values(orders)[220:] == [1] * 60
 
 
 def test_a_claim_whose_transaction_is_aborted_publishes_its_rows_once(commands, postgres, database):
