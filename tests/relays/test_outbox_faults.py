@@ -212,19 +212,21 @@ def limit_rate(commands, per_second):
     commands.run("namespace", "update", namespace, f"--max-messages-per-second={per_second}")
 
 
-def claim_slowly(commands, database, queue):
-    """Publishes 220 messages, and inserts 60 rows whose publish has to wait for the rate quota.
+def await_refusals(database):
+    untried = "SELECT FROM quorate_outbox WHERE priority = 1 AND attempts = 0"
+    until("the refusals", lambda: not database.sql(untried))
 
-    That takes about 10 s, or 3 s if the relay has read the quota already and sends smaller batches.
-    """
+
+def claim_slowly(commands, database, queue):
+    """Publishes 220 messages, and inserts 10 rows whose publish waits some seconds for the rate quota."""
     limit_rate(commands, 20)
     for size in 200, 20:
         transaction = commands.client.transaction()
         for _ in range(size):
             transaction.publish(queue, 0)
         transaction.commit()
-    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '1' FROM generate_series(1, 60)")
-    until("the claim", lambda: len(database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED")) < 60)
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '1' FROM generate_series(1, 10)")
+    until("the claim", lambda: len(database.sql("SELECT FROM quorate_outbox FOR UPDATE SKIP LOCKED")) < 10)
 
 
 def test_a_backlog_leaves_other_publishers_a_share_of_the_rate(commands, database):
@@ -244,10 +246,40 @@ def test_a_new_quota_applies_to_the_next_batch(commands, database, relay):
     assert until("the first rows", lambda: orders.stats().length) < 1000
 
 
+def test_a_transaction_that_a_lowered_quota_delays_is_split(commands, database):
+    orders = commands.create("orders")
+    other = commands.create("other")
+    commands.outbox(database.url, "--timeout=1h").await_log("relaying")
+    limit_rate(commands, 2)
+    transaction = commands.client.transaction()
+    for _ in range(1000):
+        transaction.publish(other, 0)
+    transaction.commit()
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', n FROM generate_series(1, 60) n")
+    until("the first rows", lambda: orders.stats().length > 1)
+    assert values(orders)[:2] == [1, 2]
+
+
+def test_many_failing_rows_are_left_to_the_retries(commands, database):
+    orders = commands.create("orders")
+    database.sql("""
+        CREATE TABLE first_holds (attempts int);
+        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
+        AS 'BEGIN INSERT INTO first_holds VALUES (NEW.attempts); RETURN NEW; END';
+        CREATE TRIGGER note AFTER UPDATE ON quorate_outbox
+        FOR EACH ROW WHEN (OLD.error IS NULL AND NEW.error IS NOT NULL) EXECUTE FUNCTION note()""")
+    database.sql(INVALID_ROWS)
+    database.insert("orders", body="1")
+    commands.outbox(database.url)
+    until("the valid row", lambda: values(orders) == [1])
+    await_refusals(database)
+    assert database.sql("SELECT sum(attempts) FROM first_holds") == [(32,)]
+
+
 def test_retries_leave_new_rows_a_share_of_the_rate(commands, database, relay):
     orders = commands.create("orders")
     database.sql(INVALID_ROWS)
-    until("the refusals", lambda: all(database.errors()))
+    await_refusals(database)
     relay.stop()
     limit_rate(commands, 10)
     database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', '0' FROM generate_series(1, 30)")
@@ -261,7 +293,7 @@ def test_a_corrected_key_catches_up_within_one_pass(commands, database, relay):
     database.insert("orders", key="a", priority=1)
     database.sql("INSERT INTO quorate_outbox (queue, key) SELECT 'orders', 'a' FROM generate_series(1, 59)")
     database.sql(INVALID_ROWS)
-    until("the refusals", lambda: all(database.errors()))
+    await_refusals(database)
     relay.stop()
     limit_rate(commands, 60)
     database.sql("UPDATE quorate_outbox SET priority = 0 WHERE key = 'a'")
@@ -301,7 +333,7 @@ def test_rows_that_all_fail_use_little_of_the_rate(commands, database):
     limit_rate(commands, 400)
     database.sql(INVALID_ROWS)
     relay = commands.outbox(database.url)
-    until("the refusals", lambda: all(database.errors()))
+    await_refusals(database)
     assert count_deletions(database, relay) < 2000
 
 
@@ -310,7 +342,7 @@ def test_an_edit_waits_for_a_slow_publish(commands, database, relay):
     claim_slowly(commands, database, orders)
     assert database.sql("UPDATE quorate_outbox SET body = '2' WHERE serial = 1 RETURNING body") == []
     database.await_rows(0)
-    assert values(orders)[220:] == [1] * 60
+    assert values(orders)[220:] == [1] * 10
 
 
 def test_a_migration_does_not_wait_for_a_slow_publish(commands, database, relay):
@@ -319,7 +351,7 @@ def test_a_migration_does_not_wait_for_a_slow_publish(commands, database, relay)
     database.sql("ALTER TABLE quorate_outbox ADD note text")
     relay.await_log("waits to lock")
     database.await_rows(0)
-    assert values(orders)[220:] == [1] * 60
+    assert values(orders)[220:] == [1] * 10
 
 
 def test_a_claim_whose_transaction_is_aborted_publishes_its_rows_once(commands, postgres, database):
@@ -352,6 +384,14 @@ def test_a_row_that_exceeds_the_whole_quota_holds_only_its_key(commands, databas
     database.insert("orders", key="b", body="2")
     database.await_rows(1)
     assert values(orders) == [2]
+
+
+def test_an_idle_relay_is_not_ready_without_a_cluster(database, tmp_path):
+    with nodes.running(1) as cluster, Commands([cluster.nodes[0].client], "default", tmp_path) as commands:
+        relay = commands.outbox(database.url, "--timeout=2s")
+        relay.await_log("relaying")
+        cluster.nodes[0].kill()
+        until("the failure", lambda: relay.get("/readyz")[0] == 503)
 
 
 def test_a_shard_that_is_down_delays_only_its_partition(database, endpoint, tmp_path):

@@ -30,12 +30,20 @@ impl Marker {
         table.delete(&rows.unwrap_or_default()).await?;
         let version = found.map_or(0, |found| found.version);
         let mut marker = Self { key, version };
+        marker.fence(client).await?;
+        Ok(marker)
+    }
+
+    /// Keeps an open transaction from committing. Fails if it has committed already.
+    pub(super) async fn fence(&mut self, client: &Client) -> Result<(), Error> {
         // The marker never shrinks below the size of one row, so a signal that the byte quota
         // admits can still be committed.
-        marker
-            .commit(client.transaction(), &[RowId::default()])
-            .await?;
-        Ok(marker)
+        self.commit(client.transaction(), &[RowId::default()]).await
+    }
+
+    /// Fails if the marker cannot be read.
+    pub(super) async fn probe(&self, client: &Client) -> Result<(), Error> {
+        Ok(client.kv().get(&self.key).await.map(drop)?)
     }
 
     /// Commits the messages of `rows`. The caller must delete those before the next commit.

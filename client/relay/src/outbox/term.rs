@@ -30,6 +30,8 @@ const RELEASE_PAUSE: Duration = Duration::from_millis(200);
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Before a larger transaction, the rate quota is read again, because it may be new.
 const UNCHECKED_ROWS_MAX: usize = 64;
+/// How often the rate quota is read while a transaction is pending.
+const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// An estimate of the bytes that a message takes besides its body and headers.
 const ROW_OVERHEAD: usize = 1024;
 
@@ -127,7 +129,11 @@ impl<'a> Term<'a> {
         if backlog.held > 0 {
             self.passes.iter_mut().for_each(Pass::wake);
         }
-        self.rows_max = read_rows_max(self.client).await?.unwrap_or(self.rows_max);
+        match read_rows_max(self.client).await? {
+            Some(rows_max) => self.rows_max = rows_max,
+            // An idle relay would not notice otherwise that it cannot use the cluster.
+            None => self.marker.probe(self.client).await?,
+        }
         Ok(())
     }
 
@@ -297,7 +303,12 @@ impl<'a> Term<'a> {
             if ids.len() > self.rows_max {
                 return Ok(false);
             }
-            self.marker.commit(all, &ids).await.map(|()| true)
+            self.rows_max = tokio::select! {
+                biased;
+                done = self.marker.commit(all, &ids) => return done.map(|()| true),
+                rows_max = Box::pin(await_lower_quota(self.client, ids.len())) => rows_max,
+            };
+            self.marker.fence(self.client).await.map(|()| false)
         };
         let published = tokio::select! {
             biased;
@@ -324,7 +335,7 @@ impl<'a> Term<'a> {
         let quota = byte_quota(error).unwrap_or(usize::MAX);
         let never_fits = row.body_size + row.headers_size + ROW_OVERHEAD > quota;
         if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
-            return batch.fail(row, Scope::Row, text);
+            return batch.refuse(row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
             Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
@@ -373,6 +384,18 @@ async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
         })),
         Err(error) if error.reason() == Some(&Reason::Unauthenticated) => Err(error.into()),
         Err(_) => Ok(None),
+    }
+}
+
+/// Returns the new limit once a transaction of this size exceeds it, and might therefore wait long.
+async fn await_lower_quota(client: &Client, rows: usize) -> usize {
+    loop {
+        sleep(QUOTA_CHECK_INTERVAL).await;
+        if let Ok(Some(rows_max)) = read_rows_max(client).await
+            && rows > rows_max
+        {
+            return rows_max;
+        }
     }
 }
 
