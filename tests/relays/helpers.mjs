@@ -145,11 +145,11 @@ const cases = {
     const claims = [];
     const claim = async (message) => claims.push(await transaction(sql, () => inbox.claim(sql, message)));
     const consumer = await queue.consumer();
-    while (claims.length < 5) await claim(await consumer.receive());
+    while (claims.length < 7) await claim(await consumer.receive());
     await consumer.close();
     queue.worker(async (job) => void (await claim(job)), { concurrency: 1 });
-    await until(() => claims.length === 10);
-    assert.deepEqual(claims, [...Array(5).fill(true), ...Array(5).fill(false)]);
+    await until(() => claims.length === 14);
+    assert.deepEqual(claims, [...Array(7).fill(true), ...Array(7).fill(false)]);
   },
 };
 

@@ -61,16 +61,19 @@ def await_lock(database):
 def webhook_ids(commands, endpoint):
     """Leaves messages in the queue `q`, and returns the Rust client's hashes of their idempotency keys."""
     queue = commands.create("q", "--partitions=2", "--max-attempts=1000", "--backoff=10ms..10ms")
-    # Two steps, and two copies of the second one's headers.
-    for nth, id in enumerate(["é", "x", "y", None]):
-        headers = {"quorate-target": "q/x/default", "quorate-seed": b"b\xff"}
-        if nth == 0:
-            headers = {"quorate-target": "q/é/other"}
+    first, second = str(uuid.uuid4()), str(uuid.uuid4())
+    queue.publish(1, id=first, headers={"quorate-target": f"q/{first}/other"})
+    # A second step, and two copies of its headers.
+    for nth, id in enumerate(["é", "y", None]):
+        headers = {"quorate-target": "q/é/default", "quorate-seed": second}
         queue.publish(1, id=id, headers=headers, partition=nth % 2)
+    # Two imitations of a step, with a seed that no step has.
+    for id in "ab":
+        queue.publish(1, id=id, headers={"quorate-target": f"q/{id}/default", "quorate-seed": b"b\xff"})
     queue.publish(1, id=str(uuid.uuid4()))
     endpoint.respond = lambda _: Response(500)
     relay = commands.start("push", "q", "--to", endpoint.url)
-    until("requests", lambda: len({it.headers["webhook-id"] for it in endpoint.requests}) == 5)
+    until("requests", lambda: len({it.headers["webhook-id"] for it in endpoint.requests}) == 7)
     relay.stop()
     return {it.headers["webhook-id"] for it in endpoint.requests}
 

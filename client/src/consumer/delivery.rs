@@ -121,14 +121,12 @@ impl<T> Delivery<T> {
     /// Text that is the same in every delivery of this message to this subscription, and differs
     /// from that of any other. Unlike the message's id, it always exists and is never reused.
     pub fn idempotency_key(&self) -> String {
-        let id = &self.meta.id;
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
         let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
         // A workflow may publish a step again, at another position.
         if self.step_subscription().is_some() {
-            let step = self.meta.header(SEED_HEADER).unwrap_or(id.as_bytes());
-            let step = String::from_utf8_lossy(step);
+            let step = String::from_utf8_lossy(self.step_id());
             // As for a local step, so that a step can move to a queue.
             return match self.is_step() {
                 true => step.into(),
@@ -151,7 +149,15 @@ impl<T> Delivery<T> {
     /// If it is a step's own message, and no copy: the subscription that serves the step.
     fn step_subscription(&self) -> Option<&[u8]> {
         let target = self.meta.header(TARGET_HEADER)?;
-        target.strip_prefix(format!("{}/{}/", self.queue(), self.meta.id).as_bytes())
+        let prefix = format!("{}/{}/", self.queue(), self.meta.id);
+        let serving = target.strip_prefix(prefix.as_bytes());
+        // Otherwise a publisher could choose the key of another message.
+        serving.filter(|_| is_step_id(self.step_id()))
+    }
+
+    fn step_id(&self) -> &[u8] {
+        let seed = self.meta.header(SEED_HEADER);
+        seed.unwrap_or(self.meta.id.as_bytes())
     }
 
     /// A conservative estimate of the remaining lease time: the lease cannot expire sooner. Zero if
@@ -360,4 +366,9 @@ impl<T> Delivery<T> {
     pub(crate) fn settle_shared(&self, outcome: Outcome) {
         self.lease.settle_later(outcome.into());
     }
+}
+
+/// A step's id is a UUID.
+fn is_step_id(id: &[u8]) -> bool {
+    id.len() == 36 && id.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-')
 }

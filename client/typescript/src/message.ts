@@ -78,6 +78,7 @@ export type Source = readonly [queue: string, subscription: string];
 const EVENT = 'quorate-event';
 const SEED = 'quorate-seed';
 const TARGET = 'quorate-target';
+const STEP_ID = /^[0-9a-f-]{36}$/i;
 const TIMEOUT = 'quorate-timeout';
 
 /** A received message: what a `Delivery` and a `Job` have in common. */
@@ -192,7 +193,7 @@ export abstract class Message<T = unknown> {
     const serving = this.stepSubscriptionIn(queue);
     if (serving === undefined) return `${place}/${this.partition ?? 0}/${position}/${publishedAt}`;
     // A workflow may publish a step again, or have run it locally before.
-    const step = this.#text(SEED) ?? this.id ?? '';
+    const step = this.#stepId();
     return serving === subscription ? step : `${place}/${step}`;
   }
 
@@ -200,7 +201,14 @@ export abstract class Message<T = unknown> {
   protected stepSubscriptionIn(queue: string): string | undefined {
     const target = this.#text(TARGET);
     const prefix = `${queue}/${this.id ?? ''}/`;
-    return target?.startsWith(prefix) ? target.slice(prefix.length) : undefined;
+    // With any id, a publisher could choose the key of another message.
+    return target?.startsWith(prefix) && STEP_ID.test(this.#stepId())
+      ? target.slice(prefix.length)
+      : undefined;
+  }
+
+  #stepId(): string {
+    return this.#text(SEED) ?? this.id ?? '';
   }
 
   #text(header: string): string | undefined {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
@@ -19,6 +20,7 @@ E = TypeVar("E")
 EVENT = "quorate-event"
 SEED = "quorate-seed"
 TARGET = "quorate-target"
+STEP_ID = re.compile("[0-9a-fA-F-]{36}")
 TIMEOUT = "quorate-timeout"
 
 
@@ -173,16 +175,21 @@ class Received(BaseMessage[T]):
         namespace = self._source._link.post("namespace", "null").value()
         place = f"{namespace}/{self.queue}/{self.subscription}"
         if self._step_subscription is not None:  # a workflow may publish a step again
-            seed = self.headers.get(SEED)
-            step = str(self.id) if seed is None else seed.decode(errors="replace")
-            return step if self._is_step else f"{place}/{step}"  # as for a local step
+            return self._step_id if self._is_step else f"{place}/{self._step_id}"  # as for a local step
         return f"{place}/{self.partition or 0}/{self.position}/{self._row[3]}"
 
     @property
     def _step_subscription(self) -> str | None:
         """If it is a step's own message, and no copy: the subscription that serves the step."""
         target, prefix = self.headers.get(TARGET, b"").decode(errors="replace"), f"{self.queue}/{self.id}/"
-        return target.removeprefix(prefix) if self.id and target.startswith(prefix) else None
+        # With any id, a publisher could choose the key of another message.
+        is_own = self.id and target.startswith(prefix) and STEP_ID.fullmatch(self._step_id)
+        return target.removeprefix(prefix) if is_own else None
+
+    @property
+    def _step_id(self) -> str:
+        seed = self.headers.get(SEED)
+        return str(self.id) if seed is None else seed.decode(errors="replace")
 
     @property
     def _is_step(self) -> bool:
