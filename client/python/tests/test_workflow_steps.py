@@ -378,6 +378,84 @@ def test_a_bug_in_a_type_does_not_skip_a_signal(client, kind):
     assert_parks(flow, "its type has raised")
 
 
+def collector(client, kind):
+    @client.workflow("w")
+    async def flow(run):
+        values = []
+        while len(values) < 2:
+            with suppress(errors.DecodeError):
+                values.append(await run.event("e", kind))
+        return values
+
+    return flow
+
+
+def receive_first(flow, value):
+    flow.create(max_attempts=1)
+    flow.signal(flow.start(id="r"), "e", value)
+    with flow.worker():
+        until(lambda: flow.show("r").waiting_for == "event e")
+
+
+def test_a_type_that_refuses_an_accepted_signal_parks_the_run(client):
+    receive_first(old := collector(client, int), 1)
+    new = collector(client, str)
+    assert "no longer accepts" in str(new.check())
+    new.signal("r", "e", 2)
+    with new.worker():
+        until(lambda: new.show("r").state == "parked")
+    old.resume("r")
+    with old.worker():
+        assert old.result("r", timeout=PATIENCE) == [1, 2]
+
+
+def test_a_skipped_signal_stays_skipped(client):
+    receive_first(collector(client, str), 1)
+    new = collector(client, int)
+    for value in (2, 3):
+        new.signal("r", "e", value)
+    with new.worker():
+        assert new.result("r", timeout=PATIENCE) == [2, 3]
+
+
+def test_a_signal_that_has_parked_a_cancelled_run_stays_unread(client):
+    @client.workflow("w")
+    async def flow(run):
+        await run.event("e", int)
+
+    (unread := client.queue("unread")).create()
+    flow.create(max_attempts=1, unread="unread")
+    flow.signal(flow.start(id="r"), "e", "text")
+    with flow.worker():
+        until(lambda: flow.show("r").state == "parked")
+        flow.cancel("r")
+        until(lambda: unread.stats().length == 1)
+
+
+@pytest.mark.parametrize(
+    ("mistake", "problem"),
+    [
+        (lambda run: run.child("child", returns=int), "cannot be decoded"),
+        (lambda run: run.step(str, 1, atempts=1), "unknown option"),
+        (lambda run: run.step("no queue", object()), "cannot be encoded"),
+        (lambda run: run.event(""), "name"),
+    ],
+)
+def test_a_bare_except_does_not_hide_a_mistake(client, mistake, problem):
+    @client.workflow("w")
+    async def flow(run):
+        with suppress(BaseException):
+            await mistake(run)
+
+    @client.workflow("child")
+    async def child(run):
+        return "text"
+
+    child.create()
+    with child.worker():
+        assert_parks(flow, problem)
+
+
 def test_an_undo_on_a_queue_inherits_the_options_of_its_step(client):
     seen, bank = [], client.queue("bank")
     bank.create(priorities=True)

@@ -3,7 +3,7 @@
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::fmt::Display;
-use std::future::{IntoFuture, pending, poll_fn};
+use std::future::{IntoFuture, Pending, pending, poll_fn};
 use std::sync::Arc;
 use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -151,6 +151,7 @@ impl Run {
     pub async fn sleep(&self, duration: Duration) -> Result<(), RunError> {
         self.result_of(self.0.execution.issue("", Action::Sleep(duration)), "sleep")
             .await
+            .map(drop)
     }
 
     /// Waits until this time by the cluster's clock, without occupying a worker.
@@ -162,6 +163,7 @@ impl Run {
         let action = Action::SleepUntil(since.as_millis().try_into().unwrap_or(u64::MAX));
         self.result_of(self.0.execution.issue("", action), "sleep")
             .await
+            .map(drop)
     }
 
     /// Waits for the next signal of an event, which may have come earlier.
@@ -174,11 +176,13 @@ impl Run {
         name: &str,
         timeout: impl Into<Option<Duration>>,
     ) -> Result<T, RunError> {
-        self.result_of(
-            self.0.execution.issue(name, Action::Event(timeout.into())),
-            name,
-        )
-        .await
+        let execution = &self.0.execution;
+        let issued = execution.issue(name, Action::Event(timeout.into()));
+        let op = issued.clone().unwrap_or_default();
+        decode(&self.result_of(issued, name).await?, name).map_err(|problem| {
+            execution.skip_signal(op, &problem);
+            RunError::Bug(problem)
+        })
     }
 
     /// Runs branches concurrently, and returns their results in order.
@@ -294,15 +298,15 @@ impl Run {
         Ok(op)
     }
 
-    async fn result_of<T: DeserializeOwned>(
+    async fn result_of(
         &self,
         issued: Result<OpId, Rejection>,
         name: &str,
-    ) -> Result<T, RunError> {
+    ) -> Result<Bytes, RunError> {
         let op = match issued {
             Ok(op) => op,
             Err(Rejection::Cancelled) => return Err(RunError::Cancelled),
-            Err(Rejection::Invalid(problem)) => return Err(RunError::Bug(problem)),
+            Err(Rejection::Invalid(problem)) => return self.end_with_bug(problem).await,
             Err(Rejection::Stopped) => return pending().await,
         };
         let _issued = Issued(self, op);
@@ -313,9 +317,8 @@ impl Run {
             awaited.result.take().map_or(Poll::Pending, Poll::Ready)
         });
         match resolution.await {
-            Resolution::Value(json) => serde_json::from_slice(&json).map_err(|error| {
-                RunError::Bug(format!("the value of {name} cannot be decoded: {error}"))
-            }),
+            Resolution::Value(json) => Ok(json),
+            Resolution::Skipped(problem) => Err(RunError::Bug(problem)),
             Resolution::Failed { step, error } => Err(RunError::StepFailed { step, error }),
             Resolution::TimedOut => Err(RunError::EventTimeout { event: name.into() }),
             Resolution::Cancelled => Err(RunError::Cancelled),
@@ -328,10 +331,30 @@ impl Run {
         undo: Option<Result<Prepared, RunError>>,
     ) -> BoxFuture<'static, Result<O, RunError>> {
         Box::pin(async move {
-            let step = step?;
+            let (step, undo) = match (step, undo.transpose()) {
+                (Ok(step), Ok(undo)) => (step, undo),
+                (Err(error), _) | (_, Err(error)) => {
+                    return self.end_with_bug(error.to_string()).await;
+                }
+            };
             let name = step.name.clone();
-            let issued = self.issue(step, undo.transpose()?);
-            self.result_of(issued, &name).await
+            let issued = self.issue(step, undo);
+            let problem = match decode(&self.result_of(issued, &name).await?, &name) {
+                Ok(value) => return Ok(value),
+                Err(problem) => problem,
+            };
+            self.end_with_bug(problem).await
         })
     }
+
+    /// The code does not get such an error, because ignoring it would skip a step or its result.
+    fn end_with_bug<T>(&self, problem: String) -> Pending<T> {
+        self.0.execution.end(Ending::Bug(problem));
+        pending()
+    }
+}
+
+fn decode<T: DeserializeOwned>(json: &[u8], name: &str) -> Result<T, String> {
+    serde_json::from_slice(json)
+        .map_err(|error| format!("the value of {name} cannot be decoded: {error}"))
 }

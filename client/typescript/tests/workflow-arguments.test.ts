@@ -1,7 +1,8 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
+import type { Run } from '@quorate/client';
 import { test } from './support';
-import { define, outcome, same } from './workflow-support';
+import { awaitEvent, define, outcome, same } from './workflow-support';
 
 test('replays compare the data in an argument, but not a service', async (t) => {
   const mailer = new (class {
@@ -122,4 +123,47 @@ test('a bug in a validator does not skip a signal', async (t) => {
     await run.event('go', { validate }).catch(() => undefined);
   });
   await assert.rejects(outcome(workflow, undefined), { message: /schema is not defined/ });
+});
+
+test('a catch does not hide a refused operation or result', async (t) => {
+  const validate = () => assert.fail('not a receipt');
+  const child = await define(t, () => Promise.resolve(1));
+  await using _worker = child.worker();
+  const mistakes: [(run: Run) => PromiseLike<unknown>, RegExp][] = [
+    [(run) => run.step('mail', () => 1, 1, { attempts: 0 }), /attempts/],
+    [(run) => run.step('x'.repeat(300), () => 1), /1 to 256 bytes/],
+    [(run) => run.step('mail', new Map()), /encoded/],
+    [(run) => run.sleep('soon' as never), /the duration/],
+    [(run) => run.event(''), /name/],
+    [(run) => run.child(child, undefined, { validate }), /not a receipt/],
+  ];
+  for (const [mistake, message] of mistakes) {
+    const workflow = await define(t, async (run) => {
+      try {
+        await mistake(run);
+      } catch {
+        return 'skipped';
+      }
+    });
+    await assert.rejects(outcome(workflow, undefined), { message });
+  }
+});
+
+test('a changed validator does not change which signals a run has accepted', async (t) => {
+  let isValid = (value: unknown) => value !== 1;
+  const validate = (value: unknown) => (isValid(value) ? value : assert.fail('wrong'));
+  const workflow = await define(t, async (run) => {
+    const values = [];
+    while (values.length < 2) values.push(...(await run.event('e', { validate }).then(Array.of, () => [])));
+    return values;
+  });
+  const { id } = await workflow.start();
+  for (const value of [1, 2]) await workflow.signal(id, 'e', value);
+  await using _worker = workflow.worker();
+  await awaitEvent(workflow, id, 'e');
+  isValid = () => false;
+  assert.match(JSON.stringify(await workflow.check()), /no longer accepts/);
+  isValid = () => true;
+  await workflow.signal(id, 'e', 3);
+  assert.deepEqual(await workflow.result(id), [2, 3]);
 });

@@ -57,6 +57,8 @@ pub(super) enum Request {
     Event(String, Option<Millis>),
     /// Withdraws a pending operation, and replies with the time that it had left.
     Withdraw(OpId),
+    /// The wait's signal cannot be decoded, for this reason.
+    SkipSignal(OpId, String),
     Patched(String),
     DeprecatePatch(String),
     Now,
@@ -141,6 +143,10 @@ pub(super) fn request(state: &State, (handle, request): (Handle, Request), data:
             .issue(&name, Action::Event(duration(timeout)))
             .map(Into::into),
         Request::Withdraw(op) => Ok(execution.withdraw(op).map(ms).into()),
+        Request::SkipSignal(op, reason) => {
+            execution.skip_signal(op, &reason);
+            Ok(Value::Null)
+        }
         Request::Patched(name) => execution.patched(&name).map(Into::into),
         Request::DeprecatePatch(name) => execution.deprecate_patch(&name).map(Into::into),
         Request::Now => Ok(execution.now_ms().into()),
@@ -246,6 +252,7 @@ pub(super) async fn next(state: Arc<State>, handle: Handle) -> Answer {
         Event::Resolved(op, Resolution::Failed { step, error }) => {
             Reply::of(&("failed", op, step, error))
         }
+        Event::Resolved(op, Resolution::Skipped(reason)) => Reply::of(&("skipped", op, reason)),
         Event::Resolved(op, Resolution::TimedOut) => Reply::of(&("timeout", op)),
         Event::Resolved(op, Resolution::Cancelled) => Reply::of(&("cancelled", op)),
         Event::Execute {

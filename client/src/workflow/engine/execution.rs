@@ -259,6 +259,15 @@ impl Execution {
         self.replay.lock().withdraw(op)
     }
 
+    /// Reports that the signal of a wait cannot be decoded, before the code learns of that. If the
+    /// code goes on, each replay gets [`Resolution::Skipped`](super::Resolution::Skipped).
+    pub fn skip_signal(&self, op: OpId, reason: &str) {
+        if self.job.is_some() {
+            tracing::warn!("in the run {:?}, {reason}", self.id());
+        }
+        self.replay.lock().skip_signal(op, reason);
+    }
+
     /// Whether the run takes the new branch of a patch.
     ///
     /// # Errors

@@ -98,6 +98,8 @@ pub enum Resolution {
         /// Its last error.
         error: String,
     },
+    /// An earlier execution could not decode this signal, for this reason, and went on.
+    Skipped(String),
     /// No signal came in time.
     TimedOut,
     /// The run is cancelled.

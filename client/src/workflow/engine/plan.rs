@@ -52,6 +52,8 @@ impl Replay {
         match &self.ending {
             // A cancellation must also work for a run that is parked because of its bug.
             Some(Ending::Bug(bug)) if !self.is_cancelled => self.fail_execution(bug.clone()),
+            // The signals that have led to the bug have had no effect, so they stay unread.
+            Some(Ending::Bug(_)) => self.notes.retain(|note| note.kind() != JournalKind::Received),
             None if self.ops.is_empty() => self.fail_execution(
                 "the workflow waits for something that is not one of its operations; move that into a step".into(),
             ),

@@ -74,6 +74,8 @@ impl Replay {
             deadlines: BTreeSet::new(),
             waiters: BTreeSet::new(),
             signals: BTreeMap::new(),
+            skipped_signals: BTreeMap::new(),
+            last_signal: None,
             follows_wait: false,
             applied_ms: 0,
             notes: VecDeque::new(),
@@ -112,6 +114,9 @@ impl Replay {
                 && entry.argument != DEPRECATED
             {
                 self.unasked_patches.insert(entry.name.clone());
+            }
+            if entry.kind() == JournalKind::Received && !entry.error.is_empty() {
+                self.skipped_signals.insert(entry.link, entry.error.clone());
             }
             if entry.ignores_arguments {
                 self.ignores_before = entry.number;
@@ -236,15 +241,16 @@ impl Replay {
                 && (is_abandoned || (note.kind, note.link) == (entry.kind, entry.link))
         };
         let found = self.notes.iter().position(is_same);
-        let is_derived = found.and_then(|at| self.notes.remove(at)).is_some();
-        match entry.kind() {
+        let derived = found.and_then(|at| self.notes.remove(at));
+        match (entry.kind(), derived) {
             // Code that passes a patch without asking about it may take the old branch.
-            JournalKind::Patched if self.unasked_patches.contains(&entry.name) => {
+            (JournalKind::Patched, _) if self.unasked_patches.contains(&entry.name) => {
                 self.mismatch(entry, &format!("the patch {:?}", entry.name));
             }
-            JournalKind::Patched => {}
-            _ if is_derived => {}
-            _ => self.mismatch(entry, &format!("another end of {:?}", entry.name)),
+            (JournalKind::Patched, _) => {}
+            (JournalKind::Received, Some(note)) => self.check_receipt(entry, &note),
+            (_, Some(_)) => {}
+            (_, None) => self.mismatch(entry, &format!("another end of {:?}", entry.name)),
         }
     }
 

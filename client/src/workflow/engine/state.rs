@@ -133,6 +133,10 @@ pub(super) struct Replay {
     pub(super) waiters: BTreeSet<(String, OpId)>,
     /// The unread signals, by event.
     pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
+    /// By their numbers, the signals that the journal records as skipped, with the reasons.
+    pub(super) skipped_signals: BTreeMap<u64, String>,
+    /// The wait that has consumed the last signal, and the number of that.
+    pub(super) last_signal: Option<(OpId, u64)>,
     /// Whether the last applied entry began a wait.
     pub(super) follows_wait: bool,
     /// The time of the last applied entry.

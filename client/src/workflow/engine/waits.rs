@@ -3,10 +3,11 @@
 use bytes::Bytes;
 use quorate_proto::v1::{JournalEntry, JournalKind};
 use quorate_simpoint::{Bug, planted};
+use quorate_terms::failure;
 
 use super::operation::{Event, OpId, Resolution};
 use super::replay::json_resolution;
-use super::state::{Op, OpKind, Replay, Wait, entry_size, new_entry};
+use super::state::{Op, OpKind, Replay, Wait, bounded_error, entry_size, new_entry};
 
 impl Replay {
     pub(super) fn cancel_wait(&mut self) -> Option<Event> {
@@ -102,11 +103,39 @@ impl Replay {
         let op = self.close(id)?;
         self.add_to_usage(&signal);
         self.unread = (self.unread.0 - 1, self.unread.1 - entry_size(&signal));
+        let skipped = self.skipped_signals.get(&signal.number).cloned();
+        self.last_signal = Some((id, signal.number));
         self.notes.push_back(JournalEntry {
             link: signal.number,
+            error: skipped.clone().unwrap_or_default(),
             ..new_entry(JournalKind::Received, &op.name)
         });
-        self.resolve(id, op.name, time_ms, json_resolution(signal.value))
+        let resolution = skipped.map_or_else(|| json_resolution(signal.value), Resolution::Skipped);
+        self.resolve(id, op.name, time_ms, resolution)
+    }
+
+    /// Notes that the code could not decode the signal that a wait has just returned.
+    pub(super) fn skip_signal(&mut self, id: OpId, reason: &str) {
+        let is_receipt = |note: &&mut JournalEntry| {
+            note.kind() == JournalKind::Received && self.last_signal == Some((id, note.link))
+        };
+        if let Some(note) = self.notes.iter_mut().rfind(is_receipt) {
+            note.error = bounded_error(failure::split(reason).0);
+        }
+    }
+
+    /// Code that skips wrong signals would silently drop one that it has accepted before.
+    pub(super) fn check_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
+        self.skipped_signals.remove(&recorded.link);
+        if recorded.error.is_empty() && !derived.error.is_empty() {
+            let problem = format!(
+                "a signal for {:?} that its type no longer accepts",
+                recorded.name
+            );
+            let problem = self.mismatch_message(recorded, &problem, "Restore the type, then");
+            let stack = format!("{problem}\n{}", derived.error);
+            self.fail_execution(failure::join(&problem, &stack));
+        }
     }
 
     pub(super) fn on_waiting(&mut self, entry: &JournalEntry) -> Option<Event> {

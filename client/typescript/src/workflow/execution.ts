@@ -2,6 +2,7 @@
 import { setImmediate } from 'node:timers/promises';
 import { type Codec, decode, encode, json } from '../codec';
 import type { Engine } from '../engine';
+import { ConfigError, EncodeError } from '../errors';
 import { ignore, invalid } from '../failure';
 import type { Job } from '../job';
 import type { Span } from '../packer';
@@ -14,6 +15,7 @@ import type { Body, Prepared } from './steps';
 /** The result of an operation. */
 export type Resolution =
   | [kind: 'value' | 'timeout' | 'cancelled', op: number]
+  | [kind: 'skipped', op: number, reason: string]
   | [kind: 'failed', op: number, step: string, error: string];
 
 type Event =
@@ -74,11 +76,25 @@ export class Execution {
   /** Makes a request of the running code. Returns `undefined` if the code must not continue. */
   request<T>(request: unknown, data?: Buffer): T | undefined {
     if (!this.#mayContinue()) return undefined;
-    const reply = this.#post<T | 'stopped' | 'cancelled'>(request, data);
+    const reply = this.guard(() => this.#post<T | 'stopped' | 'cancelled'>(request, data));
     if (reply === 'cancelled') throw new Cancelled();
     if (reply !== 'stopped') return reply;
     this.#isStopped = true;
     return undefined;
+  }
+
+  /** Makes a refused argument a bug. If the code could catch it, it would skip the operation. */
+  guard<T>(work: () => T): T {
+    try {
+      return work();
+    } catch (thrown) {
+      if (thrown instanceof ConfigError || thrown instanceof EncodeError) this.endWithBug(thrown);
+      throw thrown;
+    }
+  }
+
+  skipSignal(op: number, error: unknown): void {
+    this.#post({ skip_signal: [op, report(error)[0]] });
   }
 
   #mayContinue(): boolean {

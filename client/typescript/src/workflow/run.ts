@@ -2,6 +2,7 @@
 import { isDate } from 'node:util/types';
 import * as check from '../check';
 import { type Codec, decode, json } from '../codec';
+import { DecodeError } from '../errors';
 import { ignore, invalid } from '../failure';
 import type { Queue } from '../queue';
 import type { Execution, Resolution } from './execution';
@@ -49,6 +50,7 @@ const never = () => new Promise<never>(ignore);
 
 function resultOf(resolution: Resolution, data: Uint8Array, name: string, codec: Codec<unknown>): unknown {
   if (resolution[0] === 'failed') throw new StepFailed(resolution[2], resolution[3]);
+  if (resolution[0] === 'skipped') throw new DecodeError(resolution[2], { action: 'skip the signal' });
   if (resolution[0] === 'timeout') throw new EventTimeout(name);
   if (resolution[0] === 'cancelled') throw new Cancelled();
   return decode(codec, data, `the value of ${name}`);
@@ -62,7 +64,16 @@ class Call extends Operation<unknown> {
       const op = execution.issue(step, undo);
       if (op === undefined) return;
       const { name, codec = json() } = step;
-      execution.listeners.set(op, (...result) => this.settle(() => resultOf(...result, name, codec)));
+      const receive = (resolution: Resolution, data: Uint8Array) => {
+        try {
+          return resultOf(resolution, data, name, codec);
+        } catch (error) {
+          // If the code could catch this, a changed validator might silently change the run's past.
+          if (resolution[0] === 'value') execution.endWithBug(error);
+          throw error;
+        }
+      };
+      execution.listeners.set(op, (...result) => this.settle(() => receive(...result)));
     } catch (reason) {
       this.fail(reason);
     }
@@ -109,6 +120,7 @@ class Wait<T> extends Operation<T> {
       } catch (error) {
         // The validator is at fault. If the code could catch this, it would skip a valid signal.
         if ((error as Error).cause instanceof ReferenceError) this.execution.endWithBug(error);
+        else if (resolution[0] === 'value') this.execution.skipSignal(resolution[1], error);
         throw error;
       }
     });
@@ -172,10 +184,10 @@ export class Run {
   step(target: unknown, ...rest: unknown[]): Promise<unknown> {
     if (typeof rest[0] !== 'function') {
       const [value, options] = rest as [unknown, QueueStepOptions<unknown, unknown>?];
-      return this.#issue(prepareCall(this.#execution.engine, target, value, options), value, options);
+      return this.#issue(() => prepareCall(this.#execution.engine, target, value, options), value, options);
     }
     const [call, argument, options] = rest as [(it: unknown) => unknown, unknown, LocalStepOptions<unknown>?];
-    return this.#issue(prepareLocal(target as string, call, argument, options), argument, options);
+    return this.#issue(() => prepareLocal(target as string, call, argument, options), argument, options);
   }
 
   /** Starts a run of a workflow, and waits for its result. It is cancelled if this run is, or fails. */
@@ -187,32 +199,46 @@ export class Run {
     options?: QueueStepOptions<unknown, unknown>,
   ) {
     const target = typeof workflow === 'string' ? workflow : workflow?.queue;
-    return this.#issue(prepareCall(this.#execution.engine, target, input, options, true), input, options);
+    return this.#issue(
+      () => prepareCall(this.#execution.engine, target, input, options, true),
+      input,
+      options,
+    );
   }
 
-  #issue(step: Prepared, argument: unknown, options?: QueueStepOptions<unknown, unknown>): Promise<unknown> {
-    const ambiguous = this.#opaque.check(step, argument);
-    // If the code could catch this, it would skip the step.
-    if (ambiguous) this.#execution.endWithBug(ambiguous);
-    return new Call(this.#execution, step, prepareUndo(this.#execution.engine, argument, options));
+  #issue(
+    prepare: () => Prepared,
+    argument: unknown,
+    options?: QueueStepOptions<unknown, unknown>,
+  ): Promise<unknown> {
+    return this.#execution.guard(() => {
+      const step = prepare();
+      const ambiguous = this.#opaque.check(step, argument);
+      if (ambiguous) this.#execution.endWithBug(ambiguous);
+      return new Call(this.#execution, step, prepareUndo(this.#execution.engine, argument, options));
+    });
   }
 
   /** Waits for so many milliseconds, without occupying a worker. A negative number counts as 0. */
   sleep(milliseconds: number): Operation<void> {
-    return new Wait(this.#execution, undefined, json(), duration(milliseconds, 'the duration'));
+    const left = this.#execution.guard(() => duration(milliseconds, 'the duration'));
+    return new Wait(this.#execution, undefined, json(), left);
   }
 
   /** Waits until this time by the cluster's clock. */
   sleepUntil(time: Date): Operation<void> {
-    if (!isDate(time) || Number.isNaN(+time)) check.expected('the time', 'a valid Date');
+    if (!isDate(time) || Number.isNaN(+time))
+      this.#execution.guard(() => check.expected('the time', 'a valid Date'));
     return new Wait(this.#execution, undefined, json(), null, duration(+time, 'the time'));
   }
 
   /** Waits for the next signal of an event, which may have come earlier. */
   event<T = unknown>(name: string, options?: EventOptions<T>): Operation<T> {
-    const timeout = eventOptions(options).timeout as number | undefined;
-    const codec = json(options?.validate);
-    return new Wait(this.#execution, check.nonEmpty(name, 'name'), codec, timeout ?? null);
+    return this.#execution.guard(() => {
+      const timeout = eventOptions(options).timeout as number | undefined;
+      const codec = json(options?.validate);
+      return new Wait<T>(this.#execution, check.nonEmpty(name, 'name'), codec, timeout ?? null);
+    });
   }
 
   /**
@@ -222,7 +248,11 @@ export class Run {
   all<const B extends readonly unknown[]>(
     branches: B,
   ): Operation<{ -readonly [K in keyof B]: ResultOf<B[K]> }> {
-    return new Group(this.#execution, listed(branches), false);
+    return new Group(
+      this.#execution,
+      this.#execution.guard(() => listed(branches)),
+      false,
+    );
   }
 
   /**
@@ -230,7 +260,7 @@ export class Run {
    * or a function to call. The others stop at their current `await` and take no signal, but their steps go on.
    */
   any<const B extends readonly unknown[]>(branches: B): Operation<ResultOf<B[number]>> {
-    if (listed(branches).length === 0) check.expected('the branches', 'at least one');
+    this.#execution.guard(() => listed(branches).length || check.expected('the branches', 'at least one'));
     const group = new Group<ResultOf<B[number]>>(this.#execution, branches, true);
     // Not thrown, because the promise would go on after a `catch`.
     if (group.hasPromise) this.#execution.endWithBug(invalid(PLAIN_BRANCH));
@@ -268,7 +298,7 @@ export class Run {
    * signals, but no undo. The promise never settles.
    */
   restart(input?: unknown): Promise<never> {
-    this.#execution.endWith('restart', input);
+    this.#execution.guard(() => this.#execution.endWith('restart', input));
     return never();
   }
 }

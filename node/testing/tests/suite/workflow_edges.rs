@@ -620,3 +620,50 @@ async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(
     assert_eq!(client.queues().stat("sales", "").await?.length, 1);
     Ok(())
 }
+
+/// Collects two signals, and skips those that are not a `T`.
+fn collector<T>(client: &Client) -> Workflow<(), Vec<T>>
+where
+    T: serde::de::DeserializeOwned + serde::Serialize + Send + 'static,
+{
+    client.workflow("w", |run: Run, (): ()| async move {
+        let mut values = Vec::new();
+        while values.len() < 2 {
+            values.extend(run.event::<T>("e", None).await.ok());
+        }
+        Ok(values)
+    })
+}
+
+#[tokio::test]
+async fn a_changed_type_does_not_change_which_signals_a_run_has_accepted() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let narrow = collector::<u8>(&cluster.client());
+    narrow.start(Message::new(()).id("a")).await?;
+    for value in [1000, 1] {
+        narrow.signal("a", "e", &value).await?;
+    }
+    suspend(&narrow).await?;
+    let problems = collector::<String>(&cluster.client()).check().await?;
+    assert!(format!("{problems:?}").contains("no longer accepts"));
+    let wide = collector::<u64>(&cluster.client());
+    wide.signal("a", "e", &2000).await?;
+    let _worker = wide.worker().start();
+    assert_eq!(wide.result("a").await?, [1, 2000]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_code_cannot_ignore_a_refused_step() -> Result<(), Error> {
+    let cluster = TestCluster::start().await;
+    let workflow = cluster
+        .client()
+        .workflow("w", |run: Run, (): ()| async move {
+            Ok(run.step("", same, 1u32).await.is_ok())
+        });
+    workflow.create(&parks_at_once()).await?;
+    let _worker = workflow.worker().start();
+    workflow.start(Message::new(()).id("a")).await?;
+    assert!(error_of(&workflow, "a").await.contains("1 to 256 bytes"));
+    Ok(())
+}

@@ -69,6 +69,9 @@ class Execution:
             self._undos[op] = undo
         return op
 
+    def skip_signal(self, op: int, error: DecodeError) -> None:
+        self._post({"skip_signal": (op, report(error)[0])})
+
     def end(self, ending: object, data: bytes | bytearray = b"") -> None:
         self.scheduler.is_stopped = True
         self._post({"end": ending}, data)

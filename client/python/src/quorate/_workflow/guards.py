@@ -20,11 +20,18 @@ LOGGERS = ("logging", "loguru._handler")
 # Their timers would cancel the worker's own task, and only until the run suspends.
 TIMEOUTS = ("asyncio.timeouts", "async_timeout")
 
-_in_workflow = ContextVar("quorate_in_workflow", default=False)
+# While a workflow's code runs: the list of its misuses.
+_misuses: ContextVar["list[Misuse] | None"] = ContextVar("quorate_misuses", default=None)
 
 
 class Misuse(BaseException):
     """A bug in the use of a workflow. It is no `Exception`, so that the code's handlers do not hide it."""
+
+    def __init__(self, message: str) -> None:
+        super().__init__(message)
+        # A bare `except` can still catch it.
+        if (misuses := _misuses.get()) is not None and not misuses:
+            misuses.append(self)
 
 
 def guarded(function: F) -> F:
@@ -61,7 +68,7 @@ def _is_own_code() -> bool:
 
 
 def refuse_client_call() -> None:
-    if _in_workflow.get() and _is_own_code():
+    if _misuses.get() is not None and _is_own_code():
         raise Misuse(
             "the workflow's code calls the client, which each replay would repeat; "
             "move the call into a step, or use run.step or run.child"
@@ -87,7 +94,7 @@ def _call_at(call_at: Callable[..., Any], *arguments: Any, **options: Any) -> An
 
 
 @contextmanager
-def workflow_code() -> Iterator[None]:
+def workflow_code(misuses: list[Misuse]) -> Iterator[None]:
     """Surrounds a turn of the code. Nothing else runs on the event loop meanwhile."""
     try:
         loop = asyncio.get_running_loop()
@@ -100,11 +107,11 @@ def workflow_code() -> Iterator[None]:
         attributes["call_at"] = functools.partial(_call_at, loop.call_at)
         factory = loop.get_task_factory()
         loop.set_task_factory(functools.partial(_create_task, factory))
-    token = _in_workflow.set(True)
+    token = _misuses.set(misuses)
     try:
         yield
     finally:
-        _in_workflow.reset(token)
+        _misuses.reset(token)
         if loop:
             loop.set_task_factory(factory)
             del attributes["call_at"]

@@ -49,9 +49,11 @@ class _Recorded(Operation[Any]):
         raise NotImplementedError
 
     def _on_event(self, event: list[Any], data: bytes) -> None:
-        kind, _, *details = event
+        kind, op, *details = event
         if kind == "failed":
             self._settle(Result(error=StepFailed(*details)))
+        elif kind == "skipped":
+            self._settle(Result(error=DecodeError(*details)))
         elif kind == "timeout":
             self._settle(Result(error=EventTimeout(self._name)))
         elif kind == "cancelled":
@@ -63,9 +65,11 @@ class _Recorded(Operation[Any]):
                 # If the code could catch this, it might skip a valid signal.
                 self._execution.end_with_bug(error)
             except DecodeError as error:
-                if isinstance(self, _Wait):
-                    error.args = (f"{error}; the code can catch DecodeError to skip this signal",)
-                self._settle(Result(error=error))
+                self._on_undecodable(op, error)
+
+    def _on_undecodable(self, op: int, error: DecodeError) -> None:
+        # If the code could catch this, a changed type might silently change the run's past.
+        self._execution.end_with_bug(error)
 
 
 class _Step(_Recorded):
@@ -93,6 +97,11 @@ class _Wait(_Recorded):
             ms = max(0, ms - (self._execution.request("now") - self._paused_at_ms))
         op: int = self._execution.request({"sleep": ms} if self._is_sleep else {"event": (self._name, ms)})
         return op
+
+    def _on_undecodable(self, op: int, error: DecodeError) -> None:
+        self._execution.skip_signal(op, error)
+        error.args = (f"{error}; the code can catch DecodeError to skip this signal",)
+        self._settle(Result(error=error))
 
     def _pause(self) -> None:
         op, self._op = self._op, None
@@ -201,12 +210,7 @@ class Run:
         step = prepare(target, arguments, options)
         if "name" not in options:
             self._check_name(step.name, target)
-        try:
-            self._opaque.check(step.name, step.fingerprint, step.opaque)
-        except ConfigError as error:
-            # If the code could catch this, it would skip the step.
-            self._execution.end_with_bug(error)
-            raise
+        self._opaque.check(step.name, step.fingerprint, step.opaque)
         undoing = None if undo is None else prepare_undo(undo, arguments, options, step)
         return _Step(self._execution, step, undoing)
 

@@ -61,6 +61,7 @@ class Scheduler:
         self._ready: deque[Task] = deque()
         self._current: tuple[Task, int] | None = None
         self._stops = 0
+        self._misuses: list[Misuse] = []
         self.is_stopped = False
         # Counts the operations and the turns, to recognise an operation that is dropped at once.
         self.ticks = 0
@@ -93,7 +94,7 @@ class Scheduler:
         self._current = task, threading.get_ident()
         self.ticks += 1
         try:
-            with workflow_code():
+            with workflow_code(self._misuses):
                 awaited = task.coroutine.throw(interruption) if interruption else task.coroutine.send(None)
         except StopIteration as returned:
             result = Result(returned.value)
@@ -106,14 +107,19 @@ class Scheduler:
         else:
             if awaited is not self:
                 self.on_bug(Misuse(_foreign_await(task.coroutine)))
-            return
+            return self._check_caught_misuse()
         finally:
             self._current = None
         del self._tasks[task]
+        self._check_caught_misuse()
         if result.error is None:
             self._check_forgotten()
         if not self.is_stopped:
             task.on_end(result)
+
+    def _check_caught_misuse(self) -> None:
+        if self._misuses and not self.is_stopped:
+            self.on_bug(self._misuses[0])
 
     def _check_forgotten(self) -> None:
         if self.forgotten and not self.is_stopped:
@@ -132,6 +138,7 @@ class Scheduler:
 
     def current_task(self) -> Task:
         """The task that uses an operation. Raises if the caller is not the workflow's running code."""
+        self._check_caught_misuse()
         self._check_forgotten()
         if self.is_stopped:
             self._stops += 1
@@ -152,7 +159,7 @@ class Scheduler:
         self.is_stopped = True
         self._ready.clear()
         while self._tasks:
-            with suppress(Exception, Stopped, Abandoned, Cancelled, Misuse, SystemExit), workflow_code():
+            with suppress(Exception, Stopped, Abandoned, Cancelled, Misuse, SystemExit), workflow_code([]):
                 self._tasks.popitem()[0].coroutine.close()
 
 
