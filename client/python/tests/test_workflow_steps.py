@@ -409,6 +409,17 @@ def test_a_type_that_refuses_an_accepted_signal_parks_the_run(client):
         assert old.result("r", timeout=PATIENCE) == [1, 2]
 
 
+def test_a_signal_is_recorded_as_read_before_a_step_acts_on_it(client):
+    @client.workflow("w")
+    async def flow(run):
+        await run.event("e")
+        return await run.step(lambda: [it.unread for it in flow.show("r").timeline], name="look")
+
+    flow.signal(flow.start(id="r"), "e", 1)
+    with flow.worker():
+        assert not any(flow.result("r", timeout=PATIENCE))
+
+
 def test_a_skipped_signal_stays_skipped(client):
     receive_first(collector(client, str), 1)
     new = collector(client, int)
@@ -416,6 +427,21 @@ def test_a_skipped_signal_stays_skipped(client):
         new.signal("r", "e", value)
     with new.worker():
         assert new.result("r", timeout=PATIENCE) == [2, 3]
+
+
+def test_a_skipped_signal_raises_the_same_error_in_a_replay(client):
+    @client.workflow("w")
+    async def flow(run):
+        for _ in range(2):
+            await run.step(lambda: flow.signal(run.id, "e", "text"), name="signal")
+            try:
+                await run.event("e", int)
+            except errors.DecodeError as error:
+                await run.step(len, f"{error} {error.__cause__!r}")
+
+    flow.create(max_attempts=1)
+    with flow.worker(replay_always=True):
+        flow.result(flow.start(), timeout=PATIENCE)
 
 
 def test_a_signal_that_has_parked_a_cancelled_run_stays_unread(client):

@@ -179,10 +179,15 @@ impl Run {
         let execution = &self.0.execution;
         let issued = execution.issue(name, Action::Event(timeout.into()));
         let op = issued.clone().unwrap_or_default();
-        decode(&self.result_of(issued, name).await?, name).map_err(|problem| {
-            execution.skip_signal(op, &problem);
-            RunError::Bug(problem)
-        })
+        let (json, skipped) = self.result_of(issued, name).await?;
+        match (decode(&json, name), skipped) {
+            (Ok(value), None) => Ok(value),
+            (Err(problem), None) => {
+                execution.skip_signal(op, &problem);
+                Err(RunError::Bug(problem))
+            }
+            (Err(problem), Some(_)) | (Ok(_), Some(problem)) => Err(RunError::Bug(problem)),
+        }
     }
 
     /// Runs branches concurrently, and returns their results in order.
@@ -298,11 +303,12 @@ impl Run {
         Ok(op)
     }
 
+    /// Returns the JSON, and an error for it if it is a signal that the run has skipped.
     async fn result_of(
         &self,
         issued: Result<OpId, Rejection>,
         name: &str,
-    ) -> Result<Bytes, RunError> {
+    ) -> Result<(Bytes, Option<String>), RunError> {
         let op = match issued {
             Ok(op) => op,
             Err(Rejection::Cancelled) => return Err(RunError::Cancelled),
@@ -317,8 +323,8 @@ impl Run {
             awaited.result.take().map_or(Poll::Pending, Poll::Ready)
         });
         match resolution.await {
-            Resolution::Value(json) => Ok(json),
-            Resolution::Skipped(problem) => Err(RunError::Bug(problem)),
+            Resolution::Value(json) => Ok((json, None)),
+            Resolution::Skipped(json, error) => Ok((json, Some(error))),
             Resolution::Failed { step, error } => Err(RunError::StepFailed { step, error }),
             Resolution::TimedOut => Err(RunError::EventTimeout { event: name.into() }),
             Resolution::Cancelled => Err(RunError::Cancelled),
@@ -339,7 +345,7 @@ impl Run {
             };
             let name = step.name.clone();
             let issued = self.issue(step, undo);
-            let problem = match decode(&self.result_of(issued, &name).await?, &name) {
+            let problem = match decode(&self.result_of(issued, &name).await?.0, &name) {
                 Ok(value) => return Ok(value),
                 Err(problem) => problem,
             };

@@ -135,6 +135,7 @@ test('a catch does not hide a refused operation or result', async (t) => {
     [(run) => run.step('mail', new Map()), /encoded/],
     [(run) => run.sleep('soon' as never), /the duration/],
     [(run) => run.event(''), /name/],
+    [(run) => run.child(child, undefined, { validate: () => Promise.resolve(1) as never }), /synchronous/],
     [(run) => run.child(child, undefined, { validate }), /not a receipt/],
   ];
   for (const [mistake, message] of mistakes) {
@@ -166,4 +167,16 @@ test('a changed validator does not change which signals a run has accepted', asy
   isValid = () => true;
   await workflow.signal(id, 'e', 3);
   assert.deepEqual(await workflow.result(id), [2, 3]);
+});
+
+test('a skipped signal throws the same error in a replay', async (t) => {
+  const validate = () => assert.fail('wrong');
+  const workflow = await define(t, async (run) => {
+    for (const value of [1, 2]) {
+      await run.step('signal', (): Promise<unknown> => workflow.signal(run.id, 'e', value));
+      const error = await run.event('e', { validate }).catch((thrown) => thrown as Error);
+      await run.step('report', same, `${error.message} ${error.cause instanceof assert.AssertionError}`);
+    }
+  });
+  await outcome(workflow, undefined);
 });

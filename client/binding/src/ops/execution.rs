@@ -252,7 +252,9 @@ pub(super) async fn next(state: Arc<State>, handle: Handle) -> Answer {
         Event::Resolved(op, Resolution::Failed { step, error }) => {
             Reply::of(&("failed", op, step, error))
         }
-        Event::Resolved(op, Resolution::Skipped(reason)) => Reply::of(&("skipped", op, reason)),
+        Event::Resolved(op, Resolution::Skipped(json, error)) => {
+            Reply::with(&("skipped", op, error), json.into())
+        }
         Event::Resolved(op, Resolution::TimedOut) => Reply::of(&("timeout", op)),
         Event::Resolved(op, Resolution::Cancelled) => Reply::of(&("cancelled", op)),
         Event::Execute {

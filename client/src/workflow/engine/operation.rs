@@ -98,8 +98,9 @@ pub enum Resolution {
         /// Its last error.
         error: String,
     },
-    /// An earlier execution could not decode this signal, for this reason, and went on.
-    Skipped(String),
+    /// A signal that an earlier execution has skipped. The code gets the error of decoding this
+    /// JSON again, or else this error.
+    Skipped(Bytes, String),
     /// No signal came in time.
     TimedOut,
     /// The run is cancelled.

@@ -69,12 +69,14 @@ impl Replay {
         self.check_code();
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
-        // A step under a patch must not begin before the patch is recorded; see `patched`.
-        let has_patch = self
+        // A step must not begin before the patches and signals that have led to it are recorded.
+        // Changed code could otherwise give its id to another step.
+        let has_decision = self
             .notes
             .iter()
-            .any(|it| it.kind() == JournalKind::Patched);
-        if has_patch && blocked.is_none() && self.steps().any(|(.., it)| it.spec.call.is_none()) {
+            .any(|it| matches!(it.kind(), JournalKind::Patched | JournalKind::Received));
+        if has_decision && blocked.is_none() && self.steps().any(|(.., it)| it.spec.call.is_none())
+        {
             return Plan::Record(self.notes_batch());
         }
         if let Some(event) = self.start_step(proceeds) {

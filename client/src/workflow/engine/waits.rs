@@ -110,7 +110,13 @@ impl Replay {
             error: skipped.clone().unwrap_or_default(),
             ..new_entry(JournalKind::Received, &op.name)
         });
-        let resolution = skipped.map_or_else(|| json_resolution(signal.value), Resolution::Skipped);
+        let resolution = match (json_resolution(signal.value), skipped) {
+            (Resolution::Value(json), Some(reason)) => {
+                let error = format!("the run has already gone past this signal, because {reason}");
+                Resolution::Skipped(json, error)
+            }
+            (resolution, _) => resolution,
+        };
         self.resolve(id, op.name, time_ms, resolution)
     }
 

@@ -1,8 +1,8 @@
 // The operations of a workflow's code.
-import { isDate } from 'node:util/types';
+import { isDate, isPromise } from 'node:util/types';
 import * as check from '../check';
 import { type Codec, decode, json } from '../codec';
-import { DecodeError } from '../errors';
+import { ConfigError, DecodeError } from '../errors';
 import { ignore, invalid } from '../failure';
 import type { Queue } from '../queue';
 import type { Execution, Resolution } from './execution';
@@ -50,10 +50,15 @@ const never = () => new Promise<never>(ignore);
 
 function resultOf(resolution: Resolution, data: Uint8Array, name: string, codec: Codec<unknown>): unknown {
   if (resolution[0] === 'failed') throw new StepFailed(resolution[2], resolution[3]);
-  if (resolution[0] === 'skipped') throw new DecodeError(resolution[2], { action: 'skip the signal' });
   if (resolution[0] === 'timeout') throw new EventTimeout(name);
   if (resolution[0] === 'cancelled') throw new Cancelled();
-  return decode(codec, data, `the value of ${name}`);
+  const value = decode(codec, data, `the value of ${name}`);
+  if (isPromise(value)) {
+    value.catch(ignore);
+    throw invalid(`the validator of ${name} has returned a promise; it must be synchronous`);
+  }
+  if (resolution[0] === 'skipped') throw new DecodeError(resolution[2], { action: 'catch it to go on' });
+  return value;
 }
 
 /** A step or a child. It begins at once, and never pauses. */
@@ -119,7 +124,8 @@ class Wait<T> extends Operation<T> {
         return this.event === undefined ? undefined : value;
       } catch (error) {
         // The validator is at fault. If the code could catch this, it would skip a valid signal.
-        if ((error as Error).cause instanceof ReferenceError) this.execution.endWithBug(error);
+        const isBug = error instanceof ConfigError || (error as Error).cause instanceof ReferenceError;
+        if (isBug) this.execution.endWithBug(error);
         else if (resolution[0] === 'value') this.execution.skipSignal(resolution[1], error);
         throw error;
       }

@@ -52,22 +52,21 @@ class _Recorded(Operation[Any]):
         kind, op, *details = event
         if kind == "failed":
             self._settle(Result(error=StepFailed(*details)))
-        elif kind == "skipped":
-            self._settle(Result(error=DecodeError(*details)))
         elif kind == "timeout":
             self._settle(Result(error=EventTimeout(self._name)))
         elif kind == "cancelled":
             self._settle(Result(error=Cancelled("the run is cancelled")))
         else:
             try:
-                self._settle(Result(decode_repeatably(self._codec, data, f"the value of {self._name}")))
+                value = decode_repeatably(self._codec, data, f"the value of {self._name}")
+                self._settle(Result(error=DecodeError(*details)) if kind == "skipped" else Result(value))
             except ConfigError as error:
                 # If the code could catch this, it might skip a valid signal.
                 self._execution.end_with_bug(error)
             except DecodeError as error:
-                self._on_undecodable(op, error)
+                self._on_undecodable(op, error, is_new=kind != "skipped")
 
-    def _on_undecodable(self, op: int, error: DecodeError) -> None:
+    def _on_undecodable(self, op: int, error: DecodeError, is_new: bool) -> None:
         # If the code could catch this, a changed type might silently change the run's past.
         self._execution.end_with_bug(error)
 
@@ -98,8 +97,9 @@ class _Wait(_Recorded):
         op: int = self._execution.request({"sleep": ms} if self._is_sleep else {"event": (self._name, ms)})
         return op
 
-    def _on_undecodable(self, op: int, error: DecodeError) -> None:
-        self._execution.skip_signal(op, error)
+    def _on_undecodable(self, op: int, error: DecodeError, is_new: bool) -> None:
+        if is_new:
+            self._execution.skip_signal(op, error)
         error.args = (f"{error}; the code can catch DecodeError to skip this signal",)
         self._settle(Result(error=error))
 
