@@ -420,8 +420,9 @@ def test_a_signal_is_recorded_as_read_before_a_step_acts_on_it(client):
         assert not any(flow.result("r", timeout=PATIENCE))
 
 
-def test_a_skipped_signal_stays_skipped(client):
+def test_a_skipped_signal_is_logged_and_stays_skipped(client, caplog):
     receive_first(collector(client, str), 1)
+    until(lambda: "cannot be decoded" in caplog.text)
     new = collector(client, int)
     for value in (2, 3):
         new.signal("r", "e", value)

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import type { Run } from '@quorate/client';
+import type { Run, Workflow } from '@quorate/client';
 import { test } from './support';
 import { awaitEvent, define, outcome, same } from './workflow-support';
 
@@ -135,6 +135,7 @@ test('a catch does not hide a refused operation or result', async (t) => {
     [(run) => run.step('mail', new Map()), /encoded/],
     [(run) => run.sleep('soon' as never), /the duration/],
     [(run) => run.event(''), /name/],
+    [(run) => Promise.resolve(run.patched('')), /name/],
     [(run) => run.child(child, undefined, { validate: () => Promise.resolve(1) as never }), /synchronous/],
     [(run) => run.child(child, undefined, { validate }), /not a receipt/],
   ];
@@ -169,14 +170,17 @@ test('a changed validator does not change which signals a run has accepted', asy
   assert.deepEqual(await workflow.result(id), [2, 3]);
 });
 
-test('a skipped signal throws the same error in a replay', async (t) => {
+test('a skipped signal is logged once, and throws the same error in a replay', async (t) => {
   const validate = () => assert.fail('wrong');
-  const workflow = await define(t, async (run) => {
+  const warnings: string[] = [];
+  const code = async (run: Run) => {
     for (const value of [1, 2]) {
       await run.step('signal', (): Promise<unknown> => workflow.signal(run.id, 'e', value));
       const error = await run.event('e', { validate }).catch((thrown) => thrown as Error);
       await run.step('report', same, `${error.message} ${error.cause instanceof assert.AssertionError}`);
     }
-  });
+  };
+  const workflow: Workflow<void, void> = await define(t, code, warnings);
   await outcome(workflow, undefined);
+  assert.equal(warnings.filter((it) => it.includes('wrong')).length, 2);
 });

@@ -94,7 +94,9 @@ export class Execution {
   }
 
   skipSignal(op: number, error: unknown): void {
-    this.#post({ skip_signal: [op, report(error)[0]] });
+    const [reason] = report(error);
+    if (this.job) this.engine.warn(`in the run "${this.id}", ${reason}`);
+    this.#post({ skip_signal: [op, reason] });
   }
 
   #mayContinue(): boolean {

@@ -290,13 +290,17 @@ export class Run {
 
   /** Whether this run takes a new branch of the code. False if it had already passed this point. */
   patched(name: string): boolean {
-    return this.#execution.request<boolean>({ patched: check.nonEmpty(name, 'name') }) ?? false;
+    return this.#execution.request<boolean>({ patched: this.#patchName(name) }) ?? false;
   }
 
   /** Replaces `patched` once no run needs the old branch. It is always true. */
   deprecatePatch(name: string): boolean {
-    this.#execution.request({ deprecate_patch: check.nonEmpty(name, 'name') });
+    this.#execution.request({ deprecate_patch: this.#patchName(name) });
     return true;
+  }
+
+  #patchName(name: string): string {
+    return this.#execution.guard(() => check.nonEmpty(name, 'name'));
   }
 
   /**

@@ -70,6 +70,8 @@ class Execution:
         return op
 
     def skip_signal(self, op: int, error: DecodeError) -> None:
+        if self._job:
+            log.warning("in the run %r, %s", self.id, error)
         self._post({"skip_signal": (op, report(error)[0])})
 
     def end(self, ending: object, data: bytes | bytearray = b"") -> None:
