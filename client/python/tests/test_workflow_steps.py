@@ -5,6 +5,7 @@ import re
 import threading
 import time
 from collections.abc import Iterable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import date, timedelta, timezone
@@ -457,6 +458,30 @@ def test_a_signal_that_has_parked_a_cancelled_run_stays_unread(client):
         until(lambda: flow.show("r").state == "parked")
         flow.cancel("r")
         until(lambda: unread.stats().length == 1)
+
+
+@pytest.mark.parametrize("is_overtaken", [False, True])
+def test_a_signal_before_a_cancel_reaches_its_step_or_stays_unread(client, is_overtaken):
+    booked, canceller = [], ThreadPoolExecutor()
+
+    @client.workflow("w")
+    async def flow(run):
+        value = await run.event("e")
+        if is_overtaken:  # between the code's turn and its record
+            canceller.submit(flow.cancel, "r").result()
+        await run.step(booked.append, value)
+
+    (unread := client.queue("unread")).create()
+    flow.create(unread="unread")
+    flow.start(id="r")
+    with flow.worker():
+        until(lambda: flow.show("r").waiting_for == "event e")
+    flow.signal("r", "e", 1)
+    if not is_overtaken:
+        flow.cancel("r")
+    with canceller, flow.worker():
+        until(lambda: flow.show("r").state == "cancelled")
+    assert (booked, unread.stats().length) == (([1], 0) if is_overtaken else ([], 1))
 
 
 @pytest.mark.parametrize(

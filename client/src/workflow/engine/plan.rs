@@ -52,8 +52,6 @@ impl Replay {
         match &self.ending {
             // A cancellation must also work for a run that is parked because of its bug.
             Some(Ending::Bug(bug)) if !self.is_cancelled => self.fail_execution(bug.clone()),
-            // The signals that have led to the bug have had no effect, so they stay unread.
-            Some(Ending::Bug(_)) => self.notes.retain(|note| note.kind() != JournalKind::Received),
             None if self.ops.is_empty() => self.fail_execution(
                 "the workflow waits for something that is not one of its operations; move that into a step".into(),
             ),
@@ -67,6 +65,11 @@ impl Replay {
             self.mark_interrupted();
         }
         self.check_code();
+        if self.is_cancelled && self.is_failing() {
+            // No step has acted on these signals, so they stay unread.
+            self.notes
+                .retain(|note| note.kind() != JournalKind::Received);
+        }
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
         // A step must not begin before the patches and signals that have led to it are recorded.

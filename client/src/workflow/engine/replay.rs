@@ -248,7 +248,7 @@ impl Replay {
                 self.mismatch(entry, &format!("the patch {:?}", entry.name));
             }
             (JournalKind::Patched, _) => {}
-            (JournalKind::Received, Some(note)) => self.check_receipt(entry, &note),
+            (JournalKind::Received, Some(note)) => self.on_receipt(entry, &note),
             (_, Some(_)) => {}
             (_, None) => self.mismatch(entry, &format!("another end of {:?}", entry.name)),
         }

@@ -7,7 +7,7 @@ use quorate_terms::failure;
 
 use super::operation::{Event, OpId, Resolution};
 use super::replay::json_resolution;
-use super::state::{Op, OpKind, Replay, Wait, bounded_error, entry_size, new_entry};
+use super::state::{Op, OpKind, Replay, Stage, Wait, bounded_error, entry_size, new_entry};
 
 impl Replay {
     pub(super) fn cancel_wait(&mut self) -> Option<Event> {
@@ -130,9 +130,15 @@ impl Replay {
         }
     }
 
-    /// Code that skips wrong signals would silently drop one that it has accepted before.
-    pub(super) fn check_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
+    pub(super) fn on_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
         self.skipped_signals.remove(&recorded.link);
+        // A cancel has overtaken this record. The signal now counts as read, so its steps run.
+        if self.is_live && self.is_cancelled {
+            for step in self.steps_mut() {
+                step.must_run |= step.stage == Stage::New && step.spec.call.is_none();
+            }
+        }
+        // Code that skips wrong signals would silently drop one that it has accepted before.
         if recorded.error.is_empty() && !derived.error.is_empty() {
             let problem = format!(
                 "a signal for {:?} that its type no longer accepts",
