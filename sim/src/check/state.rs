@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use quorate_machine::{check, read};
+use quorate_machine::{check, read, split};
 use quorate_node::shards::Shard;
 
 use super::report::Report;
@@ -178,7 +178,12 @@ impl Watch {
                 return report.safety("P10", INVARIANT, at, what);
             }
         };
-        self.check_time(node, time_ms, at, report);
+        // An importing shard serves nothing, and replaces its own time with that of its source.
+        if split::is_importing(&state).unwrap_or(false) {
+            self.time_ms.remove(&node);
+        } else {
+            self.check_time(node, time_ms, at, report);
+        }
     }
 
     fn check_time(&mut self, node: usize, time_ms: u64, at: Duration, report: &mut Report) {
