@@ -92,6 +92,9 @@ pub(super) struct State {
     /// Held tokens that were redelivered on this stream.
     pub(super) again: BTreeSet<u64>,
     pub(super) resent: Resent,
+    /// The highest token that the application has taken, now and when this stream began.
+    pub(super) last_taken: u64,
+    pub(super) last_taken_before_stream: u64,
     pub(super) order: v1::Order,
     /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.
     pub(super) auto_ack: bool,
@@ -175,6 +178,7 @@ impl State {
                 is_committed: false,
             };
             self.held.insert(token, lease);
+            self.last_taken = self.last_taken.max(token);
             self.schedule_expiry_check(due.early);
             return Some(waiting);
         }

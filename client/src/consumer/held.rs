@@ -67,7 +67,7 @@ impl SessionHandle {
             // If the task has ended, so has the session, and the server releases the message
             // itself.
             let mut item = Item::give_back(position, token, self.timeout);
-            if self.executes_runs {
+            if self.executes_runs && !self.shared.was_taken_earlier(token) {
                 item.delay_ms = quorate_terms::workflows::UNOPENED_DELAY_MS;
             }
             let _ = self.commands.send(Command::Settle(item));

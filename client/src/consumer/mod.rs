@@ -371,6 +371,7 @@ impl<T, C> Consumer<T, C> {
             redelivered,
         } = delivery;
         let lease_left = Duration::from_millis(lease_left_ms);
+        let is_repeat = common.executes_runs && common.shared.was_taken_earlier(token);
         let of = |meta: Meta, content_type, value| {
             let lease = Held::new(position, token, meta.key.clone(), common);
             Delivery {
@@ -378,7 +379,7 @@ impl<T, C> Consumer<T, C> {
                 token,
                 attempt,
                 redelivered: redelivered || attempt > 1,
-                was_interrupted: redelivered,
+                was_interrupted: redelivered || is_repeat,
                 published_at_ms,
                 lease_left,
                 meta,

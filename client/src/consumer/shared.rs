@@ -430,7 +430,9 @@ impl SessionBuffer {
         if !attached.resumed {
             state.resent = Resent::default();
             state.mark_lost(0..u64::MAX);
+            state.last_taken = 0;
         }
+        state.last_taken_before_stream = state.last_taken;
         let State { held, returned, .. } = &mut *state;
         // Messages still being returned keep blocking those behind them, unless the session is new.
         returned.retain(|token, _| attached.resumed && held.contains_key(token));
@@ -443,6 +445,12 @@ impl SessionBuffer {
         state.connected = true;
         state.error = None;
         self.set_holds_others(&mut state, attached.holds_others);
+    }
+
+    /// Whether the application may have had this lease on an earlier stream. The server sends it
+    /// again as it was, even if the application has given it up meanwhile.
+    pub(super) fn was_taken_earlier(&self, token: u64) -> bool {
+        token <= self.state.lock().last_taken_before_stream
     }
 
     fn set_holds_others(&self, state: &mut State, holds_others: bool) {

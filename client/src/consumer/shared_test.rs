@@ -66,6 +66,33 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
 }
 
 #[test]
+fn run_that_was_taken_on_an_earlier_stream_is_not_released_as_unopened() {
+    use crate::consumer::actor::Command;
+    use crate::consumer::held::SessionHandle;
+
+    #[expect(clippy::disallowed_methods, reason = "it gets two commands")]
+    let (commands, mut sent) = tokio::sync::mpsc::unbounded_channel();
+    let session = SessionHandle {
+        shared: new_buffer().into(),
+        commands,
+        timeout: Duration::from_secs(1),
+        executes_runs: true,
+        ..SessionHandle::mock()
+    };
+    push(&session.shared, vec![delivery(1, 10), delivery(2, 11)]);
+    assert_eq!(pop(&session.shared), Some(10));
+    let resumed = v1::Attached {
+        resumed: true,
+        ..Default::default()
+    };
+    attach(&session.shared, &resumed);
+    session.give_back(vec![(1, 10), (2, 11)]);
+    for delay_ms in [0, quorate_terms::workflows::UNOPENED_DELAY_MS] {
+        assert!(matches!(sent.try_recv(), Ok(Command::Settle(it)) if it.delay_ms == delay_ms));
+    }
+}
+
+#[test]
 fn buffered_messages_whose_leases_are_revoked_are_not_delivered() {
     let shared = new_buffer();
     push(
