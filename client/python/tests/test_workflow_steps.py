@@ -469,8 +469,9 @@ def test_a_signal_before_a_cancel_reaches_its_step_or_stays_unread(client, is_ov
         value = await run.event("e")
         if is_overtaken:  # between the code's turn and its record
             canceller.submit(flow.cancel, "r").result()
-        await run.step(booked.append, value)
+        await run.all(run.step(booked.append, value), run.step(bank, value))
 
+    (bank := client.queue("bank")).create()
     (unread := client.queue("unread")).create()
     flow.create(unread="unread")
     flow.start(id="r")
@@ -479,9 +480,9 @@ def test_a_signal_before_a_cancel_reaches_its_step_or_stays_unread(client, is_ov
     flow.signal("r", "e", 1)
     if not is_overtaken:
         flow.cancel("r")
-    with canceller, flow.worker():
+    with canceller, flow.worker(), bank.worker()(lambda job: booked.append(job.value)):
         until(lambda: flow.show("r").state == "cancelled")
-    assert (booked, unread.stats().length) == (([1], 0) if is_overtaken else ([], 1))
+    assert (booked, unread.stats().length) == (([1, 1], 0) if is_overtaken else ([], 1))
 
 
 @pytest.mark.parametrize(

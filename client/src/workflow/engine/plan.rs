@@ -65,8 +65,8 @@ impl Replay {
             self.mark_interrupted();
         }
         self.check_code();
-        if self.is_cancelled && self.is_failing() {
-            // No step has acted on these signals, so they stay unread.
+        if self.is_cancelled && self.is_failing() && self.steps().all(|(.., it)| !it.must_run) {
+            // No step will act on these signals, so they stay unread.
             self.notes
                 .retain(|note| note.kind() != JournalKind::Received);
         }

@@ -132,10 +132,10 @@ impl Replay {
 
     pub(super) fn on_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
         self.skipped_signals.remove(&recorded.link);
-        // A cancel has overtaken this record. The signal now counts as read, so its steps run.
+        // The signal counts as read although the run is cancelled, so its steps must run.
         if self.is_live && self.is_cancelled {
             for step in self.steps_mut() {
-                step.must_run |= step.stage == Stage::New && step.spec.call.is_none();
+                step.must_run |= step.stage == Stage::New;
             }
         }
         // Code that skips wrong signals would silently drop one that it has accepted before.
