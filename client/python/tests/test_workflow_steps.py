@@ -485,6 +485,32 @@ def test_a_signal_before_a_cancel_reaches_its_step_or_stays_unread(client, is_ov
     assert (booked, unread.stats().length) == (([1, 1], 0) if is_overtaken else ([], 1))
 
 
+def test_a_signal_whose_step_is_undone_after_an_interruption_is_not_unread(client):
+    attempts, refunded = [], []
+
+    async def hang_once():
+        attempts.append(1)
+        await asyncio.sleep(PATIENCE if len(attempts) == 1 else 0)
+
+    @client.workflow("w")
+    async def flow(run):
+        async def pay():
+            await run.step(abs, await run.event("e"), undo=refunded.append)
+
+        await run.all(pay(), run.step(hang_once))
+
+    (unread := client.queue("unread")).create()
+    flow.create(unread="unread")
+    flow.start(id="r")
+    with flow.worker(grace=0):
+        until(lambda: attempts and "waiting" in [it.kind for it in flow.show("r").timeline])
+    flow.signal("r", "e", 1)
+    flow.cancel("r")
+    with flow.worker():
+        until(lambda: flow.show("r").state == "cancelled")
+    assert (refunded, unread.stats().length) == ([1], 0)
+
+
 @pytest.mark.parametrize(
     ("mistake", "problem"),
     [
