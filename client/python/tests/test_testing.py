@@ -54,8 +54,8 @@ def test_a_killed_or_partitioned_leader_is_replaced_and_confirmed_messages_stay(
         cluster.partition(second)
         assert cluster.leader() != second
         cluster.heal()
-        # Without the healed node, the one that is left would be no majority.
-        assert cluster.kill_leader() != cluster.leader()
+        # This waits for another leader, which needs the healed node. The killed one may lead again later.
+        cluster.kill_leader()
         assert queue.consumer().receive(PATIENCE).value == 1
 
 

@@ -111,7 +111,6 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 .endpoints([format!("http://{between}")])
                 .timeout(s(10))
                 .build();
-            let mut cut_off = attach(&behind.expect("a client"), &queue).await;
             let producer = client
                 .raw_queue(&queue)
                 .producer()
@@ -122,6 +121,8 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 drop(producer.send(Bytes::from_static(b"m")).await.expect("room"));
             }
             producer.flush().await.expect("receipts");
+            // It attaches last, so that the other messages arrive with the first.
+            let mut cut_off = attach(&behind.expect("a client"), &queue).await;
             let first = tokio::time::timeout(s(10), cut_off.next())
                 .await
                 .expect("in time");
