@@ -61,15 +61,23 @@ def await_lock(database):
 def webhook_ids(commands, endpoint):
     """Leaves messages in the queue `q`, and returns the Rust client's hashes of their idempotency keys."""
     queue = commands.create("q", "--partitions=2", "--max-attempts=1000", "--backoff=10ms..10ms")
-    first, second = str(uuid.uuid4()), str(uuid.uuid4())
-    queue.publish(1, id=first, headers={"quorate-target": f"q/{first}/other"})
-    # A second step, and two copies of its headers.
-    for nth, id in enumerate(["é", "y", None]):
-        headers = {"quorate-target": "q/é/default", "quorate-seed": second}
-        queue.publish(1, id=id, headers=headers, partition=nth % 2)
-    # Two imitations of a step, with a seed that no step has.
-    for id in "ab":
-        queue.publish(1, id=id, headers={"quorate-target": f"q/{id}/default", "quorate-seed": b"b\xff"})
+    commands.run("sub", "create", "q", "other")
+
+    @commands.client.workflow("w")
+    async def steps(run):
+        await run.all([run.step(queue, 1, subscription="other"), run.step(queue, 2, id="é", name="second")])
+
+    with steps.worker():
+        steps.start()
+        until("two steps", lambda: len(list(queue.read())) == 2)
+    first, second = sorted(queue.read(), key=lambda it: it.value)
+    # Copies of a step's headers, and imitations that name their own ids.
+    for nth, id in enumerate(["y", None]):
+        queue.publish(1, id=id, headers=second.headers, partition=nth)
+    imitation = {"quorate-target": "q/a/default", "quorate-seed": second.headers["quorate-seed"]}
+    queue.publish(1, id="a", headers=imitation)
+    imitation = {"quorate-target": "q/b/other", "quorate-seed": first.id}
+    commands.client.transaction().publish(queue, 1, id="b", headers=imitation).commit()
     queue.publish(1, id=str(uuid.uuid4()))
     endpoint.respond = lambda _: Response(500)
     relay = commands.start("push", "q", "--to", endpoint.url)

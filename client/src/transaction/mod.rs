@@ -17,7 +17,6 @@ use quorate_proto::v1::require::Condition;
 use quorate_terms::failure;
 use quorate_terms::joins::EVENT_PREFIX;
 use quorate_terms::routing::{EXCHANGE_HEADER, EXCHANGES};
-use quorate_terms::workflows::TARGET_HEADER;
 use serde::Serialize;
 
 use crate::consumer::{Delivery, PendingAck};
@@ -346,11 +345,6 @@ impl Transaction {
     ) -> Self {
         if let Some(context) = self.core.tracer.current() {
             context.put_into(&mut meta);
-        }
-        // A step's handler may publish its message again, which is then no longer that step.
-        let nth = self.parts.publish.len() as u32;
-        if self.parts.addresses.last().is_none_or(|it| it.nth != nth) {
-            meta.headers.retain(|(name, _)| name != TARGET_HEADER);
         }
         match body {
             Ok(body) => {

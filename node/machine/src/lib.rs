@@ -72,7 +72,7 @@ pub use memory::MemoryStore;
 pub use names::{check_name, check_queue_name};
 pub use precheck::is_limited;
 pub use subs::filter::{check as check_filter, takes as filter_takes};
-pub use validate::admit;
+pub use validate::{admit, admit_plain};
 pub use versions::{ApplyError, Unreadable, Versions};
 pub use workflows::settings::Limits as WorkflowLimits;
 

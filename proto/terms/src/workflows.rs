@@ -14,6 +14,7 @@ pub const STEP_HEADER: &str = "quorate-step";
 /// step ids and random values from it.
 pub const SEED_HEADER: &str = "quorate-seed";
 /// The header that tells a step's message from copies of its headers: `QUEUE/ID/SUBSCRIPTION`.
+/// The server removes it and [`SEED_HEADER`] from a published message that is not a step.
 pub const TARGET_HEADER: &str = "quorate-target";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";

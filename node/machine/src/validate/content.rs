@@ -5,6 +5,7 @@ use prost::Message as _;
 
 use quorate_terms::pattern;
 use quorate_terms::routing::{PACKED_HEADERS, ROUTING_KEY_HEADER};
+use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
 
 use crate::limits::{
     BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX,
@@ -29,6 +30,29 @@ const FIELDS_MAX: usize =
 /// # Errors
 /// A refusal that names the field and its limit.
 pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refusal> {
+    Ok(attributes(&decode_checked(encoded, now_ms)?))
+}
+
+/// Like [`admit`], for a message that is not a workflow's step. Also returns a replacement without
+/// the headers that identify a step, if it has any. With them, it would get the idempotency key of
+/// that step, and a consumer would drop the step as a duplicate.
+///
+/// # Errors
+/// As for [`admit`]. The headers are no error, because handlers copy them from their steps.
+pub fn admit_plain(
+    encoded: &Bytes,
+    now_ms: impl FnOnce() -> u64,
+) -> Result<(u32, Option<Bytes>), Refusal> {
+    let mut message = decode_checked(encoded, now_ms)?;
+    let count = message.headers.len();
+    message
+        .headers
+        .retain(|header| ![SEED_HEADER, TARGET_HEADER].contains(&header.name.as_str()));
+    let replacement = (message.headers.len() < count).then(|| message.encode_to_vec().into());
+    Ok((attributes(&message), replacement))
+}
+
+fn decode_checked(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<Message, Refusal> {
     let unreadable = |e: prost::DecodeError| Refusal::Invalid {
         field: "messages",
         problem: format!("a message cannot be decoded: {e}").into(),
@@ -47,7 +71,7 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     if message.deliver_at_ms != 0 {
         deliver_at(message.deliver_at_ms, now_ms())?;
     }
-    Ok(attributes(&message))
+    Ok(message)
 }
 
 /// Checks that a delivery time is no further ahead than the longest delay.

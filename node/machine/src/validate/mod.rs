@@ -20,8 +20,8 @@ mod workflow;
 pub(crate) use catalogue::{
     close_placement, end_split, import, layout, place_namespace, sync_catalogue,
 };
-pub use content::admit;
 pub(crate) use content::deliver_at;
+pub use content::{admit, admit_plain};
 pub(crate) use field::{queue, sub};
 pub(crate) use join::join;
 pub(crate) use log::{append, create_log, mark, update_log};

@@ -15,7 +15,7 @@ use quorate_machine::limits::{PUBLISH_BYTES_MAX, PUBLISH_MESSAGES_MAX};
 use quorate_machine::message::{ASSIGNED, EMPTY_MESSAGE};
 use quorate_machine::reply::{PositionRun, ProducerOpened, Refusal, Reply};
 use quorate_machine::versions::OUTBOXES;
-use quorate_machine::{admit, is_limited};
+use quorate_machine::{admit, admit_plain, is_limited};
 use quorate_raft::NotDone;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::mpsc;
@@ -361,11 +361,28 @@ impl Session {
 /// # Errors
 /// A message is malformed or exceeds its limits, or the batch has too many messages or bytes.
 pub(crate) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes, u32), Refusal> {
+    pack_with(messages, shard, false)
+}
+
+/// Like [`pack`]. Only a workflow's step keeps the headers that identify one.
+pub(crate) fn pack_with(
+    messages: &[Bytes],
+    shard: &Shard,
+    is_step: bool,
+) -> Result<(Vec<u32>, Bytes, u32), Refusal> {
     at_most("messages", messages.len(), PUBLISH_MESSAGES_MAX)?;
     let mut attributes = 0;
     let now_ms = LazyCell::new(|| shard.time.likely_ms());
-    for message in messages {
-        attributes |= admit(message, || *now_ms)?;
+    let mut messages = Cow::Borrowed(messages);
+    for nth in 0..messages.len() {
+        let (flags, replacement) = match is_step {
+            true => (admit(&messages[nth], || *now_ms)?, None),
+            false => admit_plain(&messages[nth], || *now_ms)?,
+        };
+        attributes |= flags;
+        if let Some(replacement) = replacement {
+            messages.to_mut()[nth] = replacement;
+        }
     }
     if attributes & ASSIGNED != 0 && shard.replica.written_version() < OUTBOXES {
         let problem = "needs format version 6: run `quorate cluster upgrade finalize`".into();
@@ -374,7 +391,6 @@ pub(crate) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
             problem,
         });
     }
-    let mut messages = Cow::Borrowed(messages);
     if messages.iter().any(Bytes::is_empty) {
         messages
             .to_mut()

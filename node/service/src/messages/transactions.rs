@@ -14,7 +14,7 @@ use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
 use tokio::time::Instant;
 
-use super::produce::pack;
+use super::produce::pack_with;
 use super::settle::{Range, Reasons, at_most, to_command_range};
 use crate::error::CommandError;
 use crate::partitions::relay::CALL_WAIT;
@@ -259,8 +259,10 @@ impl Transaction {
             }
         });
         let settle = settle.collect();
-        let publish = self.publish.into_iter().map(|(queue, messages)| {
-            let (lengths, messages, attributes) = pack(&messages, shard)?;
+        let publish = (0..).zip(self.publish).map(|(nth, (queue, messages))| {
+            let is_step = |it: &Address| it.nth == nth && it.kind() == AddressKind::Step;
+            let is_step = self.addresses.iter().any(is_step);
+            let (lengths, messages, attributes) = pack_with(&messages, shard, is_step)?;
             Ok(PublishTo {
                 queue,
                 lengths,
