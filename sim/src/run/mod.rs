@@ -241,7 +241,11 @@ impl Run {
         self.watch_the_catalogue();
         self.await_setup(Self::is_whole)?;
         self.operator.set_up(Rng::new(self.seed, "setup"));
-        self.await_setup(|run| run.operator.is_idle() && settled::has_members(&run.world))
+        self.await_setup(|run| {
+            run.operator.is_idle()
+                && settled::has_members(&run.world)
+                && settled::has_all_replicas(&run.world)
+        })
     }
 
     fn watch_the_catalogue(&self) {

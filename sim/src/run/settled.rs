@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_machine::command::{Cargo, ShardEntry};
 use quorate_machine::read::{self, Outbound};
+use quorate_node::config::Sharding;
 
 use crate::world::{Hosted, World, leading};
 
@@ -45,6 +46,13 @@ pub(super) fn has_members(world: &World) -> bool {
             && wanted.eq(world.replicas_of(entry.id).iter().map(|it| it.node))
     };
     by_shard(world).all(are_voters) && world.catalogue().layout.shards.iter().all(is_placed)
+}
+
+/// Whether each data shard can lose a disk. A shard may form with a majority of its replicas.
+pub(super) fn has_all_replicas(world: &World) -> bool {
+    let wanted = world.nodes.len().min(Sharding::default().replicas);
+    let is_complete = |entry: &ShardEntry| entry.nodes.len() >= wanted;
+    world.catalogue().layout.shards.iter().all(is_complete)
 }
 
 /// Whether each leader has confirmed its followers' digests, using the product's own comparison.

@@ -1,18 +1,22 @@
 //! Namespaces in data shards: choosing a shard, querying their usage, and completing their
 //! deletion.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use quorate_machine::command::{ClosePlacement, Floor, Layout, Op, Placement, ShardEntry};
+use quorate_machine::command::{
+    ClosePlacement, Floor, Layout, NodeEntry, Op, Placement, ShardEntry,
+};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::store::Read;
 use quorate_raft::directory::{NamespaceUsage, RelayRequest, RelayResponse};
 use tokio::time::timeout;
 
 use super::edit::propose;
+use super::report::LastReport;
 use super::{CatalogueError, Directory};
 use crate::cluster::planner::View;
 use crate::shards::{Shard, ShardId};
@@ -54,7 +58,8 @@ impl Directory {
     pub(super) async fn await_first_reports(&self) -> Result<(), CatalogueError> {
         let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
         let mut reports = self.reports();
-        let reported = reports.wait_for(|all| nodes.iter().all(|it| all.contains_key(&it.name)));
+        let replicas = self.settings().replicas;
+        let reported = reports.wait_for(|all| has_reports_to_place(&nodes, all, replicas));
         drop(timeout(REPORTS_TIMEOUT, reported).await);
         Ok(())
     }
@@ -210,6 +215,18 @@ impl Directory {
     }
 }
 
+/// Whether every node has reported, and enough of them recently to hold all replicas of a shard. A
+/// node that leads again still has the reports of its earlier term, which are too old.
+fn has_reports_to_place(
+    nodes: &[NodeEntry],
+    reports: &BTreeMap<String, LastReport>,
+    replicas: usize,
+) -> bool {
+    let known = Vec::from_iter(nodes.iter().filter_map(|node| reports.get(&node.name)));
+    let up = known.iter().filter(|report| report.is_up()).count();
+    known.len() == nodes.len() && up >= replicas.min(nodes.len())
+}
+
 fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> {
     let revision = read::placement(state, name)?.map_or(0, |placement| placement.revision);
     let known = NamespaceUsage {
@@ -249,5 +266,37 @@ fn usage_of(state: &impl Read, name: &str) -> Result<NamespaceUsage, ReadError> 
             })
         }
         Err(e) => Err(e),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::{Instant, advance};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn placement_waits_for_recent_reports_from_enough_nodes() {
+        let nodes = ["n1", "n2", "n3", "n4"].map(|name| NodeEntry {
+            name: name.into(),
+            ..NodeEntry::default()
+        });
+        let report = |node: &NodeEntry| {
+            let last = LastReport {
+                report: Default::default(),
+                at: Instant::now(),
+            };
+            (node.name.clone(), last)
+        };
+        let mut reports = BTreeMap::from_iter(nodes[..3].iter().map(report));
+        assert!(!has_reports_to_place(&nodes, &reports, 3));
+        reports.extend([report(&nodes[3])]);
+        assert!(has_reports_to_place(&nodes, &reports, 5));
+
+        advance(Duration::from_secs(10)).await;
+        reports.extend(nodes[..2].iter().map(report));
+        assert!(!has_reports_to_place(&nodes, &reports, 3));
+        reports.extend([report(&nodes[2])]);
+        assert!(has_reports_to_place(&nodes, &reports, 3));
     }
 }
