@@ -260,20 +260,13 @@ def test_a_transaction_that_a_lowered_quota_delays_is_split(commands, database):
     assert values(orders)[:2] == [1, 2]
 
 
-def test_many_failing_rows_are_left_to_the_retries(commands, database):
+def test_valid_rows_behind_many_failing_ones_keep_their_order(commands, database):
     orders = commands.create("orders")
-    database.sql("""
-        CREATE TABLE first_holds (attempts int);
-        CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql
-        AS 'BEGIN INSERT INTO first_holds VALUES (NEW.attempts); RETURN NEW; END';
-        CREATE TRIGGER note AFTER UPDATE ON quorate_outbox
-        FOR EACH ROW WHEN (OLD.error IS NULL AND NEW.error IS NOT NULL) EXECUTE FUNCTION note()""")
     database.sql(INVALID_ROWS)
-    database.insert("orders", body="1")
+    database.sql("INSERT INTO quorate_outbox (queue, body) SELECT 'orders', n FROM generate_series(1, 30) n")
     commands.outbox(database.url)
-    until("the valid row", lambda: values(orders) == [1])
-    await_refusals(database)
-    assert database.sql("SELECT sum(attempts) FROM first_holds") == [(32,)]
+    until("the valid rows", lambda: orders.stats().length == 30)
+    assert values(orders) == list(range(1, 31))
 
 
 def test_retries_leave_new_rows_a_share_of_the_rate(commands, database, relay):

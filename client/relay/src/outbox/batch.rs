@@ -8,10 +8,6 @@ use super::row::{FRESH, List, Part, Row};
 use super::table::Hold;
 
 const RETRY_FIRST: Duration = Duration::from_millis(100);
-/// Each refused row costs a transaction. After this many, the rest of a queue's new rows are left
-/// to the retry passes, which take turns with later rows.
-const REFUSALS_MAX: usize = 32;
-const DEFERRED: &str = "waits to be tried, because many rows of its queue have failed";
 const BEHIND: &str = "waits for an earlier row that has failed";
 
 /// Which rows a failure concerns.
@@ -47,7 +43,6 @@ pub(super) struct Batch {
     size_max: usize,
     /// Whether each row that has failed before gets a transaction of its own.
     isolates_retries: bool,
-    refusals: usize,
     pub(super) holds: Vec<Hold>,
 }
 
@@ -64,7 +59,6 @@ impl Batch {
             rows: rows.into(),
             existing,
             stopped: HashSet::new(),
-            refusals: 0,
             holds: Vec::new(),
         }
     }
@@ -154,25 +148,6 @@ impl Batch {
         }
     }
 
-    /// Holds back a row that was refused on its own.
-    pub(super) fn refuse(&mut self, row: &Row, error: String) {
-        self.fail(row, Scope::Row, error);
-        self.refusals += 1;
-        if self.refusals < REFUSALS_MAX || row.list != FRESH {
-            return;
-        }
-        for (other, part) in std::mem::take(&mut self.rows) {
-            match self.list_ahead_of(&other) {
-                _ if other.queue != row.queue => self.rows.push_back((other, part)),
-                Some(list) => self.hold_behind(&other, list),
-                None => {
-                    self.existing.insert(other.key_list());
-                    self.hold_untried(&other, other.key_list(), DEFERRED);
-                }
-            }
-        }
-    }
-
     /// The list whose rows must be published before this one.
     fn list_ahead_of(&self, row: &Row) -> Option<List> {
         let of_queue = row.queue_list().filter(|_| row.list == FRESH);
@@ -186,19 +161,15 @@ impl Batch {
 
     fn hold_behind(&mut self, row: &Row, list: List) {
         if list != row.list {
-            self.hold_untried(row, list, BEHIND);
+            self.holds.push(Hold {
+                serial: row.id.serial,
+                target: row.target,
+                list,
+                error: BEHIND.into(),
+                attempts: 0,
+                delay: None,
+            });
         }
-    }
-
-    fn hold_untried(&mut self, row: &Row, list: List, reason: &str) {
-        self.holds.push(Hold {
-            serial: row.id.serial,
-            target: row.target,
-            list,
-            error: reason.into(),
-            attempts: 0,
-            delay: None,
-        });
     }
 }
 

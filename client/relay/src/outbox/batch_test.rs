@@ -64,10 +64,6 @@ impl Table {
                 ([(row, _)], 4) => batch.fail_all(row, Scope::Key, "", |other| {
                     (other.key == "0") == (row.key == "0")
                 }),
-                ([(row, _)], 5) => {
-                    batch.refusals = REFUSALS_MAX;
-                    batch.refuse(row, String::new());
-                }
                 ([_, _, ..], 2..) => batch.requeue_and_halve(rows),
                 _ => {
                     for (row, _) in rows {
@@ -109,7 +105,7 @@ proptest! {
     #[test]
     fn every_row_is_published_once_in_the_order_of_its_key(
         rounds in prop::collection::vec((prop::collection::vec(0..3u8, 0..6), any::<u8>()), 1..30),
-        draws in prop::collection::vec(0..6u8, 600),
+        draws in prop::collection::vec(0..5u8, 600),
     ) {
         let mut table = Table::default();
         let mut inserted = Vec::new();

@@ -335,7 +335,7 @@ impl<'a> Term<'a> {
         let quota = byte_quota(error).unwrap_or(usize::MAX);
         let never_fits = row.body_size + row.headers_size + ROW_OVERHEAD > quota;
         if !error.is_backpressure() && !error.retryable() || never_fits || row.is_signal() {
-            return batch.refuse(row, text);
+            return batch.fail(row, Scope::Row, text);
         }
         match self.client.queues().partitions(&row.queue).await {
             Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
