@@ -201,8 +201,8 @@ export abstract class Message<T = unknown> {
   protected stepSubscriptionIn(queue: string): string | undefined {
     const target = this.#text(TARGET);
     const prefix = `${queue}/${this.id ?? ''}/`;
-    // The server keeps these headers only on steps and on Kafka records, which have no id.
-    return this.id && target?.startsWith(prefix) && STEP_ID.test(this.#stepId())
+    // The server removes these headers from messages that are not steps.
+    return target?.startsWith(prefix) && STEP_ID.test(this.#stepId())
       ? target.slice(prefix.length)
       : undefined;
   }

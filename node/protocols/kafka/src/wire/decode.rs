@@ -5,6 +5,7 @@ use quorate_machine::command::{Append, Sequence};
 use quorate_machine::limits::{APPEND_MESSAGES_MAX, PUBLISH_BYTES_MAX};
 use quorate_machine::message::EMPTY_MESSAGE;
 use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
+use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
 
 use super::compression::decompress;
 use super::reader::{Reader, put_varint, varint_len, zigzag};
@@ -208,9 +209,14 @@ fn convert_record(
         Some([]) => put_number(out, EMPTY_KEY, 1),
         key => put_bytes(out, KEY, key.unwrap_or_default()),
     }
-    for at in 0..headers {
+    let mut stored = 0;
+    for _ in 0..headers {
         let name = str::from_utf8(record.record_bytes()??).ok()?;
         let value = record.record_bytes()?;
+        // With these, the record could take the idempotency key of a workflow's step.
+        if [SEED_HEADER, TARGET_HEADER].contains(&name) {
+            continue;
+        }
         batch.has_amqp_properties |= name == AMQP_PROPERTIES_HEADER;
         let size = |it: &[u8]| {
             if it.is_empty() {
@@ -227,8 +233,9 @@ fn convert_record(
         put_bytes(out, HEADER_NAME, name.as_bytes());
         match value {
             Some(value) => put_bytes(out, HEADER_VALUE, value),
-            None => put_number(out, NULL_HEADER, at.cast_unsigned()),
+            None => put_number(out, NULL_HEADER, stored),
         }
+        stored += 1;
     }
     match body {
         Some(body) => put_bytes(out, BODY, body),

@@ -255,3 +255,20 @@ fn gzip_stream_that_is_mostly_empty_blocks_is_refused() {
         [None, Some(Code::InvalidRecord)]
     );
 }
+
+#[test]
+fn headers_that_identify_a_workflow_step_are_not_stored() {
+    let record = |headers: &[(&str, bool)]| {
+        let header = |(name, is_null): &(&str, bool)| (name.to_string(), (!is_null).then(Vec::new));
+        stored(&None, &None, &Vec::from_iter(headers.iter().map(header)), 1)
+    };
+    let sent = record(&[
+        ("quorate-seed", true),
+        ("a", false),
+        ("quorate-target", false),
+        ("b", true),
+    ]);
+    let kept = record(&[("a", false), ("b", true)]);
+    let batch = converted(&batch_of(&[sent])).expect("it is valid");
+    assert_eq!(Record::of(&batch.append.messages), Record::of(&kept));
+}
