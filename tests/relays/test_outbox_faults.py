@@ -504,3 +504,10 @@ def test_every_row_arrives_once_and_in_order_despite_faults(tmp_path, writers, r
         arrived = [(message.key.decode(), message.value) for message in orders.read()]
     assert len(expected) >= rows
     assert sorted(arrived, key=lambda it: it[0]) == expected
+
+
+def test_a_start_without_an_id_keeps_to_the_input_limit(commands, database, relay):
+    commands.run("workflow", "create", "w")
+    database.sql("INSERT INTO quorate_outbox (queue, body) VALUES ('w', repeat('1', 1048577))")
+    until("the refusal", lambda: any(database.errors()))
+    assert "a run's input" in database.errors()[0]

@@ -78,6 +78,9 @@ pub(in crate::ops) fn can_defer<S: Store>(
         if messages.attributes & !KEYED != 0 || messages.lengths.is_empty() {
             return Ok(false);
         }
+        if messages.may_exceed_input_limit() && tx.queue(*queue)?.workflow.is_some() {
+            return Ok(false);
+        }
         let Some(target) = cached_target(tx, *queue)? else {
             return Ok(false);
         };

@@ -187,12 +187,17 @@ impl<'a> Messages<'a> {
         if self.attributes & EXPIRES != 0 {
             return Err(unsupported("ttl_ms", "a time to live"));
         }
-        let is_long = |length: &u32| *length as usize > VALUE_BYTES_MAX;
-        if !self.whole_lengths().iter().any(is_long) {
+        if !self.may_exceed_input_limit() {
             return Ok(());
         }
         let longest = self.body_sizes().into_iter().max().unwrap_or(0) as usize;
         Refusal::unless_at_most("body", longest, VALUE_BYTES_MAX, "bytes in a run's input")
+    }
+
+    /// Whether a message is so long that its body may be too large for a run's input.
+    pub(crate) fn may_exceed_input_limit(&self) -> bool {
+        let is_long = |length: &u32| *length as usize > VALUE_BYTES_MAX;
+        self.whole_lengths().iter().any(is_long)
     }
 
     /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They
