@@ -151,8 +151,8 @@ impl<T> Delivery<T> {
         let target = self.meta.header(TARGET_HEADER)?;
         let prefix = format!("{}/{}/", self.queue(), self.meta.id);
         let serving = target.strip_prefix(prefix.as_bytes());
-        // The server keeps these headers only on steps and on Kafka records, which have no id.
-        serving.filter(|_| !self.meta.id.is_empty() && is_step_id(self.step_id()))
+        // The server removes these headers from messages that are not steps.
+        serving.filter(|_| is_step_id(self.step_id()))
     }
 
     fn step_id(&self) -> &[u8] {
