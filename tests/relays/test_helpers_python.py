@@ -78,7 +78,10 @@ def webhook_ids(commands, endpoint):
     queue.publish(1, id="a", headers=imitation)
     imitation = {"quorate-target": "q/b/other", "quorate-seed": first.id}
     commands.client.transaction().publish(queue, 1, id="b", headers=imitation).commit()
-    queue.publish(1, id=str(uuid.uuid4()))
+    # Values that cannot be a step's belong to the publisher.
+    own = {"quorate-target": b"q/c/default", "quorate-seed": b"42"}
+    queue.publish(1, id=str(uuid.uuid4()), headers=own)
+    assert own in [dict(it.headers) for it in queue.read()]
     endpoint.respond = lambda _: Response(500)
     relay = commands.start("push", "q", "--to", endpoint.url)
     until("requests", lambda: len({it.headers["webhook-id"] for it in endpoint.requests}) == 7)

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
+use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER, is_step_id};
 
 use super::held::{Held, SessionHandle};
 use super::outcome::Outcome;
@@ -151,7 +151,7 @@ impl<T> Delivery<T> {
         let target = self.meta.header(TARGET_HEADER)?;
         let prefix = format!("{}/{}/", self.queue(), self.meta.id);
         let serving = target.strip_prefix(prefix.as_bytes());
-        // The server removes these headers from messages that are not steps.
+        // The server removes headers that name a step's id from messages that are not steps.
         serving.filter(|_| is_step_id(self.step_id()))
     }
 
@@ -366,9 +366,4 @@ impl<T> Delivery<T> {
     pub(crate) fn settle_shared(&self, outcome: Outcome) {
         self.lease.settle_later(outcome.into());
     }
-}
-
-/// A step's id is a UUID.
-fn is_step_id(id: &[u8]) -> bool {
-    id.len() == 36 && id.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-')
 }

@@ -201,7 +201,7 @@ export abstract class Message<T = unknown> {
   protected stepSubscriptionIn(queue: string): string | undefined {
     const target = this.#text(TARGET);
     const prefix = `${queue}/${this.id ?? ''}/`;
-    // The server removes these headers from messages that are not steps.
+    // The server removes headers that name a step's id from messages that are not steps.
     return target?.startsWith(prefix) && STEP_ID.test(this.#stepId())
       ? target.slice(prefix.length)
       : undefined;

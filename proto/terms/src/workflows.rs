@@ -14,7 +14,6 @@ pub const STEP_HEADER: &str = "quorate-step";
 /// step ids and random values from it.
 pub const SEED_HEADER: &str = "quorate-seed";
 /// The header that tells a step's message from copies of its headers: `QUEUE/ID/SUBSCRIPTION`.
-/// The server removes it and [`SEED_HEADER`] from a published message that is not a step.
 pub const TARGET_HEADER: &str = "quorate-target";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";
@@ -47,6 +46,23 @@ pub const ENTRY_OVERHEAD_BYTES: u64 = 64;
 pub const KEEP_RUNS_MS_DEFAULT: u64 = 7 * 86_400_000;
 /// The failures after which a run parks, by default.
 pub const ATTEMPTS_DEFAULT: u32 = 10;
+
+/// Whether `id` has the form of a step's id, which is a UUID.
+#[must_use]
+pub fn is_step_id(id: &[u8]) -> bool {
+    id.len() == 36 && id.iter().all(|it| it.is_ascii_hexdigit() || *it == b'-')
+}
+
+/// Whether a header could give its message the idempotency key of a step. The server removes such
+/// headers from messages that are not steps. Other values belong to the publisher.
+#[must_use]
+pub fn identifies_step(name: &str, value: &[u8]) -> bool {
+    match name {
+        SEED_HEADER => is_step_id(value),
+        TARGET_HEADER => value.split(|it| *it == b'/').skip(1).any(is_step_id),
+        _ => false,
+    }
+}
 
 /// The state of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -307,6 +323,23 @@ impl<T> Page<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_headers_with_a_step_id_identify_a_step() {
+        let id = "0b6e7d52-8a41-8c3f-9d20-5f1e6a7b8c9d";
+        let target = format!("orders/{id}/default");
+        for (name, value, expected) in [
+            (SEED_HEADER, id, true),
+            (TARGET_HEADER, &target, true),
+            (SEED_HEADER, "42", false),
+            (TARGET_HEADER, id, false),
+            (TARGET_HEADER, "https://example.com/orders/7", false),
+            (RUN_HEADER, id, false),
+        ] {
+            let found = identifies_step(name, value.as_bytes());
+            assert_eq!(found, expected, "{name}: {value}");
+        }
+    }
 
     fn at(order: u64) -> Cursor {
         Cursor {

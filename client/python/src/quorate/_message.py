@@ -182,7 +182,7 @@ class Received(BaseMessage[T]):
     def _step_subscription(self) -> str | None:
         """If it is a step's own message, and no copy: the subscription that serves the step."""
         target, prefix = self.headers.get(TARGET, b"").decode(errors="replace"), f"{self.queue}/{self.id}/"
-        # The server removes these headers from messages that are not steps.
+        # The server removes headers that name a step's id from messages that are not steps.
         is_own = self.id and target.startswith(prefix) and STEP_ID.fullmatch(self._step_id)
         return target.removeprefix(prefix) if is_own else None
 

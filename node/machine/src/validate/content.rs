@@ -5,7 +5,7 @@ use prost::Message as _;
 
 use quorate_terms::pattern;
 use quorate_terms::routing::{PACKED_HEADERS, ROUTING_KEY_HEADER};
-use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
+use quorate_terms::workflows::identifies_step;
 
 use crate::limits::{
     BODY_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, DELAY_MS_MAX, FORWARD_HEADERS, HEADER_BYTES_MAX,
@@ -47,7 +47,7 @@ pub fn admit_plain(
     let count = message.headers.len();
     message
         .headers
-        .retain(|header| ![SEED_HEADER, TARGET_HEADER].contains(&header.name.as_str()));
+        .retain(|header| !identifies_step(&header.name, &header.value));
     let replacement = (message.headers.len() < count).then(|| message.encode_to_vec().into());
     Ok((attributes(&message), replacement))
 }

@@ -5,7 +5,7 @@ use quorate_machine::command::{Append, Sequence};
 use quorate_machine::limits::{APPEND_MESSAGES_MAX, PUBLISH_BYTES_MAX};
 use quorate_machine::message::EMPTY_MESSAGE;
 use quorate_terms::routing::AMQP_PROPERTIES_HEADER;
-use quorate_terms::workflows::{SEED_HEADER, TARGET_HEADER};
+use quorate_terms::workflows::identifies_step;
 
 use super::compression::decompress;
 use super::reader::{Reader, put_varint, varint_len, zigzag};
@@ -213,8 +213,7 @@ fn convert_record(
     for _ in 0..headers {
         let name = str::from_utf8(record.record_bytes()??).ok()?;
         let value = record.record_bytes()?;
-        // With these, the record could take the idempotency key of a workflow's step.
-        if [SEED_HEADER, TARGET_HEADER].contains(&name) {
+        if identifies_step(name, value.unwrap_or_default()) {
             continue;
         }
         batch.has_amqp_properties |= name == AMQP_PROPERTIES_HEADER;

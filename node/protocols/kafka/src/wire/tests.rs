@@ -258,17 +258,18 @@ fn gzip_stream_that_is_mostly_empty_blocks_is_refused() {
 
 #[test]
 fn headers_that_identify_a_workflow_step_are_not_stored() {
-    let record = |headers: &[(&str, bool)]| {
-        let header = |(name, is_null): &(&str, bool)| (name.to_string(), (!is_null).then(Vec::new));
+    let record = |headers: &[(&str, Option<&str>)]| {
+        let header = |&(name, value): &(&str, Option<&str>)| (name.into(), value.map(Vec::from));
         stored(&None, &None, &Vec::from_iter(headers.iter().map(header)), 1)
     };
+    let step = "0b6e7d52-8a41-8c3f-9d20-5f1e6a7b8c9d";
     let sent = record(&[
-        ("quorate-seed", true),
-        ("a", false),
-        ("quorate-target", false),
-        ("b", true),
+        ("quorate-seed", Some(step)),
+        ("quorate-seed", Some("42")),
+        ("quorate-target", Some(&format!("q/{step}/default"))),
+        ("quorate-target", None),
     ]);
-    let kept = record(&[("a", false), ("b", true)]);
+    let kept = record(&[("quorate-seed", Some("42")), ("quorate-target", None)]);
     let batch = converted(&batch_of(&[sent])).expect("it is valid");
     assert_eq!(Record::of(&batch.append.messages), Record::of(&kept));
 }
