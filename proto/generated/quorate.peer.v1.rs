@@ -86,6 +86,9 @@ pub struct ShardSize {
     pub bytes: u64,
     #[prost(uint64, tag = "3")]
     pub traffic: u64,
+    /// Its traffic when a node was last overloaded.
+    #[prost(uint64, tag = "4")]
+    pub overload_traffic: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {

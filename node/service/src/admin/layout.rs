@@ -379,6 +379,11 @@ fn planner_view(
     };
     let shard = |it: &ShardInfo| ShardView {
         traffic: sizes.shard_traffic.get(&it.entry.id).copied().unwrap_or(0),
+        overload_traffic: sizes
+            .overload_traffic
+            .get(&it.entry.id)
+            .copied()
+            .unwrap_or(0),
         leader: it.leader.clone(),
         bytes: sizes
             .shard_bytes

@@ -1,14 +1,19 @@
-//! One namespace has ten times the traffic of the others. The layout must settle, and then stay.
+//! One namespace has ten times the traffic of the others. The layout must settle, and then stay,
+//! even when the traffic pauses.
+
+use std::cell::Cell;
+use std::rc::Rc;
 
 use bytes::Bytes;
-use quorate_client::{Client, Compression, OnFull, QueueSettings};
+use quorate_client::{Client, ClusterLoad, Compression, OnFull, QueueSettings};
 use tokio::time::sleep;
 
 use super::{SLOW, audit, layout, place, replica, settle};
 use crate::drills::harness::{Outcome, Shape, Stage, ms};
 
+/// Each zone has two nodes, so that any node can give up its replicas.
 pub(in crate::drills) const SHAPE: Shape = Shape {
-    data_nodes: 2,
+    data_nodes: 3,
     ..super::split::SHAPE
 };
 
@@ -39,9 +44,13 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     }
     settle(stage)?;
     let before = places(stage);
+    let is_paused = Rc::new(Cell::new(false));
     for (nth, name) in NAMES.into_iter().enumerate() {
         let bytes = if nth == 0 { 200_000 } else { 20_000 };
-        stage.add_load(move |client| publish(client.in_namespace(name), bytes));
+        let is_paused = Rc::clone(&is_paused);
+        stage.add_load(move |client| {
+            publish(client.in_namespace(name), bytes, Rc::clone(&is_paused))
+        });
     }
 
     // The leader of the busy shard is overloaded until it has nothing else.
@@ -57,28 +66,40 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     if is_alone(stage) {
         return Err(format!("there is nothing to balance in {before:?}"));
     }
-    stage.until("the busy leader has no other shard", is_alone)?;
+    if let Err(why) = stage.until("the busy leader has no other shard", is_alone) {
+        return Err(format!("{why}; {:?}; {:?}", places(stage), load(stage)?));
+    }
     stage.wait(ms(STILL_MS))?;
     let settled = places(stage);
-    for _ in 0..STILL_MS / 250 {
-        stage.wait(ms(250))?;
-        if places(stage) != settled {
-            return Err(format!("{settled:?} has become {:?}", places(stage)));
+    let stays = |stage: &mut Stage| {
+        for _ in 0..STILL_MS / 250 {
+            stage.wait(ms(250))?;
+            if places(stage) != settled {
+                return Err(format!("{settled:?} has become {:?}", places(stage)));
+            }
         }
-    }
-    let load = stage.operator_call("read the load", async |client| {
-        client.cluster().load().await
-    })?;
+        Ok(())
+    };
+    stays(stage)?;
+    let load = load(stage)?;
     if load.namespaces.first().is_none_or(|it| it.name != NAMES[0]) {
         return Err(format!("the busy namespace is not the first in {load:?}"));
     }
+    is_paused.set(true);
+    stays(stage)?;
     audit(stage)
 }
 
-async fn publish(client: Client, bytes: usize) {
+fn load(stage: &mut Stage) -> Outcome<ClusterLoad> {
+    stage.operator_call("read the load", async |client| {
+        client.cluster().load().await
+    })
+}
+
+async fn publish(client: Client, bytes: usize, is_paused: Rc<Cell<bool>>) {
     let queue = client.raw_queue(QUEUE);
     let body = Bytes::from(vec![7; bytes]);
-    loop {
+    while !is_paused.get() {
         let publish = client.transaction().publish(&queue, body.clone()).commit();
         drop(futures::join!(publish, sleep(ms(500))));
     }

@@ -1,6 +1,7 @@
 //! Every node reports its replicas to the leader of shard 0, and learns in return whether its
 //! catalogue is current. Reports are long polls, so a change arrives immediately.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -104,6 +105,11 @@ impl Directory {
                         .iter()
                         .map(|it| (it.shard, it.traffic))
                         .collect(),
+                    overload_traffic: answer
+                        .shards
+                        .iter()
+                        .map(|it| (it.shard, it.overload_traffic))
+                        .collect(),
                     shard_bytes: answer
                         .shards
                         .into_iter()
@@ -151,6 +157,17 @@ impl Directory {
     pub(in crate::cluster) fn last_traffic(&self, id: u32) -> u64 {
         let sizes = self.0.sizes.lock();
         sizes.shard_traffic.get(&id).copied().unwrap_or(0)
+    }
+
+    /// Keeps the shards' traffic during an overload. The other nodes get it with the sizes, so it
+    /// outlives this leader.
+    pub(in crate::cluster) fn remember_overload(&self, traffic: BTreeMap<u32, u64>) {
+        self.0.sizes.lock().overload_traffic = traffic;
+    }
+
+    pub(in crate::cluster) fn overload_traffic(&self, id: u32) -> u64 {
+        let sizes = self.0.sizes.lock();
+        sizes.overload_traffic.get(&id).copied().unwrap_or(0)
     }
 
     /// Records another node's report. Responds when the catalogue changes, or after
@@ -206,6 +223,7 @@ impl Directory {
                     free_bytes,
                     shard_bytes,
                     shard_traffic,
+                    overload_traffic,
                 } = self.sizes();
                 ReportResponse {
                     revision: self.catalogue_with(&first).revision,
@@ -219,6 +237,7 @@ impl Directory {
                             shard,
                             bytes,
                             traffic: shard_traffic.get(&shard).copied().unwrap_or(0),
+                            overload_traffic: overload_traffic.get(&shard).copied().unwrap_or(0),
                         })
                         .collect(),
                     ..Default::default()
@@ -247,7 +266,7 @@ impl Directory {
     /// The last report of each node, on the leader of shard 0.
     pub(in crate::cluster) fn reports(
         &self,
-    ) -> tokio::sync::watch::Receiver<std::collections::BTreeMap<String, LastReport>> {
+    ) -> tokio::sync::watch::Receiver<BTreeMap<String, LastReport>> {
         self.0.reports.subscribe()
     }
 

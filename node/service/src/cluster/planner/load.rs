@@ -2,14 +2,15 @@
 //!
 //! A node's *excess* is how far it is above the mean and a margin. A move for load lowers the sum
 //! of the squared excesses, and a move for even counts never raises it, so the two cannot undo each
-//! other. Data takes precedence over traffic.
+//! other. The latter is also judged by the traffic of the last overload, so that a pause does not
+//! undo the relief. Data takes precedence over traffic.
 
 use std::collections::BTreeMap;
 
 use quorate_machine::command::{Layout, ShardEntry};
 use quorate_simpoint::{Bug, planted};
 
-use super::{Move, View};
+use super::{Move, ShardView, View};
 use crate::cluster::directory::hosts;
 use crate::shards::FIRST;
 
@@ -103,6 +104,8 @@ pub(super) struct Loads<'a> {
     view: &'a View,
     pub(super) disk: Resource,
     pub(super) traffic: Resource,
+    /// The traffic if the last overload came back.
+    recalled: Resource,
 }
 
 /// A node's load.
@@ -122,78 +125,70 @@ pub struct NodeLoad {
 
 impl<'a> Loads<'a> {
     pub(super) fn new(view: &'a View, layout: &Layout) -> Self {
-        let mut used = BTreeMap::<&str, (u64, u64)>::new();
-        let first = hosts(layout, FIRST).map(|node| (FIRST, &node.name));
-        let others = layout
-            .shards
-            .iter()
-            .flat_map(|entry| entry.nodes.iter().map(|name| (entry.id, name)));
-        for (id, name) in first.chain(others) {
-            if let Some(shard) = view.shards.get(&id) {
-                let factor = if shard.leader == *name {
-                    LEADER_FACTOR
-                } else {
-                    1
-                };
-                let (bytes, traffic) = used.entry(name).or_default();
-                *bytes = bytes.saturating_add(shard.bytes);
-                *traffic = traffic.saturating_add(shard.traffic.saturating_mul(factor));
-            }
-        }
-        let mut disk = BTreeMap::new();
-        let mut traffic = BTreeMap::new();
-        for node in layout.nodes.iter().filter(|node| !node.is_leaving) {
-            let seen = view.node(&node.name);
-            if seen.is_up {
-                let (bytes, rate) = used.get(node.name.as_str()).copied().unwrap_or_default();
-                let capacity = bytes.saturating_add(seen.free_bytes).max(1);
-                disk.insert(node.name.clone(), (bytes as f64, capacity as f64));
-                traffic.insert(node.name.clone(), (rate as f64, 1.0));
-            }
-        }
+        let traffic = |of: fn(&ShardView) -> u64| {
+            let sums = view.sum_by_node(layout, of, LEADER_FACTOR);
+            let nodes = sums.map(|(name, rate)| (name.clone(), (rate as f64, 1.0)));
+            Resource::new(nodes.collect(), TRAFFIC_MIN)
+        };
+        let disk = |(name, bytes): (&String, u64)| {
+            let capacity = bytes.saturating_add(view.node(name).free_bytes).max(1);
+            (name.clone(), (bytes as f64, capacity as f64))
+        };
+        let sizes = view.sum_by_node(layout, |shard| shard.bytes, 1);
         Self {
             view,
-            disk: Resource::new(disk, DISK_MIN),
-            traffic: Resource::new(traffic, TRAFFIC_MIN),
+            disk: Resource::new(sizes.map(disk).collect(), DISK_MIN),
+            traffic: traffic(|shard| shard.traffic),
+            recalled: traffic(|shard| shard.overload_traffic),
         }
     }
 
-    /// The data and the traffic that a move shifts.
-    fn shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 2] {
+    /// The data, the traffic and the recalled traffic that a move shifts.
+    fn shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 3] {
         let shard = self.view.shards.get(&entry.id).cloned().unwrap_or_default();
         let shift = |to: &'m str, amount: u64| (step.from.as_str(), to, amount as f64);
-        let leading = shard.traffic.saturating_mul(LEADER_FACTOR - 1);
-        if step.is_leadership {
-            return [Vec::new(), vec![shift(&step.to, leading)]];
-        }
-        let mut traffic = vec![shift(&step.to, shard.traffic)];
-        if shard.leader == step.from {
-            // Any other replica may take over, so assume the worst.
-            let others = entry.nodes.iter().filter(|name| **name != step.from);
-            let used = |name: &&String| self.traffic.used(name) as u64;
-            let heir = others.chain([&step.to]).max_by_key(used);
-            traffic.extend(heir.map(|heir| shift(heir, leading)));
-        }
-        [vec![shift(&step.to, shard.bytes)], traffic]
+        let traffic = |resource: &Resource, amount: u64| {
+            let leading = amount.saturating_mul(LEADER_FACTOR - 1);
+            if step.is_leadership {
+                return vec![shift(&step.to, leading)];
+            }
+            let mut shifts = vec![shift(&step.to, amount)];
+            if shard.leader == step.from {
+                // Any other replica may take over, so assume the worst.
+                let others = entry.nodes.iter().filter(|name| **name != step.from);
+                let used = |name: &&String| resource.used(name) as u64;
+                let heir = others.chain([&step.to]).max_by_key(used);
+                shifts.extend(heir.map(|heir| shift(heir, leading)));
+            }
+            shifts
+        };
+        [
+            Vec::from_iter((!step.is_leadership).then(|| shift(&step.to, shard.bytes))),
+            traffic(&self.traffic, shard.traffic),
+            traffic(&self.recalled, shard.overload_traffic),
+        ]
     }
 
     /// Whether a move for even counts leaves the load at least as even.
     pub(super) fn allows(&self, entry: &ShardEntry, step: &Move) -> bool {
-        let [disk, traffic] = self.shifts(entry, step);
-        let cost = (self.disk.cost(&disk), self.traffic.cost(&traffic));
+        let [disk, traffic, recalled] = self.shifts(entry, step);
+        let traffic_cost = self.traffic.cost(&traffic);
+        let recalled_cost = self.recalled.cost(&recalled);
+        let cost = (self.disk.cost(&disk), traffic_cost.max(recalled_cost));
         cost <= (0.0, 0.0) || planted(Bug::CountsIgnoreLoad)
     }
 
     pub(super) fn apply(&mut self, entry: &ShardEntry, step: &Move) {
-        let [disk, traffic] = self.shifts(entry, step);
+        let [disk, traffic, recalled] = self.shifts(entry, step);
         self.disk.apply(&disk);
         self.traffic.apply(&traffic);
+        self.recalled.apply(&recalled);
     }
 
     /// The move that relieves its source the most, of data or else of traffic.
     fn best(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
-            let [disk, traffic] = self.shifts(layout.shard(step.shard)?, &step);
+            let [disk, traffic, _] = self.shifts(layout.shard(step.shard)?, &step);
             let disk_cost = self.disk.cost(&disk);
             let cost = match is_for_disk {
                 true => self.disk.is_relief(&disk).then_some(disk_cost),
@@ -208,6 +203,35 @@ impl<'a> Loads<'a> {
 }
 
 impl View {
+    /// For each node that is up and stays: the sum of a measure over its replicas, in which those
+    /// that lead count `leader_factor` times.
+    fn sum_by_node<'l>(
+        &self,
+        layout: &'l Layout,
+        measure: fn(&ShardView) -> u64,
+        leader_factor: u64,
+    ) -> impl Iterator<Item = (&'l String, u64)> {
+        let staying = layout.nodes.iter().filter(|node| !node.is_leaving);
+        let up = staying.filter(|node| self.node(&node.name).is_up);
+        let mut sums = BTreeMap::from_iter(up.map(|node| (&node.name, 0u64)));
+        let first = hosts(layout, FIRST).map(|node| (FIRST, &node.name));
+        let others = layout
+            .shards
+            .iter()
+            .flat_map(|entry| entry.nodes.iter().map(|name| (entry.id, name)));
+        for (id, name) in first.chain(others) {
+            if let Some((shard, sum)) = self.shards.get(&id).zip(sums.get_mut(name)) {
+                let factor = if shard.leader == *name {
+                    leader_factor
+                } else {
+                    1
+                };
+                *sum = sum.saturating_add(measure(shard).saturating_mul(factor));
+            }
+        }
+        sums.into_iter()
+    }
+
     /// The load of each node that is up and stays.
     pub fn node_loads(&self, layout: &Layout) -> Vec<NodeLoad> {
         let Loads { disk, traffic, .. } = Loads::new(self, layout);

@@ -39,7 +39,7 @@ impl Cluster {
         let first = ShardView {
             leader: "n00".into(),
             traffic: traffic.iter().sum::<u64>() * MIB,
-            bytes: 0,
+            ..ShardView::default()
         };
         self.view.shards.insert(0, first);
         let proposals = self.view.propose_splits(self.layout, &parts, shards_max);
@@ -58,6 +58,20 @@ fn leader_of_a_hot_shard_is_freed_of_its_other_work_and_the_layout_then_stays() 
     cluster.settle();
     assert_eq!(cluster.peak(), 30);
     assert!(cluster.is_still());
+}
+
+#[test]
+fn pause_in_the_traffic_does_not_undo_the_relief() {
+    let mut cluster = Cluster::new(6, 0, 3, 12);
+    cluster.settle();
+    cluster.load(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
+    cluster.settle();
+    for shard in cluster.view.shards.values_mut() {
+        shard.overload_traffic = std::mem::take(&mut shard.traffic);
+    }
+    assert!(cluster.is_still());
+    cluster.add_nodes(2, 0);
+    assert!(!cluster.is_still(), "new nodes still get their share");
 }
 
 #[test]

@@ -76,6 +76,8 @@ pub struct ShardView {
     pub bytes: u64,
     /// The work that its commands cause, in bytes per second.
     pub traffic: u64,
+    /// Its traffic when a node last had too much for long; 0 if none has since the last split.
+    pub overload_traffic: u64,
 }
 
 /// The free disk space and shard sizes in a [`View`]. Only the leader of shard 0 receives them from
@@ -88,6 +90,8 @@ pub struct Sizes {
     pub shard_bytes: BTreeMap<ShardId, u64>,
     /// [`ShardView::traffic`] of those shards.
     pub shard_traffic: BTreeMap<ShardId, u64>,
+    /// [`ShardView::overload_traffic`] of those shards.
+    pub overload_traffic: BTreeMap<ShardId, u64>,
 }
 
 /// The move of a replica or a leadership between nodes. `from` is empty if the shard grows, and
@@ -135,17 +139,15 @@ impl View {
             free_bytes: up
                 .map(|(name, node)| (name.clone(), node.free_bytes))
                 .collect(),
-            shard_traffic: self
-                .shards
-                .iter()
-                .map(|(id, shard)| (*id, shard.traffic))
-                .collect(),
-            shard_bytes: self
-                .shards
-                .iter()
-                .map(|(id, shard)| (*id, shard.bytes))
-                .collect(),
+            shard_traffic: self.by_shard(|shard| shard.traffic),
+            overload_traffic: self.by_shard(|shard| shard.overload_traffic),
+            shard_bytes: self.by_shard(|shard| shard.bytes),
         }
+    }
+
+    fn by_shard(&self, measure: fn(&ShardView) -> u64) -> BTreeMap<ShardId, u64> {
+        let shards = self.shards.iter();
+        shards.map(|(id, shard)| (*id, measure(shard))).collect()
     }
 
     /// Predicts the moves that follow the current ones, assuming that nothing fails and balancing

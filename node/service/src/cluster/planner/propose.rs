@@ -176,8 +176,13 @@ impl Trial {
             leader: nodes.first()?.clone(),
             bytes,
             traffic,
+            ..ShardView::default()
         };
         self.view.shards.insert(id, shard);
+        // The planner forgets it at a split.
+        for shard in self.view.shards.values_mut() {
+            shard.overload_traffic = 0;
+        }
         self.layout.shards.push(ShardEntry {
             id,
             is_active: true,

@@ -154,6 +154,10 @@ impl Planner {
     /// The current view, with the nodes that have been overloaded for long enough. It has none
     /// until the reports reflect the last change.
     fn view(&mut self, layout: &Layout) -> View {
+        if layout.open_split().is_some() {
+            // The traffic of its source will never be the same again.
+            self.directory.remember_overload(BTreeMap::new());
+        }
         let mut view = View::from_reports(&self.directory, layout, Some(self.leads_since));
         if self.changed_at.elapsed() < SETTLE_DELAY {
             return view;
@@ -165,6 +169,10 @@ impl Planner {
                 let since = before.get(&load.name).copied().unwrap_or_else(Instant::now);
                 if since.elapsed() >= self.directory.settings().balance_after {
                     view.overloaded.insert(load.name.clone());
+                    if load.is_busy {
+                        let traffic = view.by_shard(|shard| shard.traffic);
+                        self.directory.remember_overload(traffic);
+                    }
                 }
                 self.overloaded.insert(load.name, since);
             }
@@ -281,6 +289,7 @@ impl View {
                     leader: leader.clone(),
                     bytes: report.bytes,
                     traffic: directory.last_traffic(entry.id),
+                    overload_traffic: directory.overload_traffic(entry.id),
                 },
             ))
         };
@@ -290,6 +299,7 @@ impl View {
                 leader: me.name.clone(),
                 bytes: replica.as_ref().map_or(0, Shard::disk_bytes),
                 traffic: replica.and_then(|it| it.total_traffic()).unwrap_or(0),
+                overload_traffic: directory.overload_traffic(FIRST),
             };
             (FIRST, view)
         });

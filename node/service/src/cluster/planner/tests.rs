@@ -39,7 +39,7 @@ impl Cluster {
                 ShardView {
                     leader: nodes[0].clone(),
                     bytes: 1 << 20,
-                    traffic: 0,
+                    ..ShardView::default()
                 },
             );
             cluster.layout.shards.push(ShardEntry {

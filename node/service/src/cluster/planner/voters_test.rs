@@ -46,7 +46,7 @@ fn lost_member_is_replaced_from_its_zone_by_a_node_with_space() {
         ShardView {
             leader: "n0".into(),
             bytes: 100,
-            traffic: 0,
+            ..ShardView::default()
         },
     );
     *node(&mut view, "n2") = NodeView::default();
