@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::partitions::{key_in, lease, settle, spread_over_shards, stat_by_partition};
 use super::{api_of, single_node};
-use crate::harness::Cluster;
+use crate::harness::{Cluster, s, until};
 
 #[test]
 fn publish_with_a_key_enters_at_its_partition_through_any_node() {
@@ -60,4 +60,24 @@ fn leases_from_before_the_partitions_are_settled_and_release_them() {
     let once = api.header("Idempotency-Key: step");
     once.ok("POST /v1/transact", step.to_string());
     assert_eq!(lease(&api, 1)[0]["body"], "new");
+}
+
+#[test]
+fn waiting_receive_finds_the_partitions_that_its_queue_gets() {
+    let (_cluster, api) = single_node(&[], r#"{"order":"key"}"#);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| api.ok("POST /v1/queues/q/receive", r#"{"wait_ms":20000}"#));
+        until("the receive waits", s(20), || {
+            let listed = api.ok("GET /v1/queues/q/subscriptions/default/consumers", "");
+            listed["consumers"].get(0).cloned()
+        });
+        api.ok(
+            "PUT /v1/queues/q/partitions",
+            r#"{"partitions":4,"shards":1}"#,
+        );
+        api.header(&format!("Quorate-Key: {}", key_in(2)))
+            .ok("POST /v1/queues/q/messages", "new");
+        let received = waiting.join().expect("an answer");
+        assert_eq!(received["messages"][0]["partition"], 2, "{received}");
+    });
 }

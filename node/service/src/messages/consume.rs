@@ -262,11 +262,12 @@ impl<E> Session<E> {
     /// the other partitions stop waiting for this one. The client learns it at its next attach.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
-        let has_changed = || match namespace.contains('@') {
-            true => self.holds_others && !holds_others(&self.shard, &self.context, &self.source),
-            false => read::partitions(&self.shard.state().read(), namespace, &self.source.0)
-                .is_ok_and(|count| count > 0),
-        };
+        if !namespace.contains('@') {
+            self.shard.await_partitions(namespace, &self.source.0).await;
+            return;
+        }
+        let has_changed =
+            || self.holds_others && !holds_others(&self.shard, &self.context, &self.source);
         let mut moves = self.shard.hub.moves();
         while *moves.borrow_and_update() == 0 || !has_changed() {
             // The hub has the sender.

@@ -224,12 +224,17 @@ impl Call {
             settings,
             ..
         } = self.attached;
-        if self.held_leases()?.is_empty()
-            && tokio::time::timeout_at(deadline, notifications.recv())
-                .await
-                .is_err()
-        {
-            return nothing();
+        if self.held_leases()?.is_empty() {
+            let queue = &self.source.0;
+            tokio::select! {
+                biased;
+                _ = notifications.recv() => {}
+                () = tokio::time::sleep_until(deadline) => return nothing(),
+                partitions = self.shard.await_partitions(self.context.namespace(), queue) => {
+                    let queue = queue.clone();
+                    return Err(Refusal::PartitionRequired { queue, partitions }.into());
+                }
+            }
         }
         // If messages were ready, the attach has already set the credit to 0.
         if read::consumer(&self.shard.state().read(), consumer)?

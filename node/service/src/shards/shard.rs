@@ -159,6 +159,22 @@ impl Shard {
         }
     }
 
+    /// Returns a queue's partition count once it has one. Never returns if `namespace` names a
+    /// partition.
+    pub(crate) async fn await_partitions(&self, namespace: &str, queue: &str) -> u32 {
+        let mut moves = self.hub.moves();
+        loop {
+            if *moves.borrow_and_update() > 0
+                && !namespace.contains('@')
+                && let Ok(count @ 1..) = read::partitions(&self.state().read(), namespace, queue)
+            {
+                return count;
+            }
+            // The hub has the sender.
+            let _ = moves.changed().await;
+        }
+    }
+
     /// Whether a split has taken a namespace from this shard, and its rows are not swept yet.
     pub fn has_left(&self, name: &str) -> bool {
         let name = quorate_terms::partitions::stored(name);

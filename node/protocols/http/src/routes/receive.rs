@@ -14,6 +14,7 @@ use quorate_service::messages::receive::{Receive, Received};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use serde_json::value::RawValue;
+use tokio::time::Instant;
 
 use super::subscriptions::Source;
 use crate::extract::{Caller, JsonBody, Path, SettingsBody, parse_json};
@@ -116,9 +117,13 @@ async fn receive_from(
         name: consumer.unwrap_or_else(|| "http".into()),
         ..Receive::default()
     };
+    let begun = Instant::now();
     match Outcome::of(receive_locally(&caller, wanted.clone()).await)? {
         Outcome::Done(response) => Ok(response),
         Outcome::Partitioned(partitions) => {
+            // The queue may have been partitioned during the wait.
+            let wait_ms = wait_ms.saturating_sub(begun.elapsed().as_millis() as u64);
+            let wanted = Receive { wait_ms, ..wanted };
             Box::pin(receive_from_any(&caller, wanted, partitions)).await
         }
     }
