@@ -1,5 +1,6 @@
 import asyncio
 import gc
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -144,6 +145,23 @@ def test_a_batch_worker_drains_all_partitions(queue: Queue[Any], orders: Queue[A
     with forward:
         until(lambda: orders.stats().acknowledged == 12)
     until(lambda: sum(it.value for it in queue.read()) == 12)
+
+
+@pytest.mark.parametrize("start", ["earliest", 1])
+@pytest.mark.parametrize("is_waiting", [False, True])
+def test_a_follower_goes_on_when_its_queue_is_partitioned(queue, start, is_waiting):
+    queue.publish("before")
+    reader = queue.read(start, follow=True)
+    assert next(reader).value == "before"
+    with ThreadPoolExecutor() as pool:
+        waiting = pool.submit(next, reader) if is_waiting else None
+        queue.repartition(4, shards=1)
+        queue.publish_many(Message(key, key=key) for key in reversed(KEYS))
+        found = [waiting.result(PATIENCE) if waiting else next(reader)]
+    found += [next(reader) for _ in KEYS[1:]]
+    assert sorted((it.partition, it.value) for it in found) == list(enumerate(KEYS))
+    with pytest.raises(errors.PartitionRequiredError):
+        next(queue.read(1))
 
 
 async def test_asyncio_follows_and_works_locally(settings: dict[str, Any], orders: Queue[Any]) -> None:

@@ -139,6 +139,14 @@ impl Reader {
         self.single.iter().flat_map(Log::missing)
     }
 
+    /// Makes a new reader go on with a read that reached its start position before the queue got
+    /// `partitions` partitions. That position is in partition 0, and the others are read whole.
+    #[doc(hidden)]
+    pub fn resume_in_partitions(&mut self, partitions: u32) {
+        self.start = Start::Earliest;
+        self.split_into_partitions(partitions);
+    }
+
     /// Changes from one stream to one for each partition.
     fn split_into_partitions(&mut self, partitions: u32) {
         let Some(mut first) = self.single.take() else {

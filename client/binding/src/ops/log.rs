@@ -17,13 +17,15 @@ use crate::wire::{Big, DeliveryInfo, Incoming, Millis, Reply};
 
 /// A page ends once its bodies reach this size.
 const PAGE_BYTES: usize = 4 << 20;
+const BY_POSITION: u64 = 1;
 
 /// A request for up to `count` messages. Without `follow`, an empty page means the end.
-#[derive(Deserialize)]
+#[derive(Clone, Copy, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     id: u64,
-    /// The `number` of the last reply, or 0. It counts the pages of a reader that stays open.
+    /// The `number` of the last reply, or 0. It counts the pages of a reader that stays open, and
+    /// is [`BY_POSITION`] once the server has accepted the position of any other.
     number: u64,
     /// Where the page starts: the most recent `next` value that a reply contained.
     start: Start,
@@ -48,24 +50,33 @@ pub(super) struct OpenReader {
 
 pub(super) async fn read(state: &State, queue: &str, page: Page) -> Answer {
     let client = &state.client;
-    if page.number == 0 && state.readers.get(page.id).is_err() {
-        let is_one_log =
-            client.bound_partition().is_some() || matches!(page.start, Start::Position(_));
-        if is_one_log || client.queues().partitions(queue).await? == 0 {
-            return read_by_position(client, queue, page).await;
-        }
-        let reader = client
+    let is_position = matches!(page.start, Start::Position(_));
+    let is_resumed = is_position && page.number == BY_POSITION;
+    while (page.number == 0 || is_resumed) && state.readers.get(page.id).is_err() {
+        let mut reader = client
             .queues()
             .read(queue, page.start.into(), 0, page.follow);
+        let is_one_log = client.bound_partition().is_some() || is_position;
+        if is_one_log || client.queues().partitions(queue).await? == 0 {
+            match read_by_position(client, queue, page).await {
+                Ok(Some(reply)) => return Ok(reply),
+                Ok(None) => continue,
+                Err(error) => {
+                    let partitions = error.partitions().filter(|_| is_resumed);
+                    reader.resume_in_partitions(partitions.ok_or(error)?);
+                }
+            }
+        }
         state.readers.insert(
             page.id,
             Mutex::new(OpenReader {
                 reader,
                 latest: Vec::new(),
-                number: 0,
+                number: page.number,
                 error: None,
             }),
         );
+        break;
     }
     let open = state.readers.get(page.id)?;
     let kept = &mut *open.lock().await;
@@ -85,6 +96,7 @@ pub(super) fn close(state: &State, id: u64) -> Reply {
     empty_reply(())
 }
 
+/// Returns `None` if the queue was partitioned during the read.
 async fn read_by_position(
     client: &Client,
     queue: &str,
@@ -94,7 +106,7 @@ async fn read_by_position(
         wait_ms,
         ..
     }: Page,
-) -> Answer {
+) -> Result<Option<Reply>, Error> {
     let (start, first) = match start {
         // Resolved here, so that no message falls between two calls.
         Start::Latest => {
@@ -115,14 +127,15 @@ async fn read_by_position(
         .read(queue, start.into(), count, wait_ms.is_some());
     // A persistent error recurs in the next call.
     let (found, _) = read_page(&mut reader, count, wait_ms).await?;
-    Ok(page_reply(
-        &found,
-        found
-            .last()
-            .map(|(_, last)| Big(last.position + 1))
-            .or(first),
-        0,
-    ))
+    if reader.partition() != client.bound_partition() {
+        return Ok(None);
+    }
+    let next = found.last().map(|(_, last)| Big(last.position + 1));
+    let number = match (next, start) {
+        (Some(_), _) | (_, Start::Position(_)) => BY_POSITION,
+        _ => 0,
+    };
+    Ok(Some(page_reply(&found, next.or(first), number)))
 }
 
 /// Reads a page. Waits only for the first message, so cancelling loses none. A later error is
