@@ -70,6 +70,14 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     Ok(rows::current_sub(store, &row)?.map(|sub| to_consumer_info(consumer, sub, row)))
 }
 
+/// Whether a split has taken a consumer's namespace, or its session is gone altogether. Fails only
+/// if the store does.
+pub fn consumer_has_left(store: &impl Read, consumer: u64) -> Result<bool, StoreError> {
+    let role = Role::read(store)?;
+    let row = row::get::<Consumer>(store, &key::consumer(consumer))?;
+    Ok(row.is_none_or(|row| role.ignores(row.namespace)))
+}
+
 /// The consumers of a subscription, sorted by when they first attached. With order `total`, the
 /// first consumer gets all messages. Refused if there is no such subscription.
 pub fn consumers_of(

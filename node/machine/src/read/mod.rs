@@ -41,7 +41,7 @@ pub use catalogue::{
     catalogue, catalogue_progress, layout, namespace_floor, partition_shards, placement,
 };
 pub use compression::compression;
-pub use consumers::{ConsumerInfo, consumer, consumers, consumers_of};
+pub use consumers::{ConsumerInfo, consumer, consumer_has_left, consumers, consumers_of};
 pub use differences::differences;
 pub use error::ReadError;
 pub use explain::{Obstacle, explain};

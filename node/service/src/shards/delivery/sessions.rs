@@ -82,6 +82,11 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 was_here,
             } in hub.overdue(Instant::now())
             {
+                // A split leaves many of these, and each would take an entry to be refused.
+                if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
+                    hub.forget(consumer, generation);
+                    continue;
+                }
                 let died = match find_one_shot(&replica, consumer) {
                     Some(session) if is_working(&session) => continue,
                     Some(_) => false,
