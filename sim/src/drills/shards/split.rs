@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use quorate_client::{Client, Error, Message, QueueSpec};
+use quorate_client::{Client, Error, Message, QueueSpec, Quotas, SplitInfo};
 use quorate_machine::Versions;
 use quorate_machine::command::SplitState;
 use quorate_machine::{read, split};
@@ -27,9 +27,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     settle(stage)?;
 
     cancel(stage, name)?;
+    let shard = cancel_late(stage, name)?.unwrap_or(shard);
     let first = split_until_done(stage, name, shard, false)?;
     split_until_done(stage, name, first, true)?;
     split_until_done(stage, "default@1", 0, true)?;
+    add_partition_meanwhile(stage)?;
     let goal = relayed.get() + 5;
     stage.until("messages are relayed", |_| relayed.get() >= goal)?;
     check_relayed(stage, relayed.get())?;
@@ -78,6 +80,29 @@ fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
     work(stage)
 }
 
+/// Cancels a split around its release. Returns the new shard if that came too late.
+fn cancel_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
+    let delay = ms(stage.rng.below(60));
+    let target = stage.operator_call("cancel a split late", move |client| async move {
+        let cluster = client.with_timeout(SLOW).cluster();
+        let target = cluster.split_shard(&[name.into()], &[], true).await?;
+        let is_forming = |split: SplitInfo| split.state == quorate_client::SplitState::Forming;
+        while cluster.layout().await?.split.is_none_or(is_forming) {
+            tokio::time::sleep(ms(1)).await;
+        }
+        tokio::time::sleep(delay).await;
+        cluster.cancel_split().await?;
+        Ok(target)
+    })?;
+    let has_moved = await_end(stage, target)?;
+    if layout(stage).shard(target).is_some() != has_moved {
+        return Err(format!("the outcome is not that of {:?}", layout(stage)));
+    }
+    settle(stage)?;
+    work(stage)?;
+    Ok(has_moved.then_some(target))
+}
+
 /// Repeats a split until it succeeds, and waits until its source has deleted the rows.
 fn split_until_done(
     stage: &mut Stage,
@@ -118,6 +143,26 @@ fn split_until_done(
     stage.until("the source is swept", is_only_in_target)?;
     work(stage)?;
     Ok(target)
+}
+
+/// A partition that is requested while partition 0 leaves shard 0 must not stay behind there.
+fn add_partition_meanwhile(stage: &mut Stage) -> Outcome {
+    let name = "annex";
+    let (target, shards) = stage.operator_call("add a partition", move |client| async move {
+        let client = client.with_timeout(SLOW);
+        let namespaces = client.namespaces();
+        namespaces.create(name, Quotas::default()).await?;
+        let target = client
+            .cluster()
+            .split_shard(&[name.into()], &[], true)
+            .await?;
+        namespaces.add_partitions(name, 2, 1).await?;
+        Ok((target, namespaces.details(name).await?.partition_shards))
+    })?;
+    match shards == [target; 2] {
+        true => Ok(()),
+        false => Err(format!("{name} moved to {target}, but is in {shards:?}")),
+    }
 }
 
 /// Sends numbers from partition 1 to partition 2, both in shard 0. Returns how many are confirmed.
