@@ -49,17 +49,11 @@ kcat_packages() {
     cp --dereference {.,usr}/lib/*/*.so.? libs
 }
 
-# The build is shared with `released` in tests/blackbox/storage/upgrades.rs.
 old_image() {
-    if [[ ! -x $old/target/debug/quorate ]]; then
-        mkdir -p "$old"
-        git -C "$root" archive $released | tar -x -C "$old"
-        sed -i '/^\[profile/,$d' "$old/Cargo.toml"
-        (cd "$old" &&
-            CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target)
-    fi
+    local program
+    program=$("$root/tests/build_released.sh" $released)
     cp -r "$old/helm/quorate" chart
-    "$old/helm/image/oci.py" "$old/target/debug/quorate" --revision $released --output image.tar \
+    "$old/helm/image/oci.py" "$program" --revision $released --output image.tar \
         --tag registry.example/quorate:old --cache "$root/target/image/packages"
 }
 

@@ -1,7 +1,6 @@
 //! Tests mixed-version clusters and data directories from earlier releases.
 
-use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use quorate_machine::Versions;
 
@@ -144,26 +143,13 @@ fn node_starts_from_data_of_every_supported_version() {
 
 /// Builds a released commit once, unoptimised, and returns its program.
 fn build_released_binary(commit: &str) -> String {
-    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("released-{commit}"));
-    let script = r#"mkdir -p "$2" && git archive "$1" | tar -x -C "$2" && cd "$2" &&
-        sed -i '/^\[profile/,$d' Cargo.toml &&
-        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target"#;
-    let program = dir.join("target/debug/quorate");
-    // Tests that run at the same time may want the same release.
-    let lock = std::fs::File::create(dir.with_extension("lock")).expect("a lock file");
-    lock.lock().expect("the lock");
-    if !program.exists() {
-        let built = Command::new("sh")
-            .args(["-c", script, "sh", commit])
-            .arg(&dir)
-            .current_dir(root())
-            .status();
-        assert!(
-            built.is_ok_and(|status| status.success()),
-            "building {commit} needs the git history"
-        );
-    }
-    program.display().to_string()
+    let built = Command::new(root().join("tests/build_released.sh"))
+        .arg(commit)
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("the script runs");
+    assert!(built.status.success(), "{commit} was not built");
+    String::from_utf8_lossy(&built.stdout).trim_end().to_owned()
 }
 
 #[test]
