@@ -1,6 +1,6 @@
 """The guarantees under leader kills, with each partition in its own shard."""
 
-from collections import Counter, defaultdict
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from threading import Event
 from types import SimpleNamespace
@@ -12,7 +12,7 @@ from conformance.harness.common import PATIENCE, until
 from harness.broker import running, unique
 
 from .clients import create, numbers, read_all, send, settings, values
-from .workloads import EAGER, PARTITIONS, Idempotent, Member, Transactional
+from .workloads import EAGER, PARTITIONS, Idempotent, Member, Transactional, stored
 
 pytestmark = pytest.mark.full
 
@@ -39,13 +39,6 @@ def leader_of(cluster, shard):
         return next((node for node in cluster.nodes if node.name == name and node.is_up), None)
 
     return until(f"a leader of shard {shard}", look)
-
-
-def stored(bootstrap, topic, isolation="read_committed"):
-    found = defaultdict(list)
-    for message in read_all(bootstrap, topic, PARTITIONS, isolation):
-        found[message.partition()].append((message.offset(), int(message.value())))
-    return found
 
 
 @pytest.fixture(scope="module")

@@ -9,18 +9,27 @@ from conformance.harness.common import PATIENCE
 
 from harness.broker import unique
 
-from .clients import consumer, create, settings
+from .clients import consumer, create, read_all, settings
 
 PARTITIONS = 3
 # Clients would back off for up to 10 s, and log every lost connection.
 EAGER = {"reconnect.backoff.max.ms": 300, "log_level": 2}
 
 
+def stored(bootstrap, topic, isolation="read_committed", partitions=PARTITIONS):
+    """The offsets and numbers in each partition."""
+    found = defaultdict(list)
+    for message in read_all(bootstrap, topic, partitions, isolation):
+        found[message.partition()].append((message.offset(), int(message.value())))
+    return found
+
+
 class Idempotent:
     """Writes increasing numbers to each partition."""
 
-    def __init__(self, bootstrap):
-        self.topic, self.sent, self.progress = create(bootstrap, PARTITIONS), 0, 0
+    def __init__(self, bootstrap, partitions=PARTITIONS, pause=0.005):
+        self.partitions, self.pause = range(partitions), pause
+        self.topic, self.sent, self.progress = create(bootstrap, partitions), 0, 0
         self.confirmed, self.errors, self.epochs = defaultdict(list), [], set()
         own = {"enable.idempotence": True, "statistics.interval.ms": 500, "stats_cb": self.note_epoch}
         self.producer = Producer(settings(bootstrap, EAGER | own))
@@ -33,11 +42,11 @@ class Idempotent:
             self.errors.append(error)
         else:
             self.confirmed[message.partition()].append((message.offset(), int(message.value())))
-            self.progress = min(len(self.confirmed[it]) for it in range(PARTITIONS))
+            self.progress = min(len(self.confirmed[it]) for it in self.partitions)
 
     def run(self, stop):
-        while not stop.wait(0.005):
-            for partition in range(PARTITIONS):
+        while not stop.wait(self.pause):
+            for partition in self.partitions:
                 self.producer.produce(
                     self.topic, b"%d" % self.sent, partition=partition, on_delivery=self.report
                 )
@@ -49,8 +58,9 @@ class Idempotent:
 class Transactional:
     """Each transaction writes its number twice to each partition, and as an offset. Every third aborts."""
 
-    def __init__(self, bootstrap):
-        self.bootstrap, self.topic, self.group = bootstrap, create(bootstrap, PARTITIONS), unique()
+    def __init__(self, bootstrap, partitions=PARTITIONS):
+        self.partitions = range(partitions)
+        self.bootstrap, self.topic, self.group = bootstrap, create(bootstrap, partitions), unique()
         # As docs/from-kafka.md advises: after kills in quick succession, all nodes can seem to be down.
         own = {"transactional.id": unique(), "metadata.recovery.strategy": "none"}
         self.producer = Producer(settings(bootstrap, EAGER | own))
@@ -71,7 +81,7 @@ class Transactional:
 
     def transact(self, number, member):
         self.producer.begin_transaction()
-        for partition in [*range(PARTITIONS)] * 2:
+        for partition in [*self.partitions] * 2:
             self.producer.produce(self.topic, b"%d" % number, partition=partition)
         # An abort would otherwise discard the records in the client.
         assert self.producer.flush(PATIENCE) == 0
