@@ -111,7 +111,12 @@ class ShardDown(InShard):
         with self.lock:
             if not self.data_node.is_up:
                 self.data_node.start(self.cluster.nodes)
-                until("the return of the shard", self.is_last_readable)
+                try:
+                    until("the return of the shard", self.is_last_readable)
+                except TimeoutError:
+                    for node in [*self.cluster.nodes, self.data_node]:
+                        print(f"the log of {node.name} ends with:\n{node.log.read_text()[-5000:]}")
+                    raise
 
     def is_obstructed(self, method: str, path: str, body: Json | None) -> bool:
         is_local = method == "GET" or path.startswith("transact") or "partition=" in path
