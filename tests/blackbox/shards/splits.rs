@@ -1,9 +1,10 @@
 //! Namespaces move to new shards while they are in use.
 
+use quorate_client::{Message, SplitState};
 use serde_json::json;
 
-use super::{place, run, start};
-use crate::harness::{Cluster, Load, s, until};
+use super::{add, place, run, start};
+use crate::harness::{Cluster, Load, Stall, runtime, s, until};
 
 fn shard_of(cluster: &Cluster, name: &str) -> serde_json::Value {
     let shown = run(cluster, &format!("namespace show {name} -o json"));
@@ -31,6 +32,62 @@ fn busy_namespace_moves_twice_and_survives_a_restart() {
         (0..4).for_each(|index| cluster.node(index).wait_ready());
     });
     load.verify(&cluster);
+}
+
+/// Only the new shard needs the slow node, so an unrestrained writer would outrun the copy.
+#[test]
+#[ignore = "full tier: waits a minute for a slow disk"]
+fn writer_is_slowed_until_the_copy_catches_up() {
+    const MESSAGE_BYTES: usize = 256 << 10;
+    const BACKLOG_MESSAGES: usize = 16;
+    const MESSAGES_MAX: usize = 256;
+
+    let mut cluster = Cluster::start(1, &["--voters-max", "1"]);
+    let data_node = add(&mut cluster, &[]);
+    let stall = Stall::build();
+    let slow_syncs = vec![("STALL_MS".into(), "200".into())];
+    cluster.kill(1);
+    let env = [stall.env(&data_node), slow_syncs].concat();
+    cluster.node(1).set_env(env);
+    cluster.restart(1);
+    run(&cluster, "namespace create shop").ok();
+    cluster.use_namespace("shop");
+    run(&cluster, "queue create q --compression none").ok();
+
+    let published = runtime().block_on(async {
+        let client = cluster.client(s(120));
+        let queue = client.in_namespace("shop").raw_queue("q");
+        let producer = queue.producer().open().await;
+        let producer = producer.expect("a producer");
+        let publish = async || {
+            let message = Message::new(vec![b'x'; MESSAGE_BYTES].into());
+            producer.publish(message).await.expect("it is stored");
+        };
+        for _ in 0..BACKLOG_MESSAGES {
+            publish().await;
+        }
+        let admin = client.cluster();
+        let names = ["shop".into()];
+        let begun = admin.split_shard(&names, &[], false).await;
+        begun.expect("the split begins");
+        let mut published = BACKLOG_MESSAGES;
+        loop {
+            let split = admin.layout().await.expect("the layout").split;
+            match split.expect("the split").state {
+                SplitState::Forming => tokio::time::sleep(s(1) / 50).await,
+                SplitState::Copying => {
+                    publish().await;
+                    published += 1;
+                    assert!(published < MESSAGES_MAX, "the writer outran the copy");
+                }
+                _ => break published,
+            }
+        }
+    });
+    until("the namespace has moved", s(60), || {
+        (shard_of(&cluster, "shop") == 1).then_some(())
+    });
+    assert_eq!(cluster.stat("q", "length"), published as u64);
 }
 
 #[test]
