@@ -1,9 +1,9 @@
-import { fileURLToPath } from 'node:url';
 import js from '@eslint/js';
+import { defineConfig } from 'eslint/config';
 import globals from 'globals';
 import ts from 'typescript-eslint';
 
-export default ts.config(
+export default defineConfig(
   { ignores: ['**/dist', '**/build', '**/target', '**/.venv'] },
   js.configs.recommended,
   ts.configs.recommended,
@@ -13,7 +13,7 @@ export default ts.config(
     languageOptions: {
       parserOptions: {
         project: ['tsconfig.json', 'tests/tsconfig.json'],
-        tsconfigRootDir: fileURLToPath(new URL('.', import.meta.url)),
+        tsconfigRootDir: import.meta.dirname,
       },
     },
   },

@@ -3,9 +3,8 @@
 import { execFileSync, execSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import fs from 'node:fs';
-import { fileURLToPath } from 'node:url';
 
-process.chdir(fileURLToPath(new URL('..', import.meta.url)));
+process.chdir(`${import.meta.dirname}/..`);
 const stdio = ['ignore', 2, 2];
 
 /** Leaves current output alone, because another program may be using it. */
@@ -37,7 +36,7 @@ const steps = {
     const sources = names.map((name) => `src/${name}`);
     ifChanged('dist/.stamp', ['package-lock.json', 'tsconfig.json', ...sources], () => {
       fs.rmSync('dist', { recursive: true, force: true });
-      execFileSync(process.execPath, ['node_modules/typescript/bin/tsc'], { stdio });
+      execFileSync(process.execPath, ['node_modules/@typescript/native/bin/tsc'], { stdio });
     });
   },
   'copy-addon'() {

@@ -1,6 +1,5 @@
 // Creates errors: from the addon's descriptions, and for what this package detects itself.
 import { inspect } from 'node:util';
-import { isNativeError } from 'node:util/types';
 import * as errors from './errors';
 import { printable } from './printable';
 
@@ -34,7 +33,7 @@ export function closed(what: string): errors.ClosedError {
 }
 
 export function isError(thrown: unknown): thrown is Error {
-  return thrown instanceof Error || isNativeError(thrown);
+  return thrown instanceof Error || Error.isError(thrown);
 }
 
 /** Describes anything that can be thrown. */

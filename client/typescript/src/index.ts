@@ -1,6 +1,5 @@
 /// <reference lib="esnext.disposable" preserve="true" />
 // The public API. It is CommonJS, which Node.js also imports by name, so there is one copy of each class.
-import './dispose';
 
 export { Client, type ClientOptions } from './client';
 export { bytes, type Codec, json, text } from './codec';

@@ -1,12 +1,17 @@
 // JSON that changes no value silently. Common values take the built-in functions after one cheap check.
-import { randomUUID } from 'node:crypto';
 import { isDate } from 'node:util/types';
 import * as check from './check';
 import { bigintsAsText } from './printable';
 
-/** Starts a string that stands for a number, since Node.js 20 cannot read or write a number's own text. */
-const MARK = randomUUID();
-const MARKED = new RegExp(`"${MARK}([^"]+)"`, 'g');
+// TypeScript 6, which ESLint and TypeDoc use, has no types for a number's own text.
+declare const JSON: typeof globalThis.JSON & {
+  rawJSON(text: string): object;
+  parse(
+    text: string,
+    reviver: (key: string, value: unknown, context: { source: string }) => unknown,
+  ): unknown;
+};
+
 /** A cycle is left to `JSON.stringify`, which explains it. */
 const DEPTH_MAX = 64;
 /** From here on, `JSON.stringify` writes an exponent, so no reader expects exact digits. */
@@ -63,12 +68,12 @@ function replace(this: Record<string, unknown>, key: string, value: unknown): un
     case 'boolean':
       return value;
     case 'bigint':
-      return MARK + value;
+      return JSON.rawJSON(String(value));
     case 'number':
       if (!Number.isFinite(value)) refuse(String(value), key);
       // `JSON.stringify` pads the shortest digits with zeros, which may be another integer.
       return Math.abs(value) > Number.MAX_SAFE_INTEGER && Math.abs(value) < EXPONENT_FROM
-        ? MARK + BigInt(value)
+        ? JSON.rawJSON(String(BigInt(value)))
         : value;
     case 'object': {
       const original = this[key] as { toJSON?: unknown } | null;
@@ -87,7 +92,7 @@ function replace(this: Record<string, unknown>, key: string, value: unknown): un
 export function stringify(value: unknown): string {
   if (isSimple(value, 0)) return JSON.stringify(value);
   const text = JSON.stringify(value, replace) as string | undefined;
-  return text?.replace(MARKED, '$1') ?? refuse('undefined', '');
+  return text ?? refuse('undefined', '');
 }
 
 /** A number with an exponent or more than 15 digits. It may also match inside a string. */
@@ -110,6 +115,10 @@ function prints(literal: string, number: number): boolean {
   );
 }
 
+function isInteger(literal: string): boolean {
+  return !/[.eE]/.test(literal);
+}
+
 function isExact(integer: string): boolean {
   return (
     Number.isSafeInteger(+integer) || (Number.isFinite(+integer) && BigInt(+integer) === BigInt(integer))
@@ -120,16 +129,16 @@ function isExact(integer: string): boolean {
 export function parse(text: string): unknown {
   const value: unknown = JSON.parse(text);
   if (!MAY_NOT_FIT.test(text)) return value;
-  let isInString = false;
-  const marked = text.replace(TOKEN, (token) => {
+  // A reviver is slower than this scan and limits the depth, so it runs only to make a bigint.
+  let [isInString, hasBigint] = [false, false];
+  for (const token of text.match(TOKEN) ?? []) {
     if (token === '"') isInString = !isInString;
-    if (isInString || token === '"') return token;
-    if (!/[.eE]/.test(token)) return isExact(token) ? token : `"${MARK}${token}"`;
-    if (prints(token, +token)) return token;
-    throw new RangeError('it has a number that JavaScript would round');
-  });
-  if (marked.length === text.length) return value;
-  return JSON.parse(marked, (_, item: unknown) =>
-    typeof item === 'string' && item.startsWith(MARK) ? BigInt(item.slice(MARK.length)) : item,
+    if (isInString || token === '"') continue;
+    if (isInteger(token)) hasBigint ||= !isExact(token);
+    else if (!prints(token, +token)) throw new RangeError('it has a number that JavaScript would round');
+  }
+  if (!hasBigint) return value;
+  return JSON.parse(text, (_: string, item: unknown, { source }: { source: string }) =>
+    typeof item === 'number' && isInteger(source) && !isExact(source) ? BigInt(source) : item,
   );
 }

@@ -3,7 +3,6 @@
  *
  * @module @quorate/client/testing
  */
-import './dispose';
 import { type ChildProcessByStdio, execFile, spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import type { Socket } from 'node:net';

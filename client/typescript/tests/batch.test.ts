@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type BatchHandler, type BatchMiddleware, ConfigError, type Job, text } from '@quorate/client';
-import { assertStats, collect, drain, gate, range, setUp, test, untilStats } from './support';
+import { assertStats, drain, gate, range, setUp, test, untilStats } from './support';
 
 const values = (jobs: Job<number>[]) => jobs.map((job) => job.value);
 
@@ -47,7 +47,7 @@ test('only the faulty messages of a batch fail', async (t) => {
     { size: 3, linger: 200 },
   );
   await untilStats(queue, { acknowledged: 8, parked: 3 });
-  const types = (await collect(queue.parked())).map((it) => [
+  const types = (await Array.fromAsync(queue.parked())).map((it) => [
     it.position,
     it.failures[0]!.reason.split(':')[0],
   ]);
@@ -85,7 +85,7 @@ test('errors in a returned array fail only their messages', async (t) => {
     await queue.publishMany(range(3));
     queue.batchWorker(handler, { size: 3, linger: 50 });
     await untilStats(queue, { acknowledged: 2, parked: 1 });
-    const [parked] = await collect(queue.parked());
+    const [parked] = await Array.fromAsync(queue.parked());
     assert.match(parked!.failures[0]!.reason, /returned an array.*caused by RangeError: one/);
   }
 });
@@ -102,7 +102,10 @@ test('an undecodable message follows the policy', async (t) => {
     const seen: number[] = [];
     queue.batchWorker((jobs) => seen.push(...values(jobs)), { onUndecodable });
     await untilStats(queue, { length: attempts.length, parked: attempts.length });
-    assert.deepEqual([seen, (await collect(queue.parked())).map((it) => it.attempt)], [[1], attempts]);
+    assert.deepEqual(
+      [seen, (await Array.fromAsync(queue.parked())).map((it) => it.attempt)],
+      [[1], attempts],
+    );
     assert.throws(() => queue.worker(() => {}, { onUndecodable: 'skip' as never }), ConfigError);
   }
 });

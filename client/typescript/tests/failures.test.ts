@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { inspect } from 'node:util';
 import { ClosedError, ConfigError, DecodeError, type Handler, type Job, Snooze, text } from '@quorate/client';
 import { endpoints, quorate, root, run } from './server';
-import { assertStats, collect, drain, eventually, internal, range, setUp, test, untilStats } from './support';
+import { assertStats, drain, eventually, internal, range, setUp, test, untilStats } from './support';
 
 test('a reason is one line with types and causes', () => {
   class Declined extends Error {}
@@ -82,7 +82,7 @@ test('a lasting conflict counts an attempt, and with onConflict every one does',
     queue.worker(handler, { onConflict });
     await untilStats(queue, { parked: 2 });
     assert.equal(handler.mock.callCount(), 2 * runs);
-    for (const { failures } of await collect(queue.parked())) {
+    for (const { failures } of await Array.fromAsync(queue.parked())) {
       assert.match(failures[0]!.reason, /^Conflict: .*requires that it is absent/);
     }
     assert.throws(() => queue.worker(handler, { onConflict: 'never' as never }), ConfigError);

@@ -8,7 +8,7 @@ import {
   text,
   UnknownQueueError,
 } from '@quorate/client';
-import { assertStats, collect, drain, range, setUp, test, untilStats } from './support';
+import { assertStats, drain, range, setUp, test, untilStats } from './support';
 
 test('parked messages are listed, redriven, discarded and taken selectively', async (t) => {
   const { client, queue } = await setUp(t);
@@ -18,10 +18,10 @@ test('parked messages are listed, redriven, discarded and taken selectively', as
   await untilStats(queue, { parked: 1100 });
   await worker.stop();
   const values = async (options?: ParkedOptions) =>
-    (await collect(queue.parked(options))).map((it) => it.value);
+    (await Array.fromAsync(queue.parked(options))).map((it) => it.value);
   assert.deepEqual(await values(), range(1100));
   assert.deepEqual(await values({ headers: { n: Buffer.of(200) }, from: 202n, to: 713n }), [456, 712]);
-  const [one] = await collect(queue.parked({ key: 'k7' }));
+  const [one] = await Array.fromAsync(queue.parked({ key: 'k7' }));
   assert.deepEqual(
     [one!.position, one!.subject, one!.withKey, one!.failures[0]!.reason],
     [8n, 'n.7', false, 'no'],
@@ -48,29 +48,29 @@ test('parked messages are listed, redriven, discarded and taken selectively', as
 
 test('a log is read from any start, without leases', async (t) => {
   const { client, queue } = await setUp(t);
-  assert.deepEqual(await collect(queue.read()), []);
+  assert.deepEqual(await Array.fromAsync(queue.read()), []);
   await queue.publishMany(range(1100));
   assert.deepEqual(
-    (await collect(queue.read())).map((it) => it.value),
+    (await Array.fromAsync(queue.read())).map((it) => it.value),
     range(1100),
   );
-  assert.deepEqual(await collect(queue.read('latest')), []);
+  assert.deepEqual(await Array.fromAsync(queue.read('latest')), []);
   await client.queue(queue.name, text).publish('odd');
-  const [last, odd] = await collect(queue.read(1100n));
+  const [last, odd] = await Array.fromAsync(queue.read(1100n));
   assert.deepEqual([last!.value, last!.missing, odd!.position], [1099, [], 1101n]);
   assert.throws(() => odd!.value, DecodeError);
-  assert.equal((await collect(queue.read(odd!.publishedAt))).at(-1)!.position, 1101n);
+  assert.equal((await Array.fromAsync(queue.read(odd!.publishedAt))).at(-1)!.position, 1101n);
   await assertStats(queue, { ready: 1101 });
-  await assert.rejects(collect(client.queue('no-log').read()), UnknownQueueError);
+  await assert.rejects(Array.fromAsync(client.queue('no-log').read()), UnknownQueueError);
 });
 
 test('a log names the positions that are gone', async (t) => {
   const { queue, warnings } = await setUp(t, { retain: { count: 2 } });
   for (const n of range(5)) await queue.publish(n); // retention removes whole batches
   await untilStats(queue, { length: 2 });
-  const [first] = await collect(queue.read(1n));
+  const [first] = await Array.fromAsync(queue.read(1n));
   assert.deepEqual([first!.position, first!.missing], [4n, [[1n, 3n]]]);
-  await collect(queue.read());
+  await Array.fromAsync(queue.read());
   assert.deepEqual(warnings, [`reading ${queue.name}: 3 of the positions 1 to 3 are no longer stored`]);
 });
 

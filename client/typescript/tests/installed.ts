@@ -50,10 +50,14 @@ export async function checkProject(project: string) {
   examples.forEach((code, n) => files.set(`example${n}.mts`, code));
   files.forEach((code, name) => writeFileSync(`${project}/${name}`, code));
   const flags = /npx tsc (.*?) app\.mts/.exec(guide)![1]!.split(' ');
-  await run(`${root}/node_modules/.bin/tsc`, [...flags, '--skipDefaultLibCheck', ...files.keys()], project);
+  const tsc = `${root}/node_modules/@typescript/native/bin/tsc`;
+  // The second is for projects with an older target, whose output the comparison loads.
+  for (const args of [flags, ['--strict', '--target', 'es2022', '--module', 'node16']]) {
+    await run(tsc, [...args, '--skipDefaultLibCheck', ...files.keys()], project);
+  }
   for (const [n, code] of examples.entries()) {
     const expected = Array.from(code.matchAll(/\/\/ (?:prints:| ) (.*)/g), (match) => `${match[1]}\n`);
-    assert.equal(await node([`example${n}.mjs`], project), expected.join(''));
+    assert.equal(await node([`example${n}.mts`], project), expected.join(''));
   }
   assert.equal(await node(['-e', COMPARE], project), '[] [ true, true ]\n');
 }

@@ -11,7 +11,7 @@ import {
   StaleLeaseError,
 } from '@quorate/client';
 import { cluster } from './server';
-import { assertStats, collect, connect, range, test, untilStats } from './support';
+import { assertStats, connect, range, test, untilStats } from './support';
 
 /** A key for each partition. */
 const KEYS = ['fay', 'ivan', 'bob', 'anna'];
@@ -93,13 +93,13 @@ test('parked lists cover all partitions', async (t) => {
   await fill(queue, 8);
   for (const it of await receive(queue, 8)) await (it.partition === 1 ? it.ack() : it.park('no'));
   assert.deepEqual(
-    (await collect(queue.parked())).map((it) => `${it.partition}:${it.value}`),
+    (await Array.fromAsync(queue.parked())).map((it) => `${it.partition}:${it.value}`),
     ['0:0', '0:4', '2:2', '2:6', '3:3', '3:7'],
   );
-  await assert.rejects(collect(queue.parked({ from: 2n })), PartitionRequiredError);
+  await assert.rejects(Array.fromAsync(queue.parked({ from: 2n })), PartitionRequiredError);
   const second = client.partition(2).queue(queue.name);
   assert.deepEqual(
-    (await collect(second.parked({ from: 2n }))).map((it) => it.value),
+    (await Array.fromAsync(second.parked({ from: 2n }))).map((it) => it.value),
     [6],
   );
   assert.throws(() => client.partition(3).transaction().takeParked(second, 1n), ConfigError);
@@ -108,7 +108,7 @@ test('parked lists cover all partitions', async (t) => {
 test('log reads cover all partitions', async (t) => {
   const { queue } = await partitioned(t);
   await fill(queue, 2400);
-  const all = await collect(queue.read());
+  const all = await Array.fromAsync(queue.read());
   for (const partition of range(4)) {
     const values = all.filter((it) => it.partition === partition).map((it) => it.value);
     assert.deepEqual(
@@ -116,7 +116,7 @@ test('log reads cover all partitions', async (t) => {
       range(600).map((n) => 4 * n + partition),
     );
   }
-  await assert.rejects(collect(queue.read(1n)), PartitionRequiredError);
+  await assert.rejects(Array.fromAsync(queue.read(1n)), PartitionRequiredError);
   let seen = 0;
   for await (const it of queue.read('earliest', { follow: true })) {
     if (++seen === 2400) await queue.publish(-1, { partition: 3 });

@@ -33,13 +33,16 @@ function* publicApi(module: string): Generator<string> {
   }
 }
 
+/** Versions of the compiler differ in how they quote an inferred type. */
+const singleQuoted = (line: string) => line.replaceAll('"', "'");
+
 // Additions pass, and `QUORATE_GOLDEN=write` records them; nothing removes a line.
 test('the released API is kept', () => {
   const path = `${root}/../../tests/released/typescript-api.txt`;
-  const found = new Set([...publicApi('index'), ...publicApi('testing')]);
+  const found = new Set([...publicApi('index'), ...publicApi('testing')].map(singleQuoted));
   const gone = readFileSync(path, 'utf8')
     .split('\n')
-    .filter((line) => line && !found.has(line));
+    .filter((line) => line && !found.has(singleQuoted(line)));
   assert.deepEqual(gone, [], `released programs depend on these; keep them:\n${gone.join('\n')}`);
   if (process.env.QUORATE_GOLDEN === 'write') writeFileSync(path, `${[...found].sort().join('\n')}\n`);
 });

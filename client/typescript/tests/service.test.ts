@@ -6,11 +6,7 @@ import { createInterface } from 'node:readline';
 import type { TestContext } from 'node:test';
 import * as otel from '@opentelemetry/api';
 import { AsyncLocalStorageContextManager } from '@opentelemetry/context-async-hooks';
-import {
-  BasicTracerProvider,
-  InMemorySpanExporter,
-  SimpleSpanProcessor,
-} from '@opentelemetry/sdk-trace-base';
+import { InMemorySpanExporter, SimpleSpanProcessor, TracerProvider } from '@opentelemetry/sdk-trace';
 import { Client, ConfigError, type Middleware, Park } from '@quorate/client';
 import { endpoints, node, root } from './server';
 import { assertStats, connect, eventually, setUp, test, untilStats } from './support';
@@ -78,8 +74,7 @@ test('middleware can run a failed handler again', async (t) => {
 
 function recordSpans(t: TestContext) {
   const exporter = new InMemorySpanExporter();
-  const provider = new BasicTracerProvider();
-  provider.addSpanProcessor(new SimpleSpanProcessor(exporter));
+  const provider = new TracerProvider({ spanProcessors: [new SimpleSpanProcessor({ exporter })] });
   otel.trace.setGlobalTracerProvider(provider);
   otel.context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
   t.after(() => [otel.trace, otel.context].forEach((api) => api.disable()));
@@ -116,8 +111,9 @@ test('a trace follows every publish into a consumer span', async (t) => {
   const [own, child] = ['own', 'child'].map((id) =>
     spans.find((it) => it.attributes['messaging.message.id'] === id),
   );
-  assert.equal(own!.parentSpanId, undefined);
-  assert.equal(spans.find((it) => it.spanContext().spanId === child!.parentSpanId)?.parentSpanId, spanId);
+  assert.equal(own!.parentSpanContext, undefined);
+  const request = spans.find((it) => it.spanContext().spanId === child!.parentSpanContext?.spanId);
+  assert.equal(request?.parentSpanContext?.spanId, spanId);
   assert.deepEqual(
     [child!.name, child!.kind, child!.status, child!.spanContext().traceState?.serialize()],
     [
@@ -149,7 +145,7 @@ test("a batch's span links to its messages, and a schedule joins no trace", asyn
   });
   const span = await eventually(() => exporter.getFinishedSpans()[0] ?? assert.fail());
   assert.deepEqual(
-    [span.spanContext().spanId, span.parentSpanId, span.attributes['messaging.batch.message_count']],
+    [span.spanContext().spanId, span.parentSpanContext, span.attributes['messaging.batch.message_count']],
     [active, undefined, 3],
   );
   assert.deepEqual(

@@ -60,12 +60,6 @@ export async function drain<T>(queue: Queue<T>): Promise<T[]> {
   return values;
 }
 
-export async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
-  const all = [];
-  for await (const item of items) all.push(item);
-  return all;
-}
-
 /** Returns a function that lists how many messages each native call of an operation had. */
 export function spyOnCalls(t: TestContext, op: string): () => number[] {
   const engine: { call(op: string, args: [number, unknown[]]): unknown } =
@@ -90,8 +84,8 @@ export async function whilePaused(body: () => Promise<void>) {
 }
 
 export function gate() {
-  let open!: () => void;
-  return { opened: new Promise<void>((resolve) => (open = resolve)), open };
+  const { promise, resolve } = Promise.withResolvers<void>();
+  return { opened: promise, open: () => resolve() };
 }
 
 export const range = (length: number) => Array.from({ length }, (_, n) => n);

@@ -46,13 +46,13 @@ const lossy = [
 ];
 const bad = nested(fc.constantFrom<unknown>(...lossy));
 
-test('JSON gives a value back equal, or refuses it', () => {
+test('JSON gives a value back equal, or refuses it', async () => {
   const isKept = fc.property(good, (value) => assert.deepEqual(roundTrip(value), value));
   const isRefused = fc.property(bad, (value) => assert.throws(() => codec.encode(value)));
-  for (const property of [isKept, isRefused]) fc.assert(property, { numRuns: 1000 });
+  for (const property of [isKept, isRefused]) await fc.assert(property, { numRuns: 1000 });
 });
 
-test('a large whole number is written as its exact digits, which integer fields accept', () => {
+test('a large whole number is written as its exact digits, which integer fields accept', async () => {
   const nanoseconds = 1_798_765_432_123 * 1e6;
   assert.equal(
     codec.encode([nanoseconds, -1e18, 1e21]),
@@ -62,7 +62,7 @@ test('a large whole number is written as its exact digits, which integer fields 
     assert.equal(codec.encode(n), String(BigInt(n)));
     assert.equal(roundTrip(n), n);
   });
-  fc.assert(isExact, { numRuns: 1000 });
+  await fc.assert(isExact, { numRuns: 1000 });
 });
 
 test('JSON keeps the usual conversions', () => {
@@ -74,7 +74,7 @@ test('JSON keeps the usual conversions', () => {
   assert.deepEqual(roundTrip(value), { at: '1970-01-01T00:00:00.000Z', order: { id: 5 }, url: 'a:b' });
 });
 
-test("another program's number is read exactly, or not at all", () => {
+test("another program's number is read exactly, or not at all", async () => {
   assert.deepEqual(read('[9007199254740991,\n-9007199254740993]'), [2 ** 53 - 1, -(2n ** 53n) - 1n]);
   assert.deepEqual(read(`[${2n ** 53n},${-(2n ** 63n)},${10n ** 22n}]`), [2 ** 53, -(2 ** 63), 1e22]);
   assert.equal(read(String(10n ** 400n)), 10n ** 400n);
@@ -85,13 +85,20 @@ test("another program's number is read exactly, or not at all", () => {
   const printed = fc.property(fc.double({ noNaN: true, noDefaultInfinity: true }), (n) => {
     assert.equal(read(n.toExponential(16)), n + 0);
   });
-  fc.assert(printed, { numRuns: 1000 });
+  await fc.assert(printed, { numRuns: 1000 });
+});
+
+test('a deeply nested body with a long number is read', () => {
+  const depth = 20_000;
+  let value = read(`${'['.repeat(depth)}0.10000000000000001${']'.repeat(depth)}`);
+  for (let n = 0; n < depth; n++) [value] = value as unknown[];
+  assert.equal(value, 0.1);
 });
 
 test('every write path keeps or refuses a value', async (t) => {
   const { client, queue } = await setUp<unknown>(t, { routes: ['values.>'] });
   const [{ queue: echo }, producer] = [await setUp<unknown>(t), await queue.producer()];
-  const values = fc.sample(good, 50);
+  const values = await fc.sample(good, { numRuns: 50 });
   const writes: ((value: unknown) => Promise<unknown>)[] = [
     (value) => queue.publish(value),
     (value) => queue.publishMany([value]),
@@ -116,7 +123,8 @@ test('every write path keeps or refuses a value', async (t) => {
 test('results, progress, events, continuations and schedules keep or refuse a value', async (t) => {
   const { client, queue, warnings } = await setUp<unknown>(t, { subscription: { keepStatus: 60_000 } });
   const next = client.queue((await setUp(t)).queue.name);
-  const values = fc.sample(good, 20).filter((it) => Buffer.byteLength(codec.encode(it)) <= 1024);
+  const samples = await fc.sample(good, { numRuns: 20 });
+  const values = samples.filter((it) => Buffer.byteLength(codec.encode(it)) <= 1024);
   const name = (n: number) => `${queue.name}-${n}`;
   const schedule = (value: unknown) => client.schedules.put(queue.name, '0 0 29 2 *', next, value);
   for (const value of lossy) {

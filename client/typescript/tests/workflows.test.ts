@@ -3,7 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Cancelled, currentStep, EventTimeout, Fail, json, StepFailed, type Run } from '@quorate/client';
 import { TestCluster } from '@quorate/client/testing';
-import { collect, drain, gate, range, setUp, test, untilStats } from './support';
+import { drain, gate, range, setUp, test, untilStats } from './support';
 import { awaitEvent, DAY, decline, define, outcome, same } from './workflow-support';
 
 const backoff = [1, 1] as const;
@@ -18,7 +18,7 @@ test('steps run once, and their results have the types of JSON', async (t) => {
   });
   assert.deepEqual(await outcome(workflow, { n: 1 }), [null, 2, '1970-01-01T00:00:00.000Z', 1]);
   assert.deepEqual(calls, ['note#1']);
-  const [run] = await collect(workflow.runs({ state: 'completed' }));
+  const [run] = await Array.fromAsync(workflow.runs({ state: 'completed' }));
   const { timeline } = await workflow.show(run!.id);
   assert.deepEqual(timeline[0]!.value, { n: 1 });
   assert.ok(run!.startedAt instanceof Date);

@@ -26,10 +26,8 @@ export abstract class Operation<T> implements Promise<T> {
   protected readonly scope: Scope;
   readonly #host: Host;
   readonly #name: string;
-  readonly #promise: Promise<T>;
+  readonly #outcome = Promise.withResolvers<T>();
   readonly #holders = new Set<object>();
-  #resolve!: (value: T) => void;
-  #reject!: (error: unknown) => void;
   #isDone = false;
   /** How `then` has created it. */
   #await: Await | undefined;
@@ -39,11 +37,7 @@ export abstract class Operation<T> implements Promise<T> {
     this.#host = host;
     this.scope = scope;
     this.#name = name;
-    this.#promise = new Promise((resolve, reject) => {
-      this.#resolve = resolve;
-      this.#reject = reject;
-    });
-    this.#promise.catch(ignore);
+    this.#outcome.promise.catch(ignore);
     scope.addLooseEnd(this, `it never awaited ${name}`);
   }
 
@@ -56,7 +50,8 @@ export abstract class Operation<T> implements Promise<T> {
   get then(): Promise<T>['then'] {
     const scope = currentScope.getStore();
     const trace = traceAwait();
-    return (onValue, onError) => this.#derive(() => this.#promise.then(onValue, onError), scope, trace());
+    return (onValue, onError) =>
+      this.#derive(() => this.#outcome.promise.then(onValue, onError), scope, trace());
   }
 
   catch<R = never>(onError?: ((error: unknown) => R | PromiseLike<R>) | null): Promise<T | R> {
@@ -64,7 +59,7 @@ export abstract class Operation<T> implements Promise<T> {
   }
 
   finally(onEnd?: (() => void) | null): Promise<T> {
-    return this.#derive(() => this.#promise.finally(onEnd), currentScope.getStore());
+    return this.#derive(() => this.#outcome.promise.finally(onEnd), currentScope.getStore());
   }
 
   /** The result begins at once. Its scope holds it until a group or another callback takes it over. */
@@ -73,7 +68,7 @@ export abstract class Operation<T> implements Promise<T> {
     derived.#await = awaiting;
     if (awaiting) scope.noteAwait(this, awaiting);
     scope.addLooseEnd(derived, `some of its code still waits for ${this.#name}`);
-    derived.#promise.then(() => scope.removeLooseEnd(derived), ignore);
+    derived.#outcome.promise.then(() => scope.removeLooseEnd(derived), ignore);
     scope.keep(derived);
     return derived;
   }
@@ -87,7 +82,7 @@ export abstract class Operation<T> implements Promise<T> {
       this.scope.removeLooseEnd(this);
       this.scope.drop(this);
     }
-    return this.#promise;
+    return this.#outcome.promise;
   }
 
   /** @internal */
@@ -125,10 +120,10 @@ export abstract class Operation<T> implements Promise<T> {
     this.#isDone = true;
     this.scope.drop(this);
     try {
-      this.#resolve(result() as T);
+      this.#outcome.resolve(result() as T);
     } catch (reason) {
       if (this.scope.isLooseEnd(this)) this.scope.addFailure(this, reason);
-      this.#reject(reason);
+      this.#outcome.reject(reason);
     }
   }
 
