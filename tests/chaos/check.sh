@@ -14,7 +14,7 @@ cached() (
     mkdir -p "$work"
     exec 9>"$work/lock" # checks may run at the same time
     flock 9
-    key=$(python3 --version && cksum "$here"/{requirements.txt,package-lock.json,../amqp/requirements.txt})
+    key=$(python3 --version && cksum "$here"/{requirements.txt,../amqp/requirements.txt})
     if [[ -f $work/$1/key && $(<"$work/$1/key") == "$key" ]]; then return; fi
     "$2"
     echo "$key" >"$work/$1/key"
@@ -27,17 +27,14 @@ python_packages() {
     echo "$root/client/python/src" >"$packages/quorate.pth"
 }
 
-node_packages() {
-    cp "$here"/package{,-lock}.json "$work"
-    npm ci --prefix "$work" --loglevel error --ignore-scripts --prefer-offline --no-audit --no-fund >&2
-    mkdir "$work/node_modules/@quorate"
-    ln -s "$root/client/typescript" "$work/node_modules/@quorate/client"
+link_client() {
+    mkdir -p "$work/node_modules/@quorate"
+    ln -sfn "$root/client/typescript" "$work/node_modules/@quorate/client"
 }
 
 lint() {
     "$root/client/python/check.sh" venv
     flock "$root/client/typescript" node "$root/client/typescript/scripts/build.mjs" install compile
-    cached node_modules node_packages
     cd "$here"
     "$python_tools/ruff" check --config "$root/client/python/pyproject.toml" .
     "$python_tools/ruff" format --config "$root/client/python/pyproject.toml" --check .
@@ -55,7 +52,7 @@ prepare() {
     "$root/client/python/check.sh" prepare
     "$root/client/typescript/check.sh" prepare
     cached venv python_packages
-    cached node_modules node_packages
+    cached node_modules link_client
     cd "$here"
     flock "$work/lock" "$node_tools/tsc" --noCheck
     export QUORATE_BIN CHAOS_JS=$work/js PATH=$work/venv/bin:${QUORATE_BIN%/*}:$PATH

@@ -1,11 +1,11 @@
 // What the TypeScript workers share.
-import Database from 'libsql';
+import { DatabaseSync } from 'node:sqlite';
 
-const database = new Database(`${process.env.QUORATE_CHAOS_DIR}/shop.db`);
+const database = new DatabaseSync(`${process.env.QUORATE_CHAOS_DIR}/shop.db`);
 // A paused process can hold the lock for a long time, and the file is temporary.
 database.exec('PRAGMA busy_timeout = 60000; PRAGMA synchronous = OFF');
 
 /** Runs and commits one statement in the run's database. */
 export function sql(statement: string, ...values: (string | number)[]): void {
-  database.prepare(statement).run(values);
+  database.prepare(statement).run(...values);
 }
