@@ -38,7 +38,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
@@ -82,7 +82,7 @@ jobs:
     timeout-minutes: 360
     # The suites download Debian 12 packages, mount file systems and create network namespaces.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       options: --init --privileged --shm-size 2g
       volumes:
         - /usr/local/lib/android:/unused/android

@@ -23,8 +23,8 @@ jobs:
       matrix:
         # Linux builds run on Debian 12, whose glibc the image contains.
         include:
-          - { runner: ubuntu-24.04, container: "rust:1.95.0-bookworm", parts: chart image archive wheel npm }
-          - { runner: ubuntu-24.04-arm, container: "rust:1.95.0-bookworm", parts: image archive wheel npm }
+          - { runner: ubuntu-24.04, container: "rust:1.100.1-bookworm", parts: chart image archive wheel npm }
+          - { runner: ubuntu-24.04-arm, container: "rust:1.100.1-bookworm", parts: image archive wheel npm }
           - { runner: macos-15, parts: archive wheel npm }
           - { runner: macos-15-intel, parts: archive wheel npm }
     runs-on: ${{ matrix.runner }}
@@ -77,7 +77,7 @@ jobs:
           python-version: "3.11"
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: actions/download-artifact@v5
         with:
           name: packages

@@ -145,7 +145,7 @@ impl Caller {
         decode(
             self.call_leader(deadline, Call::of(&request))
                 .await
-                .map_err(|failed| failed.error)?,
+                .map_err(|failed| *failed.error)?,
         )
     }
 

@@ -356,7 +356,7 @@ impl Cluster {
         )
         .await;
         Ok(Backup::new(
-            led.map_err(|failed| failed.error)?.value.into_inner(),
+            led.map_err(|failed| *failed.error)?.value.into_inner(),
             self.calls.timeout,
         ))
     }

@@ -367,7 +367,7 @@ impl Namespaces {
             .call(self.calls.deadline(), ask)
             .await;
         Ok(Occupation {
-            stream: opened.map_err(|failed| failed.error)?.value,
+            stream: opened.map_err(|failed| *failed.error)?.value,
         })
     }
 

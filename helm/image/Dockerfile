@@ -1,9 +1,9 @@
 # The image of Quorate. From the root of the repository:
 #   docker buildx build --file helm/image/Dockerfile --build-arg VERSION=0.1.0 --tag quorate:0.1.0 .
 # oci.py makes the same files without Docker, and reads the last stage for the settings of the image.
-FROM rust:1.95.0-bookworm@sha256:6258907abe69656e41cd992e0b705cdcfabcbbe3db374f92ed2d47121282d4a1 AS build
+FROM rust:1.100.1-bookworm AS build
 # The toolchain of the base, without the lints that rust-toolchain.toml asks for.
-ENV RUSTUP_TOOLCHAIN=1.95.0
+ENV RUSTUP_TOOLCHAIN=1.100.1
 ARG SOURCE_DATE_EPOCH=0
 WORKDIR /quorate
 COPY . .

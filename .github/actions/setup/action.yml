@@ -22,7 +22,7 @@ runs:
         python-version: "3.11"
     - uses: actions/setup-node@v5
       with:
-        node-version: 20
+        node-version: 26
     - shell: bash
       run: rustup toolchain install --no-self-update
     - if: inputs.test-tools == 'true'

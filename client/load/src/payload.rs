@@ -15,8 +15,8 @@ pub(crate) const POOL_BYTES: usize = 4 << 20;
 static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
     let mut pool = vec![0; POOL_BYTES];
     let mut noise = Noise::default();
-    pool.chunks_exact_mut(8)
-        .for_each(|word| word.copy_from_slice(&noise.next().to_le_bytes()));
+    let (words, _) = pool.as_chunks_mut();
+    words.fill_with(|| noise.next().to_le_bytes());
     pool
 });
 

@@ -399,7 +399,7 @@ impl Actor {
                     }
                 }
             };
-            match result.map_err(|failed| failed.error) {
+            match result.map_err(|failed| *failed.error) {
                 Ok(stream) => return Ok(stream),
                 Err(error @ (Error::NoLeader { .. } | Error::OutOfTime { .. })) => {
                     tracing::warn!(%error, "consumer is disconnected; retrying");

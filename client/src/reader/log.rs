@@ -276,7 +276,7 @@ impl Log {
             }
         };
         let opened = self.calls.router.call(self.calls.deadline(), ask).await;
-        let opened = opened.map_err(|failed| failed.error)?;
+        let opened = opened.map_err(|failed| *failed.error)?;
         self.leader = Some(opened.leader);
         self.stream = Some(opened.value);
         Ok(())

@@ -111,11 +111,18 @@ pub(crate) struct Leader {
 
 /// A call that failed, and whether one of its attempts may have taken effect.
 pub(crate) struct Failed {
-    pub(crate) error: Error,
+    pub(crate) error: Box<Error>,
     pub(crate) maybe_applied: bool,
 }
 
 impl Failed {
+    fn new(error: Error, maybe_applied: bool) -> Self {
+        Self {
+            error: Box::new(error),
+            maybe_applied,
+        }
+    }
+
     /// The error to report for a write. Even if the last attempt was rejected, an earlier one may
     /// have been applied.
     pub(crate) fn into_write_error(self) -> Error {
@@ -124,7 +131,7 @@ impl Failed {
         if self.maybe_applied && !is_known {
             self.error.unknown()
         } else {
-            self.error
+            *self.error
         }
     }
 }
@@ -213,7 +220,7 @@ impl ShardRouter {
         // An in-transit error proves the commit, so it takes precedence over the errors of later
         // retries.
         result.map_err(|failed| Failed {
-            error: transit.map_or(failed.error, |error| *error),
+            error: transit.unwrap_or(failed.error),
             ..failed
         })
     }
@@ -235,16 +242,13 @@ impl ShardRouter {
         let lane = self.lane;
         loop {
             let maybe_applied = search.maybe_applied;
-            let (address, (channel, channel_made)) = self.pick_node().map_err(|error| Failed {
-                error,
-                maybe_applied,
-            })?;
+            let (address, (channel, channel_made)) = self
+                .pick_node()
+                .map_err(|error| Failed::new(error, maybe_applied))?;
             let now = Instant::now();
             if now >= deadline {
-                return Err(Failed {
-                    error: self.out_of_time(started, search.busy),
-                    maybe_applied,
-                });
+                let error = self.out_of_time(started, search.busy);
+                return Err(Failed::new(error, maybe_applied));
             }
             let link = (lane.0, address.clone(), channel_made);
             let limit = attempt_timeout.min(deadline - now);
@@ -256,10 +260,8 @@ impl ShardRouter {
                 self.drop_old_channel(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
                 if search.busy.is_some() && Instant::now() >= deadline {
-                    return Err(Failed {
-                        error: self.out_of_time(started, search.busy),
-                        maybe_applied: true,
-                    });
+                    let error = self.out_of_time(started, search.busy);
+                    return Err(Failed::new(error, true));
                 }
             }
             // Errors from a Quorate node carry details, so one without them came from the
@@ -282,10 +284,7 @@ impl ShardRouter {
             asked += 1;
             let pause = self
                 .prepare_retry(&mut search, &address, referrer, verdict)
-                .map_err(|error| Failed {
-                    error,
-                    maybe_applied,
-                })?;
+                .map_err(|error| Failed::new(error, maybe_applied))?;
             // Try every node before backing off, so that a live one is found at once.
             if pause && (search.busy.is_some() || asked >= self.known.lock().addresses.len()) {
                 asked = 0;

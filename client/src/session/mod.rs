@@ -188,7 +188,7 @@ impl Session {
         {
             Ok(led) => Ok(led.value),
             Err(failed) if attempts.lock().in_transit => Err(failed.error.unknown()),
-            Err(failed) if attempts.lock().refused => Err(failed.error),
+            Err(failed) if attempts.lock().refused => Err(*failed.error),
             Err(_) if attempts.lock().forgotten => {
                 let cause =
                     Error::Protocol("the session ended before the result was received".into());

@@ -50,17 +50,17 @@ impl Environment {
         let bytes = preflight::check(&path.join(DATA_FILE))?;
         let failed = |e: heed::Error| Error::lmdb("opening", &path, &e);
         let env = map::open_read_only(&path, bytes).map_err(failed)?;
-        let txn = env.clone().static_read_txn().map_err(failed)?;
         let missing = |what: &str| {
             Error::corrupt(path.display().to_string(), format!("its {what} is missing"))
         };
         let table = |name| {
-            env.open_database(&txn, Some(name))
+            map::open_table(&env, name)
                 .map_err(failed)?
                 .ok_or_else(|| missing("table"))
         };
         let rows: Table = table("rows")?;
         let meta: Table = table("meta")?;
+        let txn = env.static_read_txn().map_err(failed)?;
         let found = meta.get(&txn, owner::OWNER_KEY).map_err(failed)?;
         owner::check(
             &path,

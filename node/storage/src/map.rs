@@ -10,8 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicIsize, AtomicU64, Ordering};
 use std::time::Duration;
 
 use heed::types::Bytes;
-use heed::{Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls};
-use parking_lot::{Mutex, RwLock};
+use heed::{
+    CommitOrAbort, Database, Env, EnvFlags, EnvOpenOptions, MdbError, RoTxn, RwTxn, WithoutTls,
+};
+use parking_lot::{Mutex, RecursiveRwLock};
 use quorate_simpoint::{Bug, planted};
 
 use crate::data_dir::DATA_FILE;
@@ -26,7 +28,7 @@ use crate::{owner, preflight};
 pub(crate) use view::{HeldView, LongView};
 
 /// A table of uninterpreted keys and values.
-pub(crate) type Table = Database<Bytes, Bytes>;
+pub(crate) type Table = Database<'static, Bytes, Bytes>;
 
 const ROWS: &str = "rows";
 const META: &str = "meta";
@@ -59,6 +61,16 @@ pub(crate) fn open_read_only(path: &Path, bytes: u64) -> heed::Result<Env<Withou
             .flags(EnvFlags::READ_ONLY | EnvFlags::NO_LOCK)
             .open(path)
     }
+}
+
+/// Opens a table, if it exists. Only transactions that begin afterwards can use it.
+pub(crate) fn open_table(env: &Env<WithoutTls>, name: &str) -> heed::Result<Option<Table>> {
+    env.open_databases_and_commit(env.read_txn()?, |opener, txn| {
+        opener
+            .open_database(txn, Some(name))
+            .map(CommitOrAbort::<_, ()>::Commit)
+    })
+    .map(CommitOrAbort::unwrap_commit)
 }
 
 /// The size limits of an LMDB environment.
@@ -123,7 +135,8 @@ pub(crate) struct Map {
     volume: Mutex<Volume>,
     retry: SpaceRetry,
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
-    gate: RwLock<()>,
+    /// Recursive, so that a thread that has a view does not deadlock behind a waiting writer.
+    gate: RecursiveRwLock<()>,
     /// The number of long read transactions, or -1 while the map is growing. They do not hold the
     /// `gate` lock, so that nobody queues behind them.
     long: AtomicIsize,
@@ -178,20 +191,18 @@ impl Map {
             flags,
         )?;
         let failed = |e: heed::Error| Error::lmdb("opening", path, &e);
-        let txn = env.read_txn().map_err(failed)?;
         let table = |name| -> Result<Table, Error> {
-            env.open_database(&txn, Some(name))
-                .map_err(failed)?
-                .ok_or_else(|| {
-                    Error::corrupt(
-                        path.display().to_string(),
-                        format!("the table {name} is missing"),
-                    )
-                })
+            open_table(&env, name).map_err(failed)?.ok_or_else(|| {
+                Error::corrupt(
+                    path.display().to_string(),
+                    format!("the table {name} is missing"),
+                )
+            })
         };
         let rows = table(ROWS)?;
         let meta = table(META)?;
         let in_log = table(IN_LOG)?;
+        let txn = env.read_txn().map_err(failed)?;
         match meta.get(&txn, owner::OWNER_KEY).map_err(failed)? {
             Some(row) => owner::check(path, row, identity)?,
             None => {
@@ -202,8 +213,7 @@ impl Map {
             }
         }
         let used = live_bytes([rows, meta, in_log], &txn).map_err(failed)?;
-        // Committing a read transaction is what keeps its table handles open.
-        txn.commit().map_err(failed)?;
+        drop(txn);
         let preallocation = Preallocation::open(&data, claimed)?;
         Ok(Map {
             rows,
@@ -215,7 +225,7 @@ impl Map {
             preallocation,
             volume: Mutex::new(runner.volume(path)),
             retry: SpaceRetry::default(),
-            gate: RwLock::new(()),
+            gate: RecursiveRwLock::new(()),
             long: AtomicIsize::new(0),
             waits_to_grow: AtomicBool::new(false),
             limit: AtomicU64::new(limit.max(used.min(size.max_bytes))),
@@ -316,7 +326,7 @@ impl Map {
 
     /// Bytes of the file up to the last page that was ever used.
     pub fn file_bytes(&self) -> u64 {
-        let _map_stays = self.gate.read_recursive();
+        let _map_stays = self.gate.read();
         self.claimed_bytes()
     }
 
@@ -400,7 +410,8 @@ impl Map {
 
     /// The file's size up to the last page that the newest transaction uses.
     fn claimed_bytes(&self) -> u64 {
-        (self.env.info().last_page_number as u64 + 1) * u64::from(self.env.stat().page_size)
+        let page_bytes = u64::from(self.env.unnamed_database_stat().page_size);
+        (self.env.info().last_page_number as u64 + 1) * page_bytes
     }
 
     /// Preallocates space for a transaction of about `bytes` that is exempt from the quota.
@@ -532,13 +543,16 @@ fn init_environment(path: &Path, identity: &Identity, flags: EnvFlags) -> Result
     }
     fs::create_dir_all(path).map_err(io)?;
     let env = open_env(path, 1 << 20, flags)?;
-    let mut txn = env.write_txn().map_err(lmdb)?;
-    let _: Table = env.create_database(&mut txn, Some(ROWS)).map_err(lmdb)?;
-    let _: Table = env.create_database(&mut txn, Some(IN_LOG)).map_err(lmdb)?;
-    let meta: Table = env.create_database(&mut txn, Some(META)).map_err(lmdb)?;
-    meta.put(&mut txn, owner::OWNER_KEY, &owner::encode(identity))
-        .map_err(lmdb)?;
-    txn.commit().map_err(lmdb)
+    let txn = env.write_txn().map_err(lmdb)?;
+    env.create_databases_and_commit(txn, |opener, txn| {
+        opener.create_database::<Bytes, Bytes>(txn, Some(ROWS))?;
+        opener.create_database::<Bytes, Bytes>(txn, Some(IN_LOG))?;
+        let meta = opener.create_database::<Bytes, Bytes>(txn, Some(META))?;
+        meta.put(txn, owner::OWNER_KEY, &owner::encode(identity))?;
+        Ok(CommitOrAbort::<(), ()>::Commit(()))
+    })
+    .map(drop)
+    .map_err(lmdb)
 }
 
 /// Durably renames the directory `from`, which must not be open, to `to`.

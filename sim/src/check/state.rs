@@ -132,7 +132,7 @@ impl Watch {
             (
                 "term",
                 (seen.term != 0).then_some(seen.term),
-                Some(before.term).filter(|_| seen.term != 0),
+                (seen.term != 0).then_some(before.term),
             ),
             (
                 "vote's term",

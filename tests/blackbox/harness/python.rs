@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::{Command, s};
 use crate::harness::root;
 
-const NEEDED: &str = "this test needs Python 3.9 or newer with venv and pip, found as `python3`: \
+const NEEDED: &str = "this test needs Python 3.10 or newer with venv and pip, found as `python3`: \
                       install python3, python3-venv and python3-pip, or take it from python.org";
 
 /// Returns the Python interpreter of a virtual environment with these requirements. Creates the

@@ -5,9 +5,8 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header, encode};
 use quorate_client::{Client, Grant, NewUser, Permission, Proof};
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
+use rcgen::{KeyPair, PKCS_ED25519, PublicKeyData as _, SigningKey as _};
 use serde_json::{Value, json};
 
 use quorate_tls::{Acceptor, HTTP_1, Identity};
@@ -17,11 +16,18 @@ use crate::harness::{Cluster, Command, runtime, s};
 
 /// Generates a key pair and the JWK set that publishes its public key.
 fn keys(id: &str) -> (KeyPair, Value) {
-    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
-    let (x, y) = pair.der_bytes()[1..].split_at(32);
-    let [x, y] = [x, y].map(|half| URL_SAFE_NO_PAD.encode(half));
-    let jwk = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": x, "y": y });
+    let pair = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
+    let x = URL_SAFE_NO_PAD.encode(pair.der_bytes());
+    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": id, "x": x });
     (pair, json!({ "keys": [jwk] }))
+}
+
+fn sign(key: &KeyPair, id: Option<&str>, claims: &Value) -> String {
+    let header = json!({ "alg": "EdDSA", "kid": id });
+    let parts = [&header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+    let message = parts.join(".");
+    let signature = key.sign(message.as_bytes()).expect("signed");
+    format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
 /// Serves the current value of `text` over HTTPS.
@@ -80,16 +86,7 @@ fn signing_keys_are_fetched_and_refreshed_from_the_issuer() {
         .as_secs();
     let signed = |key: &KeyPair, id: &str| {
         let claims = json!({ "iss": "sso", "aud": "quorate", "sub": "ada", "exp": now + 600 });
-        let header = Header {
-            kid: Some(id.into()),
-            ..Header::new(Algorithm::ES256)
-        };
-        encode(
-            &header,
-            &claims,
-            &EncodingKey::from_ec_der(&key.serialize_der()),
-        )
-        .expect("signed")
+        sign(key, Some(id), &claims)
     };
     runtime().block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
@@ -177,8 +174,7 @@ fn jwt_authenticates_the_user_named_in_its_subject_claim() {
         .as_secs();
     let signed = |user: &str, audience: &str| {
         let claims = json!({ "iss": "sso", "aud": audience, "sub": user, "exp": now + 600 });
-        let key = EncodingKey::from_ec_der(&pair.serialize_der());
-        encode(&Header::new(Algorithm::ES256), &claims, &key).expect("signed")
+        sign(&pair, None, &claims)
     };
     let with = |token: String| {
         let builder = Client::builder()

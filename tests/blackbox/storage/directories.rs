@@ -213,9 +213,7 @@ fn invalid_bootstrap_list_is_rejected() {
             "must not list any node twice",
         ),
     ] {
-        cluster
-            .node(0)
-            .set_flags(vec!["--bootstrap".into(), list.clone()]);
+        cluster.node(0).set_flags(vec!["--bootstrap".into(), list]);
         cluster
             .node(0)
             .start_expecting_exit()

@@ -76,7 +76,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
         nodes,
         &args.worker,
         &scratch,
-        Some(logs).filter(|_| !args.verbose),
+        (!args.verbose).then_some(logs),
     );
     let run = Run {
         args,

@@ -110,8 +110,8 @@ async fn apply(
             if let Action::CreateNamespace(quotas, _) | Action::UpdateNamespace(quotas) =
                 &mut action
             {
-                whole = Some((name.clone(), *quotas))
-                    .filter(|_| quotas.queues != 0 || quotas.subscriptions != 0);
+                let has_limits = quotas.queues != 0 || quotas.subscriptions != 0;
+                whole = has_limits.then(|| (name.clone(), *quotas));
                 quotas.queues = 0;
                 quotas.subscriptions = 0;
             }

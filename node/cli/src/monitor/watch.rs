@@ -183,7 +183,7 @@ impl Screen {
             Format::Json => {
                 text.extend_from_slice(frame.buffer());
                 if let Some(failure) = failed {
-                    failure.report(self.format);
+                    let _ = failure.report(self.format); // the watch continues
                 }
             }
             Format::Table => {

@@ -120,7 +120,7 @@ impl Table {
         let colours = coloured();
         let mut table = comfy_table::Table::new();
         table
-            .load_preset(presets::NOTHING)
+            .load_style(presets::NOTHING)
             .set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(shown.iter().map(|at| {
             let cell = comfy_table::Cell::new(self.names[*at]);

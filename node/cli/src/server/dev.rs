@@ -208,10 +208,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             .map_or(Ok(()), |secured| secured.apply(config, args.host()))?;
     }
     let local = |port| SocketAddr::new(args.host(), port).to_string();
-    let health: Vec<String> = ports
-        .chunks_exact(PORTS_USED)
-        .map(|ports| local(ports[2]))
-        .collect();
+    let health: Vec<String> = ports_by_node(&ports).map(|ports| local(ports[2])).collect();
     let mut stop = Stop::with_hangup()?;
     let starting =
         futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
@@ -404,12 +401,15 @@ fn dev_start_failure(e: &StartError) -> Failure {
     }
 }
 
+fn ports_by_node(ports: &[u16]) -> impl Iterator<Item = &[u16; PORTS_USED]> {
+    ports.as_chunks().0.iter()
+}
+
 /// Builds the nodes' configurations. `ports` has each node's client, peer and HTTP port.
 fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
     let addr = |ip, port| SocketAddr::new(ip, port).to_string();
     let nodes = || {
-        ports
-            .chunks_exact(PORTS_USED)
+        ports_by_node(ports)
             .zip(1..)
             .map(|(ports, number)| (format!("n{number}"), ports))
     };

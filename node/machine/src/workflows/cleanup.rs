@@ -78,7 +78,7 @@ fn clean_journal<S: Store>(
     while let Some((place, value)) = tx.rows.first(&key::journal_entry(id, from), &to)? {
         let number = key::last_u64(&place)?;
         let place = Key::read(&place)?;
-        let mut entry: Entry = row::decode(&place, value.clone())?;
+        let mut entry: Entry = row::decode(&place, value)?;
         if is_finished
             && entry.is_unread()
             && !entry.is_forwarded

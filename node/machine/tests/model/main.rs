@@ -467,7 +467,7 @@ fn run(
                 naive.undone = undone;
                 told.extend(steps.iter().copied());
                 naive.told = Some(steps);
-                after = Some(store).filter(|_| machine.defers_work);
+                after = machine.defers_work.then_some(store);
             }
             let before = tally::Before::of(&naive);
             expected.push(naive.carry_out(&op));

@@ -20,6 +20,7 @@ const LOW_SPACE_STALL: Duration = Duration::from_secs(5);
 impl Connection {
     /// Sends a snapshot of the state. The log retains the entries after `last`, where openraft
     /// resumes replication afterwards.
+    #[expect(clippy::result_large_err, reason = "openraft defines the error type")]
     pub(super) async fn send_snapshot(
         &mut self,
         vote: &VoteOf<Types>,

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::JwkSet;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;
 use quorate_tls::{Error, Live};
@@ -135,7 +135,8 @@ fn parse(text: &[u8]) -> Result<JwkSet, String> {
     let Unparsed { keys } = serde_json::from_slice(text).map_err(|e| e.to_string())?;
     let keys: Vec<_> = keys
         .into_iter()
-        .filter_map(|key| serde_json::from_value(key).ok())
+        .filter_map(|key| serde_json::from_value::<Jwk>(key).ok())
+        .filter(|key| !matches!(key.algorithm, AlgorithmParameters::Other(_)))
         .collect();
     if keys.is_empty() {
         Err("the JWKS contains no keys of a supported kind".into())
@@ -190,6 +191,7 @@ impl Jwt {
     /// # Errors
     /// The keys cannot be read.
     pub fn new(issuer: Issuer) -> Result<Self, Error> {
+        super::jwt_signature::install_provider();
         let keys = match issuer.keys.clone() {
             Keys::Url(_) => {
                 let none = Mutex::new(Arc::new(JwkSet { keys: Vec::new() }));

@@ -1,5 +1,4 @@
-use jsonwebtoken::{EncodingKey, Header, encode};
-use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData as _};
+use rcgen::{KeyPair, PKCS_ED25519, PublicKeyData as _, SigningKey as _};
 use serde_json::{Value, json};
 
 use super::*;
@@ -12,21 +11,21 @@ fn base64(bytes: &[u8]) -> String {
 }
 
 /// A signing key and its public JWK.
-fn key(id: &str) -> (EncodingKey, Value) {
-    let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("a key");
-    // Skip the byte that marks the point as uncompressed.
-    let point = pair.der_bytes()[1..].to_vec();
-    let (x, y) = point.split_at(32);
-    let jwk = json!({ "kty": "EC", "crv": "P-256", "alg": "ES256", "kid": id, "x": base64(x), "y": base64(y) });
-    (EncodingKey::from_ec_der(&pair.serialize_der()), jwk)
+fn key(id: &str) -> (KeyPair, Value) {
+    let pair = KeyPair::generate_for(&PKCS_ED25519).expect("a key");
+    let jwk = json!({ "kty": "OKP", "crv": "Ed25519", "kid": id, "x": base64(pair.der_bytes()) });
+    (pair, jwk)
 }
 
-fn signed(key: &EncodingKey, id: Option<&str>, claims: &Value) -> Secret {
-    let header = Header {
-        kid: id.map(str::to_owned),
-        ..Header::new(Algorithm::ES256)
-    };
-    Secret::new(encode(&header, claims, key).expect("signed"))
+fn encode(part: &Value) -> String {
+    base64(part.to_string().as_bytes())
+}
+
+fn signed(key: &KeyPair, id: Option<&str>, claims: &Value) -> Secret {
+    let header = json!({ "alg": "EdDSA", "kid": id });
+    let message = format!("{}.{}", encode(&header), encode(claims));
+    let signature = key.sign(message.as_bytes()).expect("signed");
+    Secret::new(format!("{message}.{}", base64(&signature)))
 }
 
 fn claims(change: &[(&str, Value)]) -> Value {
@@ -201,4 +200,23 @@ fn signing_keys_of_unsupported_types_are_skipped() {
             .is_some()
     );
     assert!(set(json!([unknown])).is_err());
+}
+
+/// The tokens were signed with OpenSSL, one for each algorithm.
+#[test]
+fn every_algorithm_accepts_its_signature_and_rejects_changed_claims() {
+    let text = include_str!("jwt_test.json");
+    let fixture: Value = serde_json::from_str(text).expect("JSON");
+    let jwt = Jwt::new(issuer(Keys::Url("https://sso".into()))).expect("no file");
+    let keys = parse(text.as_bytes()).expect("keys");
+    let user = |token: &str| jwt.verify(token, &keys).ok().map(|shown| shown.user);
+    for algorithm in ALGORITHMS {
+        let name = format!("{algorithm:?}");
+        let token = fixture["tokens"][&name].as_str().expect("a token");
+        assert_eq!(user(token).as_deref(), Some("ada"), "{name}");
+
+        let original = token.split('.').nth(1).expect("claims");
+        let changed = encode(&claims(&[("sub", json!("admin"))]));
+        assert_eq!(user(&token.replace(original, &changed)), None, "{name}");
+    }
 }

@@ -10,6 +10,7 @@ pub(crate) mod admit;
 pub(crate) mod authenticate;
 pub mod credentials;
 pub mod jwt;
+mod jwt_signature;
 pub mod passwords;
 mod permit;
 mod scram;

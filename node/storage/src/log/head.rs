@@ -72,8 +72,9 @@ impl Head {
             .chain([self.purged_sum])
             .chain(id_words(self.committed))
             .chain([vote.term, vote.node, self.start]);
-        for (place, word) in row[16..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        let (slots, _) = row[16..CHECKSUMMED_BYTES].as_chunks_mut();
+        for (slot, word) in slots.iter_mut().zip(words) {
+            *slot = word.to_le_bytes();
         }
         let sum = XxHash3_64::oneshot(&row[..CHECKSUMMED_BYTES]);
         row[CHECKSUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());

@@ -81,8 +81,9 @@ impl Summary {
             self.next.prev,
             1, // parts
         ];
-        for (place, word) in footer[8..CHECKSUMMED_BYTES].chunks_exact_mut(8).zip(words) {
-            place.copy_from_slice(&word.to_le_bytes());
+        let (slots, _) = footer[8..CHECKSUMMED_BYTES].as_chunks_mut();
+        for (slot, word) in slots.iter_mut().zip(words) {
+            *slot = word.to_le_bytes();
         }
         let sum = summary_checksum(self.next.seed, &body, &footer);
         footer[CHECKSUMMED_BYTES..].copy_from_slice(&sum.to_le_bytes());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use heed::{AnyTls, RoTxn, WithoutTls};
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 
 use super::{Map, Table};
 use crate::error::Error;
@@ -13,9 +13,7 @@ use crate::error::Error;
 impl Map {
     /// A consistent view; held briefly, never across an await.
     pub fn view(&self) -> Result<View<'_>, Error> {
-        // Recursive, so that a thread that already has a view does not deadlock behind a waiting
-        // writer.
-        let gate = self.gate.read_recursive();
+        let gate = self.gate.read();
         let txn = self
             .env
             .read_txn()
@@ -76,12 +74,12 @@ impl Map {
     pub fn long_view(self: &Arc<Self>) -> Result<LongView, Error> {
         while self
             .long
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |n| {
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |n| {
                 (n >= 0).then_some(n + 1)
             })
             .is_err()
         {
-            drop(self.gate.read_recursive());
+            drop(self.gate.read());
         }
         let mut view = LongView {
             txn: None,
@@ -101,7 +99,7 @@ impl Map {
 pub(crate) struct View<'a> {
     // Dropped in this order: the transaction ends before the gate opens.
     txn: RoTxn<'a, WithoutTls>,
-    _gate: RwLockReadGuard<'a, ()>,
+    _gate: RecursiveRwLockReadGuard<'a, ()>,
 }
 
 impl View<'_> {

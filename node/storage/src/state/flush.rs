@@ -95,7 +95,7 @@ pub(crate) async fn run(
 impl Flusher {
     async fn flush(&self) -> Result<Option<LogId>, Error> {
         let Some((overlay, applied_state)) = self.core.levels.write().freeze() else {
-            return Ok(self.core.levels.read_recursive().flushed);
+            return Ok(self.core.levels.read().flushed);
         };
         if let Some(last) = applied_state.last
             && !planted(Bug::FlushAheadOfLog)
@@ -126,7 +126,7 @@ impl Flusher {
         let shard = self.core.shard;
         let mut disk_rows = 0;
         let mut needed = Needed::default();
-        let before = self.core.levels.read_recursive().needed.bytes;
+        let before = self.core.levels.read().needed.bytes;
         self.core.map().foresee(overlay.cost())?;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = put_rows(shard, map, txn, overlay.iter(), before)?;
@@ -166,7 +166,7 @@ impl Flusher {
     fn move_bodies_from_log(&self, upto: u64) -> Result<bool, Failure> {
         let core = &*self.core;
         let mut needed = Needed::default();
-        let before = core.levels.read_recursive().needed.bytes;
+        let before = core.levels.read().needed.bytes;
         // A transaction needs its new pages before it frees the old ones, so use small transactions
         // in a small map.
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);

@@ -55,7 +55,7 @@ pub use writer::StateWriter;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -122,7 +122,7 @@ impl State {
             log: log.clone(),
             runner: Arc::clone(runner),
             options,
-            levels: RwLock::new(Levels {
+            levels: RecursiveRwLock::new(Levels {
                 flushed: applied.last,
                 applied,
                 needed,
@@ -156,19 +156,19 @@ impl State {
 
     /// The last applied entry and membership, which may not be flushed yet.
     pub fn applied(&self) -> Applied {
-        self.core.levels.read_recursive().applied.clone()
+        self.core.levels.read().applied.clone()
     }
 
     /// The last entry whose effect is on disk.
     pub fn flushed(&self) -> Option<LogId> {
-        self.core.levels.read_recursive().flushed
+        self.core.levels.read().flushed
     }
 
     /// The first log index that is still needed: by rows on disk, by an outgoing snapshot, or to
     /// replay the entries after [`State::flushed`] on restart.
     pub fn needed_from(&self) -> u64 {
         let held = self.core.held.lock();
-        let levels = self.core.levels.read_recursive();
+        let levels = self.core.levels.read();
         let unflushed = levels.flushed.map_or(0, |id| id.index + 1);
         let rows = levels
             .needed
@@ -180,7 +180,7 @@ impl State {
 
     /// The size of the unflushed rows, as counted towards the flush threshold.
     pub fn unflushed_bytes(&self) -> u64 {
-        let levels = self.core.levels.read_recursive();
+        let levels = self.core.levels.read();
         levels.active.cost()
             + levels
                 .frozen
@@ -190,7 +190,7 @@ impl State {
 
     /// The total size of the bodies in the log that rows on disk reference, in bytes.
     pub fn bytes_in_log(&self) -> u64 {
-        self.core.levels.read_recursive().needed.bytes
+        self.core.levels.read().needed.bytes
     }
 
     /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that
@@ -214,7 +214,7 @@ impl State {
     pub async fn ready(&self) {
         loop {
             let mut flushes = self.core.flushes.subscribe();
-            let held = self.core.levels.read_recursive().active.cost();
+            let held = self.core.levels.read().active.cost();
             if held <= 2 * self.core.options.flush_bytes || self.core.stopped.get().is_some() {
                 return;
             }

@@ -1,7 +1,7 @@
 //! A consistent view of the committed state.
 
 use bytes::Bytes;
-use parking_lot::RwLockReadGuard;
+use parking_lot::RecursiveRwLockReadGuard;
 use quorate_chain::{Blocking, blocking};
 use quorate_machine::store::{Read, StoreError};
 
@@ -23,7 +23,7 @@ impl State {
 pub struct StateReader<'a> {
     // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
-    levels: RwLockReadGuard<'a, Levels>,
+    levels: RecursiveRwLockReadGuard<'a, Levels>,
     core: &'a Core,
     _blocking: Blocking,
 }
@@ -33,7 +33,7 @@ impl<'a> StateReader<'a> {
         let _blocking = blocking();
         // Recursive, so that a thread that also has a writer does not deadlock behind a waiting
         // flush.
-        let levels = core.levels.read_recursive();
+        let levels = core.levels.read();
         StateReader {
             disk: Disk::new(core, &levels),
             levels,

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use tokio::sync::watch;
 
 use super::applied::Applied;
@@ -27,7 +27,7 @@ pub(crate) struct Core {
     pub log: Log,
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
-    pub levels: RwLock<Levels>,
+    pub levels: RecursiveRwLock<Levels>,
     /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when
     /// it commits.
     pub gaps: Mutex<Gaps>,
@@ -54,7 +54,7 @@ pub(crate) struct Core {
 impl Core {
     /// The environment in use.
     pub fn map(&self) -> Arc<Map> {
-        Arc::clone(&self.levels.read_recursive().map)
+        Arc::clone(&self.levels.read().map)
     }
 
     pub fn check(&self) -> Result<(), Error> {

@@ -80,7 +80,7 @@ impl Snapshot {
         // Hold the lock throughout, so that `needed_from` cannot allow a purge in between.
         let mut held = core.held.lock();
         let (map, in_log_bytes) = {
-            let levels = core.levels.read_recursive();
+            let levels = core.levels.read();
             (Arc::clone(&levels.map), levels.needed.bytes)
         };
         let view = map.long_view()?;

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 
 use bytes::Bytes;
-use parking_lot::{RwLockUpgradableReadGuard, RwLockWriteGuard};
+use parking_lot::{RecursiveRwLockUpgradableReadGuard, RecursiveRwLockWriteGuard};
 use quorate_chain::{Blocking, blocking};
 use quorate_machine::limits::KEY_BYTES_MAX;
 use quorate_machine::store::{Read, Store, StoreError};
@@ -55,7 +55,7 @@ pub struct StateWriter<'a> {
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
     // Drop order matters: the read transaction must not outlive the lock on the levels.
     disk: Disk<'a>,
-    levels: RwLockUpgradableReadGuard<'a, Levels>,
+    levels: RecursiveRwLockUpgradableReadGuard<'a, Levels>,
     _blocking: Blocking,
 }
 
@@ -122,7 +122,7 @@ impl<'a> StateWriter<'a> {
         // End the read transaction first: a thread waiting for it may hold a lock that the upgrade
         // needs.
         drop(disk);
-        let mut levels = RwLockUpgradableReadGuard::upgrade(levels);
+        let mut levels = RecursiveRwLockUpgradableReadGuard::upgrade(levels);
         let now: &mut Levels = &mut levels;
         if let Some(collected) = state.core.changes.lock().upgrade() {
             collected.add(&mine);
@@ -141,7 +141,7 @@ impl<'a> StateWriter<'a> {
             || buggify("storage/writer/flush_now");
         let full = over && !now.flush_asked;
         now.flush_asked |= full;
-        RwLockWriteGuard::unlock_fair(levels);
+        RecursiveRwLockWriteGuard::unlock_fair(levels);
         if full {
             state.send(Job::Flush(None))
         } else {

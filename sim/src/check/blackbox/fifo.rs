@@ -57,7 +57,7 @@ impl FenwickTree {
         let mut at = place + 1;
         while at < self.0.len() {
             self.0[at] += 1;
-            at += at & at.wrapping_neg();
+            at += at.isolate_lowest_one();
         }
     }
 
@@ -66,7 +66,7 @@ impl FenwickTree {
         let mut sum = 0;
         while at > 0 {
             sum += self.0[at];
-            at -= at & at.wrapping_neg();
+            at -= at.isolate_lowest_one();
         }
         sum
     }

@@ -62,7 +62,7 @@ impl Target {
     /// Claims the next input. Returns `None` if none are left.
     fn next(&self) -> Option<u64> {
         self.left
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |left| {
                 left.checked_sub(1)
             })
             .ok()

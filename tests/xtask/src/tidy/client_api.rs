@@ -155,7 +155,7 @@ fn implementation(item: &syn::ItemImpl) -> Option<(String, Vec<String>)> {
     );
     let head = head.trim_end().trim_end_matches(',');
     let lines = match &item.trait_ {
-        Some((_, name, _)) => vec![format!("{head} {} for {}", text(name), text(path))],
+        Some((name, _)) => vec![format!("{head} {} for {}", text(name), text(path))],
         None => {
             let public = item.items.iter().filter_map(|one| match one {
                 ImplItem::Fn(one) if is_public(&one.vis) => Some(signature(&one.sig)),
@@ -176,8 +176,7 @@ fn signature(signature: &Signature) -> String {
     for input in &mut signature.inputs {
         match input {
             FnArg::Typed(input) => *input.pat = syn::parse_quote!(_),
-            FnArg::Receiver(receiver) if receiver.reference.is_none() => receiver.mutability = None,
-            FnArg::Receiver(_) => {}
+            FnArg::Receiver(receiver) => receiver.mutability = None,
         }
     }
     text(&signature)

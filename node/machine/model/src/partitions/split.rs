@@ -132,7 +132,7 @@ impl Naive {
         for (home, message) in homes.iter().zip(messages) {
             batches.entry(*home).or_default().push(message.clone());
         }
-        let here = Some(row.own).filter(|_| !self.is_passing());
+        let here = (!self.is_passing()).then_some(row.own);
         let local = here
             .and_then(|own| batches.remove(&own))
             .unwrap_or_default();

@@ -25,10 +25,10 @@ impl End {
     /// Counts the offsets in use from `offset` on, excluding those that retention has deleted.
     pub(crate) fn lag(&self, offset: u64) -> u64 {
         let from = offset.max(self.start);
-        let skipped = self
-            .skipped
-            .chunks_exact(2)
-            .map(|it| it[1].saturating_sub(it[0].max(from)))
+        let (ranges, _) = self.skipped.as_chunks();
+        let skipped = ranges
+            .iter()
+            .map(|&[start, end]| end.saturating_sub(start.max(from)))
             .sum();
         self.end.saturating_sub(from).saturating_sub(skipped)
     }

@@ -275,7 +275,8 @@ async fn change_configs(
         let context = caller.admit_caught_up().await?;
         if kind == GROUP {
             return groups::admin::configure(caller, name, |before| {
-                Ok(Some(changed(settings::GROUP, before)?).filter(|_| !only_validates))
+                let after = changed(settings::GROUP, before)?;
+                Ok((!only_validates).then_some(after))
             })
             .await;
         }
