@@ -75,12 +75,7 @@ pub fn built(name: &str) -> PathBuf {
 
 /// The example's binary, unless it is missing or older than its sources.
 fn up_to_date_binary(name: &str) -> Option<PathBuf> {
-    let tests = std::env::current_exe().expect("a test has a path");
-    let examples = tests
-        .parent()
-        .and_then(Path::parent)
-        .expect("the directory of the build")
-        .join("examples");
+    let examples = Path::new(env!("CARGO_BIN_EXE_quorate")).with_file_name("examples");
     let program = examples.join(name);
     let made_of = examples.join(format!("{name}.d"));
     let changed = |path: &Path| fs::metadata(path).and_then(|found| found.modified());

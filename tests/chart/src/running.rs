@@ -16,11 +16,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub fn program() -> PathBuf {
     let given = env::var_os(PROGRAM).map(PathBuf::from);
     let own = env::current_exe().expect("the path of this program");
+    // Cargo puts tests below `build/`, and programs beside it.
     let built = own
         .ancestors()
-        .nth(2)
-        .expect("a directory above deps")
-        .join("quorate");
+        .find(|directory| directory.ends_with("build"))
+        .expect("Cargo has built this program")
+        .with_file_name("quorate");
     let program = given.unwrap_or(built);
     assert!(
         program.is_file(),
