@@ -220,6 +220,8 @@ impl tower::Service<http::Uri> for Adapter {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -245,10 +247,7 @@ mod tests {
             "http://user@n1:7400",
             "n1:70000",
         ] {
-            assert!(
-                matches!(Address::parse(text), Err(Error::Config(_))),
-                "{text}"
-            );
+            assert_matches!(Address::parse(text), Err(Error::Config(_)), "{text}");
         }
     }
 }

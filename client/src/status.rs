@@ -260,6 +260,8 @@ fn never_connected(status: &Status) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use std::collections::HashMap;
     use tonic_types::ErrorDetails;
@@ -292,8 +294,9 @@ mod tests {
         assert_eq!(leader.as_str(), "n2:7400");
         assert_eq!(answer, "is not the leader; redirects to n2 at n2:7400");
         let verdict = classify(&status("NOT_LEADER", &[("leader_addr", "")]));
-        assert!(
-            matches!(verdict, Verdict::Redirect { leader: None, .. }),
+        assert_matches!(
+            verdict,
+            Verdict::Redirect { leader: None, .. },
             "{verdict:?}"
         );
     }
@@ -322,10 +325,8 @@ mod tests {
             ("ACCESS_CHANGED", false),
         ] {
             let verdict = classify(&status(reason, &[]));
-            assert!(
-                matches!(verdict, Verdict::Retry { applied: a, .. } if a == applied),
-                "{verdict:?}"
-            );
+            assert_matches!(verdict, Verdict::Retry { applied: a, .. } if a == applied,
+                "{verdict:?}");
         }
     }
 
@@ -334,24 +335,22 @@ mod tests {
         let verdict = classify(&Status::resource_exhausted(
             "h2 protocol error: http2 error",
         ));
-        assert!(
-            matches!(
-                verdict,
-                Verdict::Retry {
-                    applied: true,
-                    busy: true,
-                    ..
-                }
-            ),
+        assert_matches!(
+            verdict,
+            Verdict::Retry {
+                applied: true,
+                busy: true,
+                ..
+            },
             "{verdict:?}"
         );
     }
 
     #[test]
     fn non_quorate_server_is_not_retried_forever() {
-        assert!(matches!(
+        assert_matches!(
             classify(&Status::unimplemented("no")),
             Verdict::Final(Error::Protocol(_))
-        ));
+        );
     }
 }

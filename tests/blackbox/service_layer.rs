@@ -1,5 +1,6 @@
 //! Calls a node's service layer in process, to show that it is independent of any network protocol.
 
+use std::assert_matches;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -163,8 +164,9 @@ async fn consume(service: &Service, context: &Context) {
         .await;
     let mut events = events.expect("a session");
     let attached = events.next().await.expect("an event");
-    assert!(
-        matches!(attached, Ok(Event::Attached { resumed: false, .. })),
+    assert_matches!(
+        attached,
+        Ok(Event::Attached { resumed: false, .. }),
         "{attached:?}"
     );
     let Some(Ok(Event::Deliveries { deliveries, .. })) = events.next().await else {
@@ -229,7 +231,7 @@ async fn consume(service: &Service, context: &Context) {
     );
     ask.send(Ok(Request::Detach)).expect("it listens");
     let rest: Vec<_> = events.collect().await;
-    assert!(matches!(rest.last(), Some(Ok(Event::Detached))), "{rest:?}");
+    assert_matches!(rest.last(), Some(Ok(Event::Detached)), "{rest:?}");
 }
 
 #[test]

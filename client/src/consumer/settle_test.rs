@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 type Answer = oneshot::Receiver<Result<(), Error>>;
@@ -119,10 +121,10 @@ fn rejected_ack_does_not_fail_other_acks_in_the_same_request() {
         &shared
     ));
     assert!(answers[0].try_recv().unwrap().is_ok());
-    assert!(matches!(
+    assert_matches!(
         answers[1].try_recv().unwrap(),
         Err(Error::StaleLease { position: 2 })
-    ));
+    );
     assert!(answers[2].try_recv().unwrap().is_ok());
     assert!(!settles.on_settled(
         v1::Settled {
@@ -175,14 +177,14 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
         },
         &shared,
     );
-    assert!(matches!(
+    assert_matches!(
         answers[0].try_recv().unwrap(),
         Err(Error::SettleUnknown { position: 1 })
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         answers[1].try_recv().unwrap(),
         Err(Error::StaleLease { position: 2 })
-    ));
+    );
 }
 
 #[test]
@@ -193,11 +195,11 @@ fn pending_settlements_time_out() {
     let (waiting, mut unsent) = item(2, 12, Ack);
     settles.push(waiting);
     settles.expire(Instant::now(), &|| Error::Closed("consumer"), &shared);
-    assert!(matches!(
+    assert_matches!(
         answers[0].try_recv().unwrap(),
         Err(Error::SettleUnknown { position: 1 })
-    ));
-    assert!(matches!(unsent.try_recv().unwrap(), Err(Error::Closed(_))));
+    );
+    assert_matches!(unsent.try_recv().unwrap(), Err(Error::Closed(_)));
     assert!(settles.is_empty());
 }
 

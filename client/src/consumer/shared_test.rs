@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 const LEASE_MS: u64 = 30_000;
@@ -88,7 +90,7 @@ fn run_that_was_taken_on_an_earlier_stream_is_not_released_as_unopened() {
     attach(&session.shared, &resumed);
     session.give_back(vec![(1, 10), (2, 11)]);
     for delay_ms in [0, quorate_terms::workflows::UNOPENED_DELAY_MS] {
-        assert!(matches!(sent.try_recv(), Ok(Command::Settle(it)) if it.delay_ms == delay_ms));
+        assert_matches!(sent.try_recv(), Ok(Command::Settle(it)) if it.delay_ms == delay_ms);
     }
 }
 

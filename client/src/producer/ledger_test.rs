@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 use crate::error::{Reason, Refusal};
 use bytes::Bytes;
@@ -178,14 +180,8 @@ fn producer_failure_reports_an_unknown_outcome_only_for_messages_already_sent() 
     let (mut ledger, mut answers) = ledger_with(1, &["a", "b"]);
     ledger.next("q");
     ledger.fail(&Error::Closed("producer"));
-    assert!(matches!(
-        answers[0].try_recv().unwrap(),
-        Err(Error::Unknown { .. })
-    ));
-    assert!(matches!(
-        answers[1].try_recv().unwrap(),
-        Err(Error::Closed(_))
-    ));
+    assert_matches!(answers[0].try_recv().unwrap(), Err(Error::Unknown { .. }));
+    assert_matches!(answers[1].try_recv().unwrap(), Err(Error::Closed(_)));
     assert!(ledger.is_empty());
 }
 
@@ -196,13 +192,11 @@ fn producer_failure_after_reconnect_reports_unknown_outcomes_only_for_stored_mes
     ledger.rewind(11);
     assert!(ledger.is_stored(11) && !ledger.is_stored(12));
     ledger.fail(&Error::Closed("producer"));
-    assert!(matches!(
-        answers[0].try_recv().unwrap(),
-        Err(Error::Unknown { .. })
-    ));
+    assert_matches!(answers[0].try_recv().unwrap(), Err(Error::Unknown { .. }));
     for answer in &mut answers[1..] {
-        assert!(
-            matches!(answer.try_recv().unwrap(), Err(Error::Closed(_))),
+        assert_matches!(
+            answer.try_recv().unwrap(),
+            Err(Error::Closed(_)),
             "nothing travels under the old epoch"
         );
     }

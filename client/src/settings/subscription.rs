@@ -252,6 +252,8 @@ impl OnFull {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -297,10 +299,7 @@ mod tests {
                 ..Default::default()
             },
         ] {
-            assert!(
-                matches!(settings.to_wire(), Err(Error::Config(_))),
-                "{settings:?}"
-            );
+            assert_matches!(settings.to_wire(), Err(Error::Config(_)), "{settings:?}");
         }
     }
 }

@@ -149,6 +149,7 @@ pub(super) fn is_conflict_or_no_leader(error: &Error) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::time::Duration;
 
     use super::*;
@@ -160,17 +161,11 @@ mod tests {
             answers: Vec::new(),
         };
         let boxed: Box<dyn std::error::Error + Send + Sync> = none().into();
-        assert!(matches!(
-            Handled::from(Err::<(), _>(none())),
-            Handled::Again(_)
-        ));
-        assert!(matches!(
-            Handled::from(Err::<(), _>(boxed)),
-            Handled::Again(_)
-        ));
-        assert!(matches!(
+        assert_matches!(Handled::from(Err::<(), _>(none())), Handled::Again(_));
+        assert_matches!(Handled::from(Err::<(), _>(boxed)), Handled::Again(_));
+        assert_matches!(
             Handled::from(Err::<(), _>(Error::Config("x".into()))),
             Handled::Fail(_)
-        ));
+        );
     }
 }

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,11 +98,12 @@ async fn rejected_retry_of_a_possibly_applied_write_reports_an_unknown_outcome()
     fake.state.lock().queue_answers =
         ["UNKNOWN", "UNKNOWN_QUEUE", "OVERLOADED", "UNKNOWN_QUEUE"].into();
     let error = queues.delete("q").await.unwrap_err();
-    assert!(matches!(error, Error::Unknown { .. }), "{error}");
+    assert_matches!(error, Error::Unknown { .. }, "{error}");
     assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
     let error = queues.delete("q").await.unwrap_err();
-    assert!(
-        matches!(error, Error::Refused(_)),
+    assert_matches!(
+        error,
+        Error::Refused(_),
         "no attempt was carried out: {error}"
     );
 }
@@ -135,8 +137,9 @@ async fn without_a_leader_only_possibly_applied_writes_report_an_unknown_outcome
             assert!(error.action().contains("majority"), "{}", error.action());
         }
         let error = client.queues().stat("q", "").await.unwrap_err();
-        assert!(
-            matches!(error, Error::NoLeader { .. }),
+        assert_matches!(
+            error,
+            Error::NoLeader { .. },
             "a read changes nothing: {error}"
         );
     }
@@ -263,6 +266,6 @@ async fn a_backup_that_was_interrupted_never_looks_complete() {
         .unwrap();
     assert_eq!(backup.next().await.unwrap().unwrap(), "first");
     for _ in 0..2 {
-        assert!(matches!(backup.next().await, Err(Error::Interrupted(_))));
+        assert_matches!(backup.next().await, Err(Error::Interrupted(_)));
     }
 }

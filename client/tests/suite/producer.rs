@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -239,7 +240,7 @@ async fn confirmation_timeout_fails_all_pending_publishes_with_an_unknown_outcom
     let producer = client.raw_queue("q").producer().open().await.unwrap();
     let pending = send_all(&producer, &numbered_bodies(3)).await;
     for pending in pending {
-        assert!(matches!(pending.await, Err(Error::Unknown { .. })));
+        assert_matches!(pending.await, Err(Error::Unknown { .. }));
     }
     assert!(producer.send(Bytes::from_static(b"later")).await.is_err());
 }
@@ -301,7 +302,7 @@ async fn permanently_rejected_resend_stops_the_producer_with_an_unknown_outcome(
         .unwrap();
     let first = stored_and_refused(&fake, &producer, "UNKNOWN_QUEUE").await;
     let error = first.await.unwrap_err();
-    assert!(matches!(error, Error::Unknown { .. }), "{error}");
+    assert_matches!(error, Error::Unknown { .. }, "{error}");
     assert_eq!(error.reason(), Some(&Reason::UnknownQueue));
     fake.state.lock().refuse_batches = None;
     let error = producer.send(Bytes::from_static(b"b")).await.unwrap_err();
@@ -335,7 +336,7 @@ async fn fenced_producer_cannot_close_the_session() {
     let first = queue.producer().session("mine").open().await.unwrap();
     let second = queue.producer().session("mine").open().await.unwrap();
     let error = first.close().await.unwrap_err();
-    assert!(matches!(error, Error::Refused(_)), "{error}");
+    assert_matches!(error, Error::Refused(_), "{error}");
     assert_eq!(error.reason(), Some(&Reason::ProducerFenced));
     second.close().await.unwrap();
 }
@@ -347,7 +348,7 @@ async fn unanswered_producer_close_reports_an_unknown_outcome() {
     let producer = client.raw_queue("q").producer().open().await.unwrap();
     fake.state.lock().hold = true; // the server receives the close but never responds
     let error = producer.close().await.unwrap_err();
-    assert!(matches!(error, Error::Unknown { .. }), "{error}");
+    assert_matches!(error, Error::Unknown { .. }, "{error}");
 }
 
 /// A partial batch waits for more messages, unless it is flushed.

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -44,10 +45,7 @@ async fn a_refusal_at_admission_leaves_an_unanswered_attempt_unknown() {
             .commit()
             .await
             .unwrap_err();
-        assert!(
-            matches!(error, Error::Unknown { .. }),
-            "{case:?}: {error:?}"
-        );
+        assert_matches!(error, Error::Unknown { .. }, "{case:?}: {error:?}");
     }
 }
 
@@ -62,7 +60,7 @@ async fn request_is_not_sent_again_after_its_deadline() {
         .request::<u32>(1, Duration::from_secs(2))
         .await
         .unwrap_err();
-    assert!(matches!(error, Error::Unknown { .. }), "{error:?}");
+    assert_matches!(error, Error::Unknown { .. }, "{error:?}");
     assert_eq!(began.elapsed().as_secs(), 2);
 }
 

@@ -234,6 +234,8 @@ pub(super) fn header(text: &str) -> Result<(String, String), String> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -298,8 +300,8 @@ mod tests {
         let before = now() - hour;
         let ago = past("1h").unwrap();
         assert!(before <= ago && ago <= now() - hour, "{ago:?}");
-        assert!(matches!(start("1h"), Ok(Start::Time(time)) if time >= ago));
-        assert!(matches!(last("1h"), Ok(Last::Time(time)) if time >= ago));
+        assert_matches!(start("1h"), Ok(Start::Time(time)) if time >= ago);
+        assert_matches!(last("1h"), Ok(Last::Time(time)) if time >= ago);
         assert_eq!(last("17"), Ok(Last::Position(17)));
         assert_eq!(
             last("2023-11-14T22:13:20Z"),

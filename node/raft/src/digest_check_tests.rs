@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 const AT: u64 = 10 * CHECKPOINT_INTERVAL;
@@ -64,10 +66,10 @@ fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     assert_eq!(cluster.0.verdict_on(3), None);
     // The follower stops when it receives the verdict.
     let its = applied(8);
-    assert!(matches!(
+    assert_matches!(
         its.check_divergence(checkpoint(7), None),
         Some(Fatal::Differs { index: AT, .. })
-    ));
+    );
     assert_eq!(applied(7).check_divergence(checkpoint(7), None), None);
 }
 
@@ -76,10 +78,7 @@ fn leader_whose_state_digest_differs_from_the_majority_stops() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     let ending = cluster.answered(3, 8, Duration::ZERO);
-    assert!(
-        matches!(ending, Some(Fatal::Differs { index: AT, .. })),
-        "{ending:?}"
-    );
+    assert_matches!(ending, Some(Fatal::Differs { index: AT, .. }), "{ending:?}");
 }
 
 #[test]

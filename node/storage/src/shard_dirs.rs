@@ -101,6 +101,8 @@ fn list_dir_names(root: &Path) -> Result<Vec<String>, Error> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::DataDir;
 
@@ -110,7 +112,7 @@ mod tests {
         let root = tmp.path();
         let open = [10, 2, 3].map(|shard| DataDir::open(&path(root, shard)).unwrap());
         assert_eq!(list(root).unwrap(), [2, 3, 10]);
-        assert!(matches!(remove(root, 2), Err(Error::InUse { .. })));
+        assert_matches!(remove(root, 2), Err(Error::InUse { .. }));
         drop(open);
         remove(root, 2).unwrap();
         assert!(set_aside(root, 3).unwrap().ends_with("shards/3.aside-1"));

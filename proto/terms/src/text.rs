@@ -114,6 +114,8 @@ pub fn without_password(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -130,20 +132,17 @@ mod tests {
     #[test]
     fn decoding_non_utf8_text_fails_with_an_error_that_names_the_encoding() {
         for utf16 in [&b"\xFF\xFEa\0"[..], b"\xFE\xFF\0a", b"a\0b\0", b"\0a\0b"] {
-            assert!(matches!(decode(utf16), Err(Error::Utf16)), "{utf16:?}");
+            assert_matches!(decode(utf16), Err(Error::Utf16), "{utf16:?}");
         }
-        assert!(matches!(
-            decode(b"a\nb\xE4\n"),
-            Err(Error::NotUtf8 { line: 2 })
-        ));
+        assert_matches!(decode(b"a\nb\xE4\n"), Err(Error::NotUtf8 { line: 2 }));
     }
 
     #[test]
     fn an_endless_input_is_rejected_at_the_limit() {
-        assert!(matches!(
+        assert_matches!(
             read(io::repeat(b'x'), 10),
             Err(Error::TooLarge { bytes_max: 10 })
-        ));
+        );
         assert_eq!(read(&b"0123456789"[..], 10).unwrap(), "0123456789");
     }
 }

@@ -399,7 +399,6 @@ impl Stage {
                     books
                         .balance(client)
                         .await?
-                        .then_some(())
                         .ok_or(Error::Closed("some orders are not settled"))
                 }
             })?;

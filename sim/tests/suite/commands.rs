@@ -1,6 +1,7 @@
 //! Tests the `quorate-sim` command: that it is deterministic, validates its arguments, passes the
 //! scenarios in `regressions.txt`, and runs the examples in the documentation.
 
+use std::assert_matches;
 use std::path::{Path, PathBuf};
 
 use libtest_mimic::Trial;
@@ -103,11 +104,7 @@ fn failing_seed_is_minimised() {
     let output = sim(
         "minimise --seed 0 --seconds 5 --plant nondeterministic-apply --profile plain faults=clock",
     );
-    assert!(
-        matches!(output.status.code(), Some(10..=12)),
-        "{}",
-        text(&output)
-    );
+    assert_matches!(output.status.code(), Some(10..=12), "{}", text(&output));
     assert!(
         text(&output).contains("faults are needed"),
         "{}",

@@ -1,6 +1,8 @@
 //! Tests that each scripted scenario (drill), such as a restore or an upgrade, passes normally and
 //! fails when a deliberate bug is enabled in the feature that it covers.
 
+use std::assert_matches;
+
 use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
@@ -118,11 +120,7 @@ fn deprecated_names_run_a_layout() {
         let output = sim(&format!(
             "drill {name} --seed 0 --plant nondeterministic-apply"
         ));
-        assert!(
-            matches!(output.status.code(), Some(10..=12)),
-            "{}",
-            text(&output)
-        );
+        assert_matches!(output.status.code(), Some(10..=12), "{}", text(&output));
         assert!(text(&output).contains(layout), "{}", text(&output));
     }
 }

@@ -1,5 +1,6 @@
 //! Request and reply through a queue, and transactions across the death of a leader.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use quorate_client::{Client, Error, SubscriptionSettings, Unmet};
@@ -59,11 +60,9 @@ fn redelivered_request_accepts_a_reply_only_from_the_current_lease_holder() {
         let Err(Error::Refused(refusal)) = late else {
             panic!("{late:?}")
         };
-        assert!(
-            matches!(
-                refusal.unmet,
-                Some(Unmet::Require { .. } | Unmet::Lease { .. })
-            ),
+        assert_matches!(
+            refusal.unmet,
+            Some(Unmet::Require { .. } | Unmet::Lease { .. }),
             "what is not the case: {refusal:?}"
         );
         assert_eq!(asking.await.expect("it ran").expect("an answer"), 42);
@@ -81,7 +80,7 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
         let answer = queue
             .request::<u64>(bytes::Bytes::new(), Duration::from_millis(700))
             .await;
-        assert!(matches!(answer, Err(Error::OutOfTime { .. })), "{answer:?}");
+        assert_matches!(answer, Err(Error::OutOfTime { .. }), "{answer:?}");
     });
     until("the request has expired", s(10), || {
         (cluster.stat("nobody", "length") == 0).then_some(())

@@ -1,6 +1,7 @@
 //! Tests producer, consumer and reader sessions of the Rust client, and provides helpers for other
 //! tests.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -172,10 +173,7 @@ fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
             .ack()
             .await
             .expect_err("the lease is another's by now");
-        assert!(
-            matches!(refused, Error::StaleLease { position: 1 }),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Error::StaleLease { position: 1 }, "{refused:?}");
         assert_eq!(refused.reason(), Some(&Reason::StaleLease));
         assert_eq!(
             cluster.json(&["stat", "q"])["length"],

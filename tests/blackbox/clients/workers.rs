@@ -1,6 +1,7 @@
 //! Tests workers: lease renewal, settlement according to the handler's result, and graceful
 //! shutdown.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
@@ -110,8 +111,9 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
         let given_up = tokio::time::timeout(s(5), work)
             .await
             .expect("it is given up");
-        assert!(
-            matches!(given_up, Err(Error::StaleLease { position: 2 })),
+        assert_matches!(
+            given_up,
+            Err(Error::StaleLease { position: 2 }),
             "{given_up:?}"
         );
         seek.await.expect("it is done");

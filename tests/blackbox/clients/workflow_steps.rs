@@ -1,6 +1,7 @@
 //! Tests what workers do with conflicts, backpressure and forgotten transactions, and their
 //! results, fan-ins and events.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -301,7 +302,7 @@ fn fan_in_publishes_one_message_even_if_subtasks_complete_concurrently_or_twice(
                 .fan_in("album", wrong, &next, 7)
                 .commit()
                 .await;
-            assert!(matches!(refused, Err(Error::Config(_))), "{refused:?}");
+            assert_matches!(refused, Err(Error::Config(_)), "{refused:?}");
         }
     });
 }
@@ -338,7 +339,7 @@ fn wait_for_event_delivers_exactly_one_message_whether_signalled_or_timed_out() 
             client
                 .transaction()
                 .wait_for_event("any", s(1), &jobs, Message::new(0).id("7"));
-        assert!(matches!(with_id.commit().await, Err(Error::Config(_))));
+        assert_matches!(with_id.commit().await, Err(Error::Config(_)));
         signal("early").await;
         wait("early", s(3600)).await.expect("a commit");
         assert_eq!(event().await.as_deref(), Some("early"));
@@ -351,7 +352,7 @@ fn wait_for_event_delivers_exactly_one_message_whether_signalled_or_timed_out() 
             .expect("a commit");
         assert_eq!(event().await, None);
         signal("late").await;
-        assert!(matches!(wait("late", s(1)).await, Err(Error::Config(_))));
+        assert_matches!(wait("late", s(1)).await, Err(Error::Config(_)));
         assert!(
             client
                 .queues()

@@ -1,5 +1,6 @@
 //! Tests through a follower that every route in the OpenAPI spec requires its expected permission.
 
+use std::assert_matches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
@@ -266,10 +267,7 @@ fn every_route_needs_its_permission() {
             body
         };
         let reply = call(allowed, route, body);
-        assert!(
-            matches!(reply.status, 200..300 | 404 | 409),
-            "{route}: {reply:?}"
-        );
+        assert_matches!(reply.status, 200..300 | 404 | 409, "{route}: {reply:?}");
         if matches!(needs, Filtered) {
             assert!(
                 !shows_something(&reply.json()) && shows_something(&call(&all, route, body).json()),

@@ -1,6 +1,8 @@
 //! Tests that invalid requests have no effect and give a typed error, a suggested action and the
 //! correct exit code (guarantee P11).
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use quorate_client::{Error, Reason};
 use quorate_proto::v1 as wire;
@@ -157,8 +159,9 @@ fn body_over_the_size_limit_is_rejected_and_body_at_the_limit_is_accepted() {
             assert!(refused.to_string().contains("body"), "{refused}");
         }
         let refused = producer.send(Bytes::from(vec![b'x'; 18 * MIB])).await.err();
-        assert!(
-            matches!(refused, Some(Error::Encode(_))),
+        assert_matches!(
+            refused,
+            Some(Error::Encode(_)),
             "it could not even be read there: {refused:?}"
         );
         assert_eq!(snapshot_queues(&cluster), before);
@@ -371,7 +374,7 @@ fn unleased_message_cannot_be_settled() {
     let before = snapshot_queues(&cluster);
     runtime().block_on(async {
         let mut raw = RawConsumer::attach(&cluster, "q", 0).await;
-        assert!(matches!(raw.next().await, Res::Attached(_)));
+        assert_matches!(raw.next().await, Res::Attached(_));
         for outcome in [
             wire::Outcome::Ack,
             wire::Outcome::Retry,
@@ -449,7 +452,7 @@ fn connection_failure_exits_with_code_4() {
 fn invalid_client_configuration_is_rejected() {
     let builder = quorate_client::Client::builder();
     let refused = builder.endpoints(Vec::<String>::new()).build().err();
-    assert!(matches!(refused, Some(Error::Config(_))), "{refused:?}");
+    assert_matches!(refused, Some(Error::Config(_)), "{refused:?}");
 }
 
 #[test]
@@ -459,7 +462,7 @@ fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate()
         .expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();
-        assert!(matches!(refused, Some(Error::Config(_))), "{refused:?}");
+        assert_matches!(refused, Some(Error::Config(_)), "{refused:?}");
     }
 }
 

@@ -1,5 +1,7 @@
 //! Tests recovery from one surviving node after the majority is permanently lost.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use quorate_client::Error;
 use serde_json::json;
@@ -116,7 +118,7 @@ fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
         let refused = publish("not stored")
             .await
             .expect_err("the session has lost messages");
-        assert!(matches!(refused, Error::Lost { count: 3 }), "{refused}");
+        assert_matches!(refused, Error::Lost { count: 3 }, "{refused}");
     });
     let read = cluster.quorate(&["read", "q", "--body"]).ok().stdout;
     assert_eq!(read, "kept\n");

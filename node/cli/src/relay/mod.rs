@@ -82,9 +82,7 @@ fn log_to_stderr(format: Format) {
 /// itself.
 fn require_file(file: &Path) -> Result<(), Error> {
     let missing = "a file with secrets does not exist; give its path, not the secret itself";
-    file.exists()
-        .then_some(())
-        .ok_or_else(|| Error::Config(missing.into()))
+    file.exists().ok_or_else(|| Error::Config(missing.into()))
 }
 
 /// Parses an interval or a timeout.

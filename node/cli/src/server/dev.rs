@@ -416,7 +416,7 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
     let bootstrap: Vec<_> = nodes()
         .map(|(name, ports)| (name, addr(LOOPBACK, ports[1])))
         .collect();
-    let config = |(name, ports): (String, &[u16])| {
+    let config = |(name, ports): (String, &[u16; PORTS_USED])| {
         let mut config = Config::new(&name, dir.join(&name));
         config.client_addr = addr(args.listen, ports[0]);
         config.peer_addr = addr(LOOPBACK, ports[1]);

@@ -128,6 +128,8 @@ impl Batch {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use crate::FORMAT_VERSION;
     use crate::command::{CreateQueue, Publish, Tick};
@@ -170,12 +172,12 @@ mod tests {
             }))
         };
         assert!(long(COMMAND_BYTES_MAX - 100).is_ok());
-        assert!(matches!(
+        assert_matches!(
             long(COMMAND_BYTES_MAX),
             Err(Refusal::Invalid {
                 field: "request",
                 ..
             })
-        ));
+        );
     }
 }

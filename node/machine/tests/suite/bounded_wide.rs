@@ -4,6 +4,7 @@
 //! For timings, run
 //! `cargo test --release -p quorate-machine --test machine bounded_wide -- --ignored --nocapture`.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::bounded_wide_cases::{
@@ -120,14 +121,12 @@ fn purge_is_rejected_while_too_many_messages_are_leased() {
         })
     };
     let refused = world.run(purge()).expect_err("too much is held");
-    assert!(
-        matches!(
-            refused,
-            Refusal::LimitReached {
-                limit: PURGE_HELD_MAX,
-                ..
-            }
-        ),
+    assert_matches!(
+        refused,
+        Refusal::LimitReached {
+            limit: PURGE_HELD_MAX,
+            ..
+        },
         "{refused}"
     );
     let Op::Settle(mut settle) = settle(&world, 1, Outcome::Ack) else {

@@ -1,5 +1,7 @@
 //! The catalogue in shard 0 and its copies in data shards, each compared with the reference model.
 
+use std::assert_matches;
+
 use proptest::prelude::*;
 use quorate_machine::command::{
     Attach, BeginEpoch, ClosePlacement, CreateQueue, DeleteQueue, Floor, HeirCopy, Layout,
@@ -257,7 +259,7 @@ fn new_namespace_skips_the_numbers_that_shard_0_has_lost() {
         session,
         ..Attach::default()
     };
-    assert!(matches!(one.try_run(Op::from(attach)), Ok(Reply::Attached(it)) if it.consumer > 1000));
+    assert_matches!(one.try_run(Op::from(attach)), Ok(Reply::Attached(it)) if it.consumer > 1000);
 }
 
 #[test]
@@ -318,10 +320,10 @@ fn data_shard_accepts_only_new_metadata_updates_from_the_metadata_shard() {
     let new = sync_steps(&first, &one, 1).remove(0);
     one.run(Op::from(new.clone()));
     for stale in [SyncCatalogue { step: 1, ..old }, new] {
-        assert!(matches!(
+        assert_matches!(
             one.try_run(Op::from(stale)),
             Err(Refusal::RevisionChanged { .. })
-        ));
+        );
     }
     assert_eq!(
         one.try_run(one.put_user("ben", None)),
@@ -379,13 +381,13 @@ fn active_shard_cannot_be_removed_from_the_cluster_layout() {
             ..layout(1)
         },
     };
-    assert!(matches!(
+    assert_matches!(
         metadata_shard().try_run(Op::from(smaller)),
         Err(Refusal::Invalid {
             field: "shards",
             ..
         })
-    ));
+    );
 }
 
 proptest! {

@@ -1,5 +1,7 @@
 //! Tests compressed batches. The random comparison with the model mixes them with plain ones.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -344,8 +346,9 @@ fn requests_that_omit_the_compression_setting_keep_the_queues_existing_codec() {
         ],
     )
     .replies;
-    assert!(
-        matches!(replies[..], [Ok(_), Ok(_), Err(Refusal::QueueExists(_))]),
+    assert_matches!(
+        replies[..],
+        [Ok(_), Ok(_), Err(Refusal::QueueExists(_))],
         "{replies:?}"
     );
     assert_eq!(

@@ -1,5 +1,7 @@
 //! Tests that a resent publish is stored once and returns its original positions (guarantee P5).
 
+use std::assert_matches;
+
 use crate::common::{ProducerSession, World, publish};
 use quorate_machine::command::{CloseProducer, Op, Order, Publish};
 use quorate_machine::limits::{PRODUCER_UNACKED_MAX, PUBLISH_MESSAGES_MAX};
@@ -108,14 +110,12 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         ..publish("jobs", session, 4, &["d"])
     };
     let refused = world.run(Op::Publish(ahead));
-    assert!(
-        matches!(
-            refused,
-            Err(Refusal::Invalid {
-                field: "acked_seq",
-                ..
-            })
-        ),
+    assert_matches!(
+        refused,
+        Err(Refusal::Invalid {
+            field: "acked_seq",
+            ..
+        }),
         "{refused:?}"
     );
 }
@@ -206,8 +206,9 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
         expected_publish_reply(&[(1, 1)], 0)
     );
     let astray = world.run(Op::Publish(publish("other", session, 1, &["a"])));
-    assert!(
-        matches!(astray, Err(Refusal::Invalid { field: "queue", .. })),
+    assert_matches!(
+        astray,
+        Err(Refusal::Invalid { field: "queue", .. }),
         "{astray:?}"
     );
     let next = world.run(Op::Publish(publish("other", session, 2, &["b"])));
@@ -284,14 +285,12 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         seq += step;
     }
     let full = send(&mut world, session, seq, &["one more"]);
-    assert!(
-        matches!(
-            full,
-            Err(Refusal::LimitReached {
-                limit: PRODUCER_UNACKED_MAX,
-                ..
-            })
-        ),
+    assert_matches!(
+        full,
+        Err(Refusal::LimitReached {
+            limit: PRODUCER_UNACKED_MAX,
+            ..
+        }),
         "{full:?}"
     );
     let acks = Publish {

@@ -1,6 +1,8 @@
 //! Tests the limits of exchanges, and that they require format version 5. The model tests cover
 //! routing.
 
+use std::assert_matches;
+
 use prost::Message as _;
 use quorate_machine::command::{
     Attach, Batch, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, Exchange,
@@ -204,14 +206,12 @@ fn format_version_4_entries_reject_exchange_features() {
         let replies = apply(&mut MemoryStore::new(), &entry)
             .expect("memory works")
             .replies;
-        assert!(
-            matches!(
-                replies[0],
-                Err(Refusal::Invalid {
-                    field: "version",
-                    ..
-                })
-            ),
+        assert_matches!(
+            replies[0],
+            Err(Refusal::Invalid {
+                field: "version",
+                ..
+            }),
             "{op:?}: {replies:?}"
         );
     }
@@ -385,10 +385,10 @@ fn exchanges_and_bindings_count_against_the_byte_quota() {
             .collect(),
     );
     assert_eq!(replies.iter().filter(|reply| reply.is_ok()).count(), 6);
-    assert!(matches!(
+    assert_matches!(
         world.run(exchange("y", Exchange::default())),
         Err(Refusal::QuotaReached { .. })
-    ));
+    );
     world
         .run(bind("x", "a", "0"))
         .expect("an existing binding costs nothing");
@@ -417,14 +417,12 @@ fn format_version_5_entries_reject_version_6_features() {
         let replies = apply(&mut MemoryStore::new(), &entry)
             .expect("memory works")
             .replies;
-        assert!(
-            matches!(
-                replies[0],
-                Err(Refusal::Invalid {
-                    field: "version",
-                    ..
-                })
-            ),
+        assert_matches!(
+            replies[0],
+            Err(Refusal::Invalid {
+                field: "version",
+                ..
+            }),
             "{op:?}: {replies:?}"
         );
     }

@@ -1,5 +1,7 @@
 //! Tests publishes that reach more queues than one entry can serve, and bodies that queues share.
 
+use std::assert_matches;
+
 use prost::Message as _;
 use quorate_machine::check;
 use quorate_machine::command::{
@@ -108,14 +110,12 @@ fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_onc
     let world = &mut world(FAN_OUT_MAX);
     let body = "x".repeat(BODY_BYTES_MAX);
     let refused = world.entry(create_and_bind("one more").into()).pop();
-    assert!(
-        matches!(
-            refused,
-            Some(Err(Refusal::LimitReached {
-                limit: FAN_OUT_MAX,
-                ..
-            }))
-        ),
+    assert_matches!(
+        refused,
+        Some(Err(Refusal::LimitReached {
+            limit: FAN_OUT_MAX,
+            ..
+        })),
         "{refused:?}"
     );
     let quotas = Some(Quotas {
@@ -165,10 +165,10 @@ fn queue_rejects_publishes_while_messages_from_an_earlier_fan_out_are_pending() 
     );
     world.run(set_limit("z", 9)).expect("it exists");
     assert_eq!(send_to_all(world, &["d"]).rejected, [0]);
-    assert!(matches!(
+    assert_matches!(
         world.run(Op::Publish(publish("z", (0, 0), 0, &["e"]))),
         Err(Refusal::CopiesPending { .. })
-    ));
+    );
     world.advance(OUTBOX_RETRY_MS_MAX).tick();
     assert_eq!(
         (queue_length(world, "q0"), queue_length(world, "z")),

@@ -2,6 +2,8 @@
 //! on it. The copy records its origin, failures are counted, and excess work is deferred to later
 //! entries.
 
+use std::assert_matches;
+
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{
@@ -274,14 +276,12 @@ fn forwarding_does_not_loop() {
         ..CreateQueue::default()
     };
     let refused = world.run(Op::CreateQueue(itself));
-    assert!(
-        matches!(
-            refused,
-            Err(Refusal::Invalid {
-                field: "forward",
-                ..
-            })
-        ),
+    assert_matches!(
+        refused,
+        Err(Refusal::Invalid {
+            field: "forward",
+            ..
+        }),
         "{refused:?}"
     );
     let nowhere = CreateQueue {

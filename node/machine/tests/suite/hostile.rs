@@ -1,6 +1,8 @@
 //! Tests that arbitrary entries never cause a panic or break invariants, and that rejected commands
 //! change nothing (guarantee P11).
 
+use std::assert_matches;
+
 use crate::common::{Delivery, World, attach, holder, publish, range};
 use crate::hostile_refused::refused;
 use crate::partitions;
@@ -484,8 +486,9 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     );
     let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
     let prechecked = fenced.precheck(&world.store).ok().flatten();
-    assert!(
-        matches!(prechecked, Some(Refusal::ProducerFenced { .. })),
+    assert_matches!(
+        prechecked,
+        Some(Refusal::ProducerFenced { .. }),
         "{prechecked:?}"
     );
 }

@@ -1,5 +1,7 @@
 //! Tests of the rate and concurrency limits of a subscription.
 
+use std::assert_matches;
+
 use prost::Message as _;
 use quorate_machine::command::{Op, Order, Outcome, Publish, SetSubOptions, SubOptions};
 use quorate_machine::message::{Header, Message, attributes};
@@ -195,14 +197,12 @@ fn per_tenant_limit_is_rejected_on_a_totally_ordered_queue() {
         ..SubOptions::default()
     });
     let refused = World::with_queue(Order::Total).run(set_options("jobs", options));
-    assert!(
-        matches!(
-            refused,
-            Err(Refusal::Invalid {
-                field: "limit_per",
-                ..
-            })
-        ),
+    assert_matches!(
+        refused,
+        Err(Refusal::Invalid {
+            field: "limit_per",
+            ..
+        }),
         "{refused:?}"
     );
 }

@@ -1,6 +1,8 @@
 //! Tests that dead letters and forwarded copies wait at their source until their target accepts
 //! them. The reference model follows every entry.
 
+use std::assert_matches;
+
 use prost::Message as _;
 use quorate_machine::command::{
     Attach, Bind, Binding, CreateQueue, DeadLetter, DeclareExchange, DeclareQueue, DeleteQueue,
@@ -275,10 +277,10 @@ fn unused_queue_is_not_deleted_while_it_has_pending_dead_letters() {
             if_empty: true,
             ..RemoveQueue::default()
         };
-        assert!(matches!(
+        assert_matches!(
             both.try_run(Op::RemoveQueue(remove)),
             Err(Refusal::InUse { .. })
-        ));
+        );
         let (&consumer, session) = both.naive.consumers.first_key_value().unwrap();
         both.run(Op::Detach(Detach {
             consumer,

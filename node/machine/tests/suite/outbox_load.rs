@@ -1,5 +1,7 @@
 //! Tests pending copies at scale: backpressure, quotas, fairness, large fan-outs and an upgrade.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Batch, CreateQueue, DeadLetter, DeclareQueue, Forward, OnFull, Op, PutNamespace, QueueOptions,
     QueueSettings, Quotas,
@@ -104,9 +106,7 @@ fn queue_with_too_many_pending_dead_letters_rejects_publishes_and_loses_no_messa
             "there is no backpressure"
         );
     };
-    assert!(
-        matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1)
-    );
+    assert_matches!(refusal, Refusal::CopiesPending { messages, .. } if messages == confirmed - 1);
     assert_eq!(
         publish_to("jobs", &["x"])
             .precheck(&world.store)
@@ -176,10 +176,10 @@ fn pending_dead_letters_count_against_the_byte_quota_but_can_still_be_forwarded(
     world.publish(&[&body]);
     tick_until_idle(world);
     assert_eq!((world.stat().length, world.stat().pending_copies), (0, 1));
-    assert!(matches!(
+    assert_matches!(
         world.run(publish_to("jobs", &[&body])),
         Err(Refusal::QuotaReached { .. })
-    ));
+    );
     world
         .run(create_queue("jobs-dead"))
         .expect("the name is free");

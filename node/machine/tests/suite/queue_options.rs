@@ -1,5 +1,7 @@
 //! Tests the queue and consumer options that give AMQP arguments their meaning.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Attach, CreateQueue, DeclareQueue, Detach, OnFull, Op, Outcome, QueueOptions, QueueSettings,
     ReadyLimit,
@@ -118,10 +120,10 @@ fn dead_lettered_and_leased_messages_do_not_count_towards_the_reject_publish_lim
     world.attach(1, 2);
     world.publish(&["a", "b", "c"]);
     let first = world.deliveries()[0];
-    assert!(matches!(
+    assert_matches!(
         try_publish(world, &["d"]),
         Err(Refusal::QueueFull { holds: 1, .. })
-    ));
+    );
     world.settle_one(first, Outcome::Park);
     try_publish(world, &["d"]).expect("nothing is ready");
 }

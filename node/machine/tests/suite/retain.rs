@@ -1,5 +1,7 @@
 //! Tests that retention evicts in bounded steps, leaks no rows and always keeps the newest batch.
 
+use std::assert_matches;
+
 use crate::common::{World, positions};
 use bytes::Bytes;
 use prost::Message as _;
@@ -318,8 +320,9 @@ fn key_compaction_index_has_one_row_per_stored_key() {
     let many = rows_of(&world, Table::Latest);
     assert!((30..=40).contains(&many), "{many} rows for 40 keys");
     let refused = publish_keys(&mut world, &["a".into(), String::new()]);
-    assert!(
-        matches!(refused, Err(Refusal::Invalid { field: "key", .. })),
+    assert_matches!(
+        refused,
+        Err(Refusal::Invalid { field: "key", .. }),
         "{refused:?}"
     );
     world.delete("jobs").expect("it is there");

@@ -1,6 +1,8 @@
 //! Tests leases, fencing tokens, acknowledgements and retries in unordered queues (guarantees P4
 //! and P9).
 
+use std::assert_matches;
+
 use crate::common::{
     BACKOFF_MS, Delivery, LEASE_MS, World, attach, positions, publish, range, reasons,
 };
@@ -166,13 +168,13 @@ fn lease_extension_changes_only_the_deadline() {
         ..range(got[1], 1, Outcome::Extend)
     };
     let refused = world.settle(session.consumer, vec![long]);
-    assert!(matches!(
+    assert_matches!(
         refused[0].refusal,
         Refusal::Invalid {
             field: "delay_ms",
             ..
         }
-    ));
+    );
     world.advance(LEASE_MS - 2).tick();
     assert_eq!(world.revoked(), []);
     world.settle_one(got[1], Outcome::Ack);
@@ -253,14 +255,12 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
         .create("other", Order::None)
         .expect("the name is free");
     let elsewhere = world.run(attach("other", 1, 1));
-    assert!(
-        matches!(
-            elsewhere,
-            Err(Refusal::Invalid {
-                field: "session",
-                ..
-            })
-        ),
+    assert_matches!(
+        elsewhere,
+        Err(Refusal::Invalid {
+            field: "session",
+            ..
+        }),
         "{elsewhere:?}"
     );
 }
@@ -343,25 +343,21 @@ fn settle_request_size_is_limited() {
         range(got, 1, Outcome::Ack);
         SETTLE_RANGES_MAX + 1
     ]));
-    assert!(
-        matches!(
-            many,
-            Err(Refusal::Invalid {
-                field: "ranges",
-                ..
-            })
-        ),
+    assert_matches!(
+        many,
+        Err(Refusal::Invalid {
+            field: "ranges",
+            ..
+        }),
         "{many:?}"
     );
     let wide = world.run(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
-    assert!(
-        matches!(
-            wide,
-            Err(Refusal::Invalid {
-                field: "ranges",
-                ..
-            })
-        ),
+    assert_matches!(
+        wide,
+        Err(Refusal::Invalid {
+            field: "ranges",
+            ..
+        }),
         "{wide:?}"
     );
     assert_eq!(

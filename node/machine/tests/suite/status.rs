@@ -1,5 +1,6 @@
 //! Tests of the status, progress and result of a message with an id, and of its cancellation.
 
+use std::assert_matches;
 use std::cell::Cell;
 
 use quorate_machine::command::{
@@ -277,10 +278,10 @@ fn rows_of_lookups(messages: u64) -> Vec<u64> {
     world.settle_one(world.deliveries()[0], Outcome::Ack);
     Vec::from_iter([0, 1, messages - 1].map(|id| {
         let counting = Counting(&mut world.store, Cell::new(0));
-        assert!(matches!(
+        assert_matches!(
             read::status(&counting, "default", ("jobs", ""), &id.to_string()),
             Ok(Some(_))
-        ));
+        );
         counting.1.get()
     }))
 }

@@ -1,6 +1,8 @@
 //! Tests that commands that are invalid in any state are rejected without effect (guarantees P11
 //! and P12).
 
+use std::assert_matches;
+
 use crate::common::{World, holder, publish};
 use bytes::Bytes;
 use quorate_machine::MemoryStore;
@@ -298,10 +300,8 @@ fn invalid_ops() -> Vec<(Op, &'static str)> {
 fn invalid_commands_are_rejected_by_both_validate_and_apply() {
     for (op, expected) in invalid_ops() {
         let refusal = op.validate().expect_err("unlawful");
-        assert!(
-            matches!(refusal, Refusal::Invalid { field, .. } if field == expected),
-            "{refusal} of {expected}"
-        );
+        assert_matches!(refusal, Refusal::Invalid { field, .. } if field == expected,
+            "{refusal} of {expected}");
         assert!(refusal.to_string().len() < 300, "{refusal}");
         let mut world = World::with_queue(Order::None);
         let before = rows(&world.store);

@@ -1,5 +1,7 @@
 //! Tests that an entry with an unknown version, operation or field is reported and not applied.
 
+use std::assert_matches;
+
 use crate::common::World;
 use bytes::Bytes;
 use quorate_machine::command::{Batch, Command, Op, Order, RaiseVersion, Tick};
@@ -118,14 +120,14 @@ fn unknown_operation_or_field_makes_an_entry_unreadable() {
         Unreadable::UnknownFields { bytes: 2 },
         "of the batch"
     );
-    assert!(matches!(
+    assert_matches!(
         expect_unreadable(OLD, &batch_with_suffix(b"\x1a\x7f")),
         Unreadable::Undecodable(_)
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         expect_unreadable(OLD, &Bytes::from_static(b"\xff")),
         Unreadable::Undecodable(_)
-    ));
+    );
 }
 
 #[test]

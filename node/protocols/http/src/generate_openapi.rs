@@ -121,7 +121,7 @@ fn build_document() -> Value {
 fn add_parameters(path: &str, operation: &mut Value) {
     let names = path
         .split('/')
-        .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
+        .filter_map(|part| part.strip_circumfix('{', '}'));
     let in_path = names.map(|name| {
         let schema = match name {
             "shard" => json!({ "type": "integer", "format": "int32", "minimum": 1 }),

@@ -20,8 +20,7 @@ pub(super) fn backup_name(time_ms: u64, prefix: &str) -> String {
 
 pub(super) fn parse_backup_time(name: &str, prefix: &str) -> Option<u64> {
     let time: Timestamp = name
-        .strip_prefix(prefix)?
-        .strip_suffix(SUFFIX)?
+        .strip_circumfix(prefix, SUFFIX)?
         .replace('_', ":")
         .parse()
         .ok()?;

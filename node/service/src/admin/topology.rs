@@ -161,7 +161,6 @@ impl Service {
                 .await?
                 .0
                 .contains(&binding)
-                .then_some(())
                 .ok_or(full)?;
         }
         self.propose(

@@ -1,5 +1,6 @@
 //! Tests that a torn final write is discarded, and that any other damage is reported as corruption.
 
+use std::assert_matches;
 use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
@@ -101,18 +102,12 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
         let mut bytes = log.bytes.clone();
         damage(&mut bytes);
         let found = log.reopen_with(&bytes);
-        assert!(
-            matches!(found, Err(Error::Corrupt { .. })),
-            "{what}: {found:?}"
-        );
+        assert_matches!(found, Err(Error::Corrupt { .. }), "{what}: {found:?}");
     }
     let mut nothing = log.bytes.clone();
     let end = nothing.len() - BLOCK as usize;
     nothing[..end].fill(0);
-    assert!(matches!(
-        log.reopen_with(&nothing),
-        Err(Error::Amnesia { .. })
-    ));
+    assert_matches!(log.reopen_with(&nothing), Err(Error::Amnesia { .. }));
 }
 
 /// The search for later batches skips holes in the file.
@@ -126,7 +121,7 @@ fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
             .unwrap();
     }
     let opened = Log::open(&member(log.tmp.path()), 0, options(), &runner(true));
-    assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
+    assert_matches!(opened.map(drop), Err(Error::Corrupt { .. }));
 }
 
 /// Corrupts each used byte of the last three batches in turn.
@@ -256,7 +251,7 @@ fn corrupt_vote_is_not_mistaken_for_a_torn_write() {
     bytes[block(1).start + 100] ^= 1;
     fs::write(&file, bytes).unwrap();
     let opened = Log::open(&member(tmp.path()), 0, options(), &runner(false));
-    assert!(matches!(opened.map(drop), Err(Error::Corrupt { .. })));
+    assert_matches!(opened.map(drop), Err(Error::Corrupt { .. }));
 }
 
 proptest! {

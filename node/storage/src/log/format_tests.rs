@@ -1,5 +1,6 @@
 //! Tests of the stored format, which has room for several shards although a log holds only one.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -199,5 +200,5 @@ fn summary_with_data_of_a_second_shard_is_not_used() {
     let tmp = five_records();
     add_to_summary(tmp.path(), 1, head_with_vote());
     let found = count_records(tmp.path(), SHARD);
-    assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
+    assert_matches!(found, Err(Error::Corrupt { .. }), "{found:?}");
 }

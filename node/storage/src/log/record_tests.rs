@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use proptest::prelude::*;
 
 use super::super::head::Head;
@@ -120,14 +122,16 @@ fn every_bit_flip_is_detected() {
         for bit in 0..value.len() * 8 {
             let mut bad = value.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
-            assert!(
-                matches!(read(2, 7, &bad), Err(Error::Corrupt { .. })),
+            assert_matches!(
+                read(2, 7, &bad),
+                Err(Error::Corrupt { .. }),
                 "bit {bit} of {length}"
             );
         }
         for cut in 0..value.len() {
-            assert!(
-                matches!(read(2, 7, &value[..cut]), Err(Error::Corrupt { .. })),
+            assert_matches!(
+                read(2, 7, &value[..cut]),
+                Err(Error::Corrupt { .. }),
                 "cut at {cut}"
             );
         }
@@ -137,8 +141,8 @@ fn every_bit_flip_is_detected() {
 #[test]
 fn record_read_from_the_wrong_location_is_reported_as_corrupt() {
     let (value, _) = encode_record(2, &example(), 11);
-    assert!(matches!(read(3, 7, &value), Err(Error::Corrupt { .. })));
-    assert!(matches!(read(2, 8, &value), Err(Error::Corrupt { .. })));
+    assert_matches!(read(3, 7, &value), Err(Error::Corrupt { .. }));
+    assert_matches!(read(2, 8, &value), Err(Error::Corrupt { .. }));
 }
 
 #[test]
@@ -151,26 +155,22 @@ fn newer_record_format_is_not_reported_as_corruption() {
         value[48..56].copy_from_slice(&checksum.to_le_bytes());
         read(2, 7, &value)
     };
-    assert!(
-        matches!(
-            with(4, 2),
-            Err(Error::NewerFormat {
-                found: 2,
-                supported: 1,
-                ..
-            })
-        ),
+    assert_matches!(
+        with(4, 2),
+        Err(Error::NewerFormat {
+            found: 2,
+            supported: 1,
+            ..
+        }),
         "its version"
     );
-    assert!(
-        matches!(
-            with(6, 3),
-            Err(Error::NewerFormat {
-                found: 3,
-                supported: 2,
-                ..
-            })
-        ),
+    assert_matches!(
+        with(6, 3),
+        Err(Error::NewerFormat {
+            found: 3,
+            supported: 2,
+            ..
+        }),
         "its kind"
     );
 }

@@ -1,5 +1,6 @@
 //! Tests of segment reuse.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -97,7 +98,7 @@ fn lost_write_at_segment_start_is_reported_as_corruption() {
     bytes[first].copy_from_slice(&stale[first]);
     fs::write(&path, bytes).unwrap();
     let found = run_then_crash(tmp.path(), async |log| log.last());
-    assert!(matches!(found, Err(Error::Corrupt { .. })), "{found:?}");
+    assert_matches!(found, Err(Error::Corrupt { .. }), "{found:?}");
 }
 
 #[test]
@@ -272,6 +273,6 @@ fn closed_segment_stays_readable_after_removal_but_not_if_its_file_is_replaced()
     assert_eq!(segments[0].read(BLOCK, 4).unwrap(), b"QSEG");
     fs::rename(segments[2].path(), segments[1].path()).unwrap();
     for segment in &segments[1..3] {
-        assert!(matches!(segment.read(0, 4), Err(Error::Gone { .. })));
+        assert_matches!(segment.read(0, 4), Err(Error::Gone { .. }));
     }
 }

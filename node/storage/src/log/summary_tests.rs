@@ -1,5 +1,6 @@
 //! Tests that the log opens correctly both with and without segment summaries.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -86,7 +87,7 @@ fn full_segment_is_scanned_only_if_it_has_no_summary() {
     let at = summary_range(&bytes).end - 9;
     bytes[at] ^= 1;
     fs::write(&path, &bytes).unwrap();
-    assert!(matches!(read(tmp.path()), Err(Error::Corrupt { .. })));
+    assert_matches!(read(tmp.path()), Err(Error::Corrupt { .. }));
     bytes[5 * BLOCK as usize] ^= 1;
     fs::write(&path, &bytes).unwrap();
     assert_eq!(read(tmp.path()).unwrap(), all);
@@ -119,15 +120,17 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
         "the batch is not checked"
     );
     for name in ["segment-1", "segment-4"] {
-        assert!(
-            matches!(with_flip(name, checksum), Err(Error::Corrupt { .. })),
+        assert_matches!(
+            with_flip(name, checksum),
+            Err(Error::Corrupt { .. }),
             "{name}"
         );
     }
     for at in [segment, segment + 1, number, prev] {
         for name in ["segment-2", "segment-3"] {
-            assert!(
-                matches!(with_flip(name, at), Err(Error::Corrupt { .. })),
+            assert_matches!(
+                with_flip(name, at),
+                Err(Error::Corrupt { .. }),
                 "{name}, byte {at}"
             );
         }

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -81,10 +82,7 @@ impl Model {
                 .collect::<Vec<_>>()
         );
         if let Some(purged) = self.purged {
-            assert!(matches!(
-                log.read(purged.index, ALL, ALL),
-                Err(Error::Purged { .. })
-            ));
+            assert_matches!(log.read(purged.index, ALL, ALL), Err(Error::Purged { .. }));
         }
     }
 }
@@ -233,15 +231,12 @@ fn append_with_an_index_gap_is_rejected_without_effect() {
             .unwrap();
         assert_eq!(log.first(), 4);
         let gap = vec![record(1, 6, 10), record(1, 8, 10)];
-        assert!(matches!(
-            log.append(gap, expect_success()),
-            Err(Error::Misuse { .. })
-        ));
-        assert!(matches!(
+        assert_matches!(log.append(gap, expect_success()), Err(Error::Misuse { .. }));
+        assert_matches!(
             log.append(vec![record(1, 5, 10)], expect_success()),
             Err(Error::Misuse { .. })
-        ));
-        assert!(matches!(log.purge(id(9, 5)), Err(Error::Misuse { .. })));
+        );
+        assert_matches!(log.purge(id(9, 5)), Err(Error::Misuse { .. }));
         assert_eq!(log.last(), Some(id(1, 5)));
         log.append(vec![record(1, 6, 10)], expect_success())
             .unwrap();
@@ -424,14 +419,14 @@ fn all_operations_fail_after_a_fatal_error() {
                 committed: false,
             })
             .await;
-        assert!(matches!(failed, Err(Error::Poisoned(_))));
-        assert!(matches!(told.recv().unwrap(), Err(Error::Poisoned(_))));
+        assert_matches!(failed, Err(Error::Poisoned(_)));
+        assert_matches!(told.recv().unwrap(), Err(Error::Poisoned(_)));
         assert_eq!(count.load(Ordering::SeqCst), 1);
-        assert!(matches!(
+        assert_matches!(
             log.append(vec![record(1, 1, 1)], expect_success()),
             Err(Error::Poisoned(_))
-        ));
-        assert!(matches!(log.wait_durable(5).await, Err(Error::Poisoned(_))));
+        );
+        assert_matches!(log.wait_durable(5).await, Err(Error::Poisoned(_)));
         log.ready().await;
         assert_eq!(log.durable(), Some(id(1, 0)));
     });

@@ -1,5 +1,6 @@
 //! Tests of snapshot installation: the state at each step, and the cleanup afterwards.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -251,10 +252,7 @@ fn incoming_snapshot_is_rejected_while_another_snapshot_awaits_installation() {
             to.state.install(0).await.err(),
             Some(Error::SnapshotWaits { shard: 0 })
         );
-        assert!(matches!(
-            to.state.compact().await,
-            Err(Error::NotCompacted { .. })
-        ));
+        assert_matches!(to.state.compact().await, Err(Error::NotCompacted { .. }));
         waiting.install(last, Bytes::new()).await.unwrap();
         assert_eq!(all(&to.state.read()), all(&from.state.read()));
         drop(to.state.install(0).await.unwrap());
@@ -289,10 +287,8 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
         let to = Node::new(3, StateOptions::default(), &quick);
         let refused = to.state.install(48 << 30).await.err().unwrap();
         let expected = (48 << 30, 47 << 30);
-        assert!(
-            matches!(&refused, Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. } if (*needed_bytes, *free_bytes) == expected),
-            "{refused}"
-        );
+        assert_matches!(&refused, Error::NoSpaceForSnapshot { needed_bytes, free_bytes, .. } if (*needed_bytes, *free_bytes) == expected,
+            "{refused}");
         drop(to.state.install(4711).await.unwrap());
 
         // The map reaches its maximum during the transfer.
@@ -310,7 +306,7 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
                 break error;
             }
         };
-        assert!(matches!(refused, Error::NoSpaceForSnapshot { .. }), "{refused}");
+        assert_matches!(refused, Error::NoSpaceForSnapshot { .. }, "{refused}");
         drop(installer);
         assert_eq!((all(&to.state.read()), to.states()), (before, vec!["state-0".to_owned()]));
         put(&to.state, 3, b"goes on", 10);

@@ -1,5 +1,6 @@
 //! Tests of compaction and scrubbing.
 
+use std::assert_matches;
 use std::os::unix::fs::FileExt as _;
 use std::path::Path;
 
@@ -85,10 +86,7 @@ fn compaction_does_not_use_reserved_space() {
         };
         let log = Log::open(&dir, 0, options, &runner(true)).unwrap();
         let state = open(&dir, &log, true, 1 << 20);
-        assert!(matches!(
-            state.compact().await,
-            Err(Error::NotCompacted { .. })
-        ));
+        assert_matches!(state.compact().await, Err(Error::NotCompacted { .. }));
         assert_eq!(states(tmp.path()), ["state-0"]);
     });
 }
@@ -142,10 +140,8 @@ fn scrub_finds_corruption_in_unread_data() {
             );
             corrupt_files(&tmp.path().join(part), b"the last of all");
             let found = scrub(&state).await.unwrap_err();
-            assert!(
-                matches!(&found, Error::Corrupt { place, .. } if place.contains(named)),
-                "{found}"
-            );
+            assert_matches!(&found, Error::Corrupt { place, .. } if place.contains(named),
+                "{found}");
             assert_eq!(ended.load(Ordering::SeqCst), 1);
             assert!(DataDir::damage(tmp.path()).is_some());
         });

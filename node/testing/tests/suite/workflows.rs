@@ -1,5 +1,6 @@
 //! Workflows in Rust.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -77,14 +78,12 @@ async fn a_timeout_undoes_the_steps_in_reverse_order() -> Result<(), Error> {
         .skipping_time(workflow.result(run))
         .await
         .unwrap_err();
-    assert!(
-        matches!(
-            error,
-            Error::Run {
-                state: RunState::Failed,
-                ..
-            }
-        ),
+    assert_matches!(
+        error,
+        Error::Run {
+            state: RunState::Failed,
+            ..
+        },
         "{error}"
     );
     assert_eq!(calls.all(), ["do 0", "do 1", "undo 1", "undo 0"]);

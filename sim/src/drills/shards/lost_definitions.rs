@@ -62,9 +62,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     })?;
     stage.operator_call("the subscription is back", async |client| {
         let stat = client.queues().stat(QUEUE, LATE).await?;
-        (stat.length > 0)
-            .then_some(())
-            .ok_or(Error::Closed("its backlog is gone"))
+        (stat.length > 0).ok_or(Error::Closed("its backlog is gone"))
     })?;
     pause(stage, false)?;
     audit(stage)

@@ -181,7 +181,6 @@ pub(super) fn settle(stage: &mut Stage) -> Outcome {
             .iter()
             .all(|it| it.leader.is_some() && !it.is_moving());
         (is_calm && (layout.paused || layout.planned.is_empty()))
-            .then_some(())
             .ok_or_else(|| Error::Protocol(format!("{layout:?}")))
     })?;
     stage
@@ -201,7 +200,6 @@ pub(super) fn audit(stage: &mut Stage) -> Outcome {
                 books
                     .balance(client.in_namespace(name))
                     .await?
-                    .then_some(())
                     .ok_or(Error::Closed("some orders are not settled"))
             }
         })?;

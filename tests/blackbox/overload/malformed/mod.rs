@@ -6,6 +6,7 @@
 mod grammar;
 mod raw;
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -143,10 +144,7 @@ async fn publish_continuously(client: Client, target: &Target) -> u64 {
         .namespaces()
         .create("served", Default::default())
         .await;
-    assert!(
-        matches!(created, Ok(()) | Err(Error::Unknown { .. })),
-        "{created:?}"
-    );
+    assert_matches!(created, Ok(()) | Err(Error::Unknown { .. }), "{created:?}");
     client
         .queues()
         .create("served", SubscriptionSettings::default())

@@ -1,5 +1,7 @@
 //! Tests queue retention rules.
 
+use std::assert_matches;
+
 use quorate_machine::command::{Retain, UpdateQueue};
 use quorate_machine::reply::Refusal;
 
@@ -174,18 +176,15 @@ fn key_compaction_drops_superseded_messages_immediately() {
         ..Publish::default()
     };
     let refused = world.apply_op(Op::Publish(publish));
-    assert!(matches!(
-        refused,
-        Err(Refusal::Invalid { field: "key", .. })
-    ));
+    assert_matches!(refused, Err(Refusal::Invalid { field: "key", .. }));
     let refused = update_retention(&mut world, Retain { count: 3, ..NONE });
-    assert!(matches!(
+    assert_matches!(
         refused,
         Err(Refusal::Invalid {
             field: "retain",
             ..
         })
-    ));
+    );
 }
 
 #[test]

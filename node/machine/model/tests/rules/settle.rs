@@ -1,5 +1,7 @@
 //! Tests acknowledgements and retries: range merging, order of application and backoff.
 
+use std::assert_matches;
+
 use quorate_machine::reply::{Left, LeftHow, Refusal};
 use twox_hash::XxHash3_64;
 
@@ -145,14 +147,12 @@ fn invalid_failure_reasons_are_rejected_when_settling_messages() {
         ranges: ranges.clone(),
         reasons,
     }));
-    assert!(
-        matches!(
-            refused,
-            Err(Refusal::Invalid {
-                field: "reason",
-                ..
-            })
-        ),
+    assert_matches!(
+        refused,
+        Err(Refusal::Invalid {
+            field: "reason",
+            ..
+        }),
         "{refused:?}"
     );
     let reply = world.apply_ok(Op::Settle(Settle {

@@ -1,5 +1,7 @@
 //! What counts towards a log's retention, its compaction and its namespace's quota.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Batch, CreateQueue, DeleteQueue, OnFull, Outcome, PutNamespace, QueueSettings, Quotas, Retain,
 };
@@ -167,10 +169,10 @@ fn producers_count_against_the_quota_until_they_expire_or_their_queue_is_deleted
         )
     };
     (0..2).for_each(|producer| drop(world.ok(by(producer))));
-    assert!(matches!(
+    assert_matches!(
         world.run(by(2).into()),
         Err(Refusal::QuotaReached { what: "bytes", .. })
-    ));
+    );
     world.advance_and_tick(APPENDER_TTL_MS);
     world.ok(by(2));
     world.ok(DeleteQueue {

@@ -1,5 +1,7 @@
 //! Examples of the rules for log queues.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Append, BeginEpoch, CreateQueue, DeleteQueue, LogSettings, Marker, QueueSettings, Sequence,
     Start, UpdateQueue,
@@ -181,10 +183,10 @@ fn compaction_frees_superseded_messages_even_if_their_batch_still_has_a_live_mes
         lacks_keys: true,
         ..append(&[record("", "1")], None)
     };
-    assert!(matches!(
+    assert_matches!(
         world.run(keyless.into()),
         Err(Refusal::Invalid { field: "key", .. })
-    ));
+    );
 }
 
 #[test]
@@ -220,31 +222,28 @@ fn retention_and_trimming_advance_the_log_start_offset() {
                 ..Wanted::default()
             },
         );
-        assert!(matches!(
+        assert_matches!(
             read,
             Err(ReadError::Refused(Refusal::OutOfRange {
                 first: 3,
                 next: 4,
                 ..
             }))
-        ));
+        );
     }
-    assert!(matches!(
-        world.run(trim(5).into()),
-        Err(Refusal::OutOfRange { .. })
-    ));
+    assert_matches!(world.run(trim(5).into()), Err(Refusal::OutOfRange { .. }));
     let forgetful = UpdateQueue {
         name: LOG.into(),
         queue: QueueSettings::default(),
         ..UpdateQueue::default()
     };
-    assert!(matches!(
+    assert_matches!(
         world.run(forgetful.into()),
         Err(Refusal::Invalid {
             field: "retain",
             ..
         })
-    ));
+    );
 }
 
 #[test]

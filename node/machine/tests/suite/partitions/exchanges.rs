@@ -1,5 +1,7 @@
 //! Tests transactions that publish through exchanges from a partition that has none.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Cargo, CreateQueue, OnFull, QueueSettings, Relay, Tick, Tolerance, Transact,
 };
@@ -123,10 +125,8 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
             ..command
         },
     );
-    assert!(
-        matches!(&reply, Reply::Transacted(done) if done.unroutable == [2]),
-        "{reply:?}"
-    );
+    assert_matches!(&reply, Reply::Transacted(done) if done.unroutable == [2],
+        "{reply:?}");
     cluster.drain();
     assert_eq!(cluster.bodies(0, "large"), "zac");
 }
@@ -188,8 +188,9 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
     let found = read::routing(cluster.store(0), &partition_namespace(0), &message);
-    assert!(
-        matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. }))),
+    assert_matches!(
+        found,
+        Err(ReadError::Refused(Refusal::LimitReached { .. })),
         "{found:?}"
     );
 }
@@ -315,10 +316,8 @@ fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
             }],
         ),
     );
-    assert!(
-        matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some()),
-        "{reply:?}"
-    );
+    assert_matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some(),
+        "{reply:?}");
 }
 
 #[test]
@@ -342,14 +341,12 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
         ..direct_exchange_message("all", "a")
     }));
     let reply = world.run(transact("", EXCHANGES, &messages).into());
-    assert!(
-        matches!(
-            reply,
-            Err(Refusal::LimitReached {
-                limit: ENTRY_PARCELS_MAX,
-                ..
-            })
-        ),
+    assert_matches!(
+        reply,
+        Err(Refusal::LimitReached {
+            limit: ENTRY_PARCELS_MAX,
+            ..
+        }),
         "{reply:?}"
     );
 }
@@ -365,8 +362,8 @@ fn in_transit_message_sent_to_the_wrong_shard_is_rejected_instead_of_discarded()
         namespace: "elsewhere@0".into(),
         ..cluster.relay_of(1, 0, Cargo::Unplaced)
     };
-    assert!(matches!(
+    assert_matches!(
         cluster.deliver(0, &relay),
         (0, Some(Refusal::UnknownNamespace(_)))
-    ));
+    );
 }

@@ -1,5 +1,7 @@
 //! Messages that pass through partition 0, and the rotation of messages without a key.
 
+use std::assert_matches;
+
 use quorate_machine::command::{AvoidPartitions, Cargo, Relay, TrimRelayed};
 use quorate_machine::limits::STALLED_OUTBOX_MS;
 use quorate_machine::message::Message;
@@ -194,10 +196,7 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
     assert_eq!(cluster.bodies(1, "jobs"), "a");
     cluster.world(0).advance(STALLED_OUTBOX_MS);
     let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
-    assert!(
-        matches!(refused, Err(Refusal::QueueFull { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::QueueFull { .. }), "{refused:?}");
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Tests how messages and definitions get from one partition to another.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     BeginEpoch, Cargo, CreateLog, CreateQueue, CreateSub, DeleteQueue, DeleteSub, OnFull,
     OpenProducer, Order, Pause, Publish, PutNamespace, QueueSettings, Retain, SetSubOptions,
@@ -119,10 +121,7 @@ fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts
     for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
         cluster.define(set_limit("jobs", limit));
         let (next, blocked) = cluster.deliver(1, &relay);
-        assert!(
-            matches!(blocked, Some(Refusal::QueueFull { .. })),
-            "{blocked:?}"
-        );
+        assert_matches!(blocked, Some(Refusal::QueueFull { .. }), "{blocked:?}");
         assert_eq!(
             (next - relay.parcels[0].number, cluster.bodies(1, "jobs")),
             (limit, bodies.into())
@@ -164,15 +163,13 @@ fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partit
         cluster.run(0, publish("", "jobs", &mixed)),
         cluster.run(0, transact("", "jobs", &mixed)),
     ] {
-        assert!(
-            matches!(
-                refusal,
-                Err(Refusal::TransitFull {
-                    partition: 1,
-                    messages: 8,
-                    ..
-                })
-            ),
+        assert_matches!(
+            refusal,
+            Err(Refusal::TransitFull {
+                partition: 1,
+                messages: 8,
+                ..
+            }),
             "{refusal:?}"
         );
     }
@@ -192,14 +189,12 @@ fn queue_updates_are_rejected_while_too_many_earlier_updates_are_still_propagati
     (1..=DEFINITIONS_IN_TRANSIT_MAX)
         .for_each(|limit| drop(cluster.ok(0, set_limit("jobs", limit))));
     let refusal = cluster.run(0, set_limit("jobs", 1));
-    assert!(
-        matches!(
-            refusal,
-            Err(Refusal::LimitReached {
-                limit: DEFINITIONS_IN_TRANSIT_MAX,
-                ..
-            })
-        ),
+    assert_matches!(
+        refusal,
+        Err(Refusal::LimitReached {
+            limit: DEFINITIONS_IN_TRANSIT_MAX,
+            ..
+        }),
         "{refusal:?}"
     );
     let shown = read::queue(cluster.store(0), "", "jobs").expect("it exists");
@@ -640,7 +635,7 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
     assert_eq!(positions, runs(false));
     let first_seq = 5;
     let later = publish("", "jobs", &messages_for(0, "e"));
-    assert!(matches!(
+    assert_matches!(
         cluster.ok(
             0,
             Publish {
@@ -651,7 +646,7 @@ fn retried_cross_partition_publish_does_not_duplicate_in_transit_messages() {
             }
         ),
         Reply::Published { .. }
-    ));
+    );
     for is_in_transit in [true, false] {
         assert_eq!(
             cluster.ok(0, command.clone()),
@@ -685,7 +680,7 @@ fn retried_cross_partition_transaction_does_not_duplicate_its_in_transit_message
     let first = cluster.ok(0, relay.clone());
     let onward =
         read::onward(cluster.store(0), &relay, &[relay.parcels[0].number]).expect("it exists");
-    assert!(matches!(onward[..], [one] if cluster.is_in_transit(0, one.span)));
+    assert_matches!(onward[..], [one] if cluster.is_in_transit(0, one.span));
     assert_eq!(cluster.ok(0, relay), first);
     cluster.drain();
     assert_eq!(cluster.bodies(1, "jobs"), "a");

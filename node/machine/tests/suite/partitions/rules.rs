@@ -1,6 +1,8 @@
 //! Tests what a partitioned queue refuses: settings that cannot hold across partitions, requests
 //! that would see only one, and KV keys that would have two values.
 
+use std::assert_matches;
+
 use quorate_machine::command::{
     Action, Attach, Cancel, Condition, CreateQueue, CreateSub, DeadLetter, DeclareQueue,
     DeleteQueue, DeleteSub, IDEMPOTENCY_PREFIX, LeaseRange, Op, Order, Outcome, PartitionQueue,
@@ -50,10 +52,8 @@ impl Cluster {
     #[track_caller]
     pub(super) fn assert_invalid(&mut self, at: u32, op: impl Into<Op>, expected: &str) {
         let refusal = self.expect_refusal(at, op);
-        assert!(
-            matches!(refusal, Refusal::Invalid { field, .. } if field == expected),
-            "{expected}: {refusal:?}"
-        );
+        assert_matches!(refusal, Refusal::Invalid { field, .. } if field == expected,
+            "{expected}: {refusal:?}");
     }
 }
 
@@ -289,14 +289,14 @@ fn too_few_partitions_error_is_returned_only_for_an_otherwise_valid_request() {
         }),
         "order",
     );
-    assert!(matches!(
+    assert_matches!(
         cluster.expect_refusal(0, create(plain("jobs"))),
         Refusal::SettingsDiffer { .. }
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         cluster.ok(0, partitioned(plain("jobs"), 2)),
         Reply::QueueCreated { created: false, .. }
-    ));
+    );
 }
 
 #[test]

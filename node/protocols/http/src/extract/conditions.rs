@@ -27,10 +27,7 @@ pub fn single_header_text<'a>(headers: &'a HeaderMap, name: &str) -> Result<Opti
 }
 
 fn unquoted(value: &str) -> &str {
-    value
-        .strip_prefix('"')
-        .and_then(|value| value.strip_suffix('"'))
-        .unwrap_or(value)
+    value.strip_circumfix('"', '"').unwrap_or(value)
 }
 
 /// The entity tags of a conditional header, without quotes; `None` if it is absent.

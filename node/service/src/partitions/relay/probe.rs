@@ -440,14 +440,13 @@ pub(super) fn encode_refusal(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]
     async fn unfinished_check_postpones_its_transaction() {
         let result = check_all(vec![std::future::pending()]).await;
-        assert!(matches!(
-            result,
-            Err(CommandError::Refused(Refusal::Postponed))
-        ));
+        assert_matches!(result, Err(CommandError::Refused(Refusal::Postponed)));
     }
 }

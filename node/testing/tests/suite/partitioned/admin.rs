@@ -1,5 +1,7 @@
 //! Operations that name a queue act on all of it, or are refused.
 
+use std::assert_matches;
+
 use quorate_client::{Cron, MessageState, Obstacle, Peek, Selector, Start};
 
 use super::*;
@@ -58,10 +60,10 @@ async fn queue_admin_operations_aggregate_over_partitions() {
             .length,
         3
     );
-    assert!(matches!(
+    assert_matches!(
         subscriptions.explain("").await.unwrap()[..],
         [Obstacle::NoConsumer { .. }]
-    ));
+    );
     assert!(queues.check("q").await.unwrap().warnings.is_empty());
     assert_eq!(subscriptions.options().await.unwrap().len(), 1);
     let at_one = Selector {

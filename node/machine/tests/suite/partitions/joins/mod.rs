@@ -2,6 +2,8 @@
 
 mod combined;
 
+use std::assert_matches;
+
 use base64::Engine as _;
 use bytes::Bytes;
 use proptest::option;
@@ -435,17 +437,18 @@ fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
     cluster.step(0, wait("e", "parts", 0));
     for join in [child(1, 3, "jobs"), wait("e", "jobs", 0)] {
         let refused = cluster.run(0, steps(0, [join.clone()]));
-        assert!(
-            matches!(refused, Err(Refusal::Invalid { field: "step", .. })),
+        assert_matches!(
+            refused,
+            Err(Refusal::Invalid { field: "step", .. }),
             "{refused:?}"
         );
         assert!(read::check_join(cluster.store(0), "", &join).is_err());
         assert_eq!(cluster.step(3, join), Relayed);
     }
-    assert!(matches!(
+    assert_matches!(
         cluster.obstacle("jobs"),
         Some(Obstacle::StepRejected { steps: 2, .. })
-    ));
+    );
     cluster.step(0, signal("e"));
     cluster.pass_time(TIMEOUT_MS);
     assert_eq!(cluster.ready_messages("parts"), ["0 w 1"]);

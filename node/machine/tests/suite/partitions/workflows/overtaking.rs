@@ -1,5 +1,7 @@
 //! Tests that signals and run commands overtake relayed parcels that a workflow rejects.
 
+use std::assert_matches;
+
 use quorate_machine::command::{AddressKind, EntryKind, Relay, Then, TrimRelayed};
 use quorate_machine::message::Message;
 use quorate_machine::read::{self, Outbound};
@@ -126,6 +128,6 @@ fn full_outbox_still_accepts_a_signal() {
     };
     let start = transact(&partition_namespace(1), FLOW, &[large]);
     let refusal = std::iter::repeat_n((), 70).find_map(|()| cluster.run(1, start.clone()).err());
-    assert!(matches!(refusal, Some(Refusal::TransitFull { .. })));
+    assert_matches!(refusal, Some(Refusal::TransitFull { .. }));
     cluster.ok(1, send(1, 0, address(AddressKind::Signal, "a")));
 }

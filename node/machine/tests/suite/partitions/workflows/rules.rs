@@ -1,5 +1,7 @@
 //! The life of a run: start, records, signals, cancellation and expiry.
 
+use std::assert_matches;
+
 use quorate_machine::command::EntryKind::{
     Cancel, Cancelled, Received, Resume, Signal, Started, StepDone,
 };
@@ -161,7 +163,7 @@ fn signal_is_refused_for_an_unknown_finished_or_full_run_and_its_id_deduplicates
     create.queue.journal_entries = Some(10);
     let mut cluster = Cluster::with_workflow(create);
     let refusal = cluster.send(AddressKind::Signal, "a");
-    assert!(matches!(refusal, Err(Refusal::UnknownRun { .. })));
+    assert_matches!(refusal, Err(Refusal::UnknownRun { .. }));
     cluster.start("a", "");
     let once = Address {
         id: "once".into(),
@@ -173,13 +175,10 @@ fn signal_is_refused_for_an_unknown_finished_or_full_run_and_its_id_deduplicates
     let accepted = (0..20).filter(|_| cluster.send(AddressKind::Signal, "a").is_ok());
     assert_eq!(accepted.count(), 8);
     let refusal = cluster.send(AddressKind::Signal, "a");
-    assert!(matches!(
-        refusal,
-        Err(Refusal::JournalFull { limit: 10, .. })
-    ));
+    assert_matches!(refusal, Err(Refusal::JournalFull { limit: 10, .. }));
     cluster.commit_record("a", Then::Complete);
     let refusal = cluster.send(AddressKind::Signal, "a");
-    assert!(matches!(refusal, Err(Refusal::RunFinished { .. })));
+    assert_matches!(refusal, Err(Refusal::RunFinished { .. }));
     cluster.ok(0, send(0, 0, once));
     assert_eq!(cluster.details(0, FLOW, "a").run.unread, 9);
 }
@@ -409,10 +408,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         large,
         address(AddressKind::Signal, "a"),
     );
-    assert!(matches!(
-        cluster.run(0, signal),
-        Err(Refusal::QuotaReached { .. })
-    ));
+    assert_matches!(cluster.run(0, signal), Err(Refusal::QuotaReached { .. }));
     cluster
         .send(AddressKind::Signal, "a")
         .expect("the run may need it to finish");
@@ -420,10 +416,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         cluster.send(AddressKind::Signal, "a"),
         cluster.run(0, publish("", FLOW, &[input("b", "")])),
     ] {
-        assert!(
-            matches!(outcome, Err(Refusal::QuotaReached { .. })),
-            "{outcome:?}"
-        );
+        assert_matches!(outcome, Err(Refusal::QuotaReached { .. }), "{outcome:?}");
     }
     cluster
         .send(AddressKind::Resume, "a")

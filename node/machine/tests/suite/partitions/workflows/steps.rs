@@ -1,5 +1,7 @@
 //! Tests workflow steps that a queue's consumers execute, and child runs.
 
+use std::assert_matches;
+
 use quorate_machine::command::EntryKind::{self, Missing, Rejected, Returned};
 use quorate_machine::command::{
     Address, AddressKind, Attach, Cancel, CreateSub, Entry, OnExhausted, Op, Outcome, Purge,
@@ -172,7 +174,7 @@ fn parked_step_cannot_be_moved() {
         }],
         ..in_partition(0)
     };
-    assert!(matches!(cluster.run(0, take), Err(Refusal::InUse { .. })));
+    assert_matches!(cluster.run(0, take), Err(Refusal::InUse { .. }));
     assert_eq!(cluster.state("a"), RunState::Waiting);
 }
 
@@ -350,8 +352,9 @@ fn step_for_an_unknown_subscription_is_not_published() {
     };
     let record = record_transaction(0, cluster.record("a", Then::Suspend));
     let refusal = cluster.run(0, with_message(record, "bank", input("step", ""), step));
-    assert!(
-        matches!(refusal, Err(Refusal::UnknownSubscription { .. })),
+    assert_matches!(
+        refusal,
+        Err(Refusal::UnknownSubscription { .. }),
         "{refusal:?}"
     );
 }
