@@ -56,4 +56,4 @@ cached suites venv --requirement "$here/requirements.txt"
 cached sources sources
 cached debian debian_packages "${debian[@]}"
 cached conda conda_packages php=8.5.9 redis-server=8.8.0
-cached npm npm install --silent --no-audit --ignore-scripts --prefix . amqplib@2.3.1
+cached npm npm install --silent --no-audit --ignore-scripts --prefix . amqplib@2.4.6
