@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, JwkSet};
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, JwkSet, KeyAlgorithm};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::Mutex;
 use quorate_tls::{Error, Live};
@@ -137,6 +137,7 @@ fn parse(text: &[u8]) -> Result<JwkSet, String> {
         .into_iter()
         .filter_map(|key| serde_json::from_value::<Jwk>(key).ok())
         .filter(|key| !matches!(key.algorithm, AlgorithmParameters::Other(_)))
+        .filter(|key| key.common.key_algorithm != Some(KeyAlgorithm::UNKNOWN_ALGORITHM))
         .collect();
     if keys.is_empty() {
         Err("the JWKS contains no keys of a supported kind".into())

@@ -200,6 +200,7 @@ fn signing_keys_of_unsupported_types_are_skipped() {
             .is_some()
     );
     assert!(set(json!([unknown])).is_err());
+    assert!(set(json!([{ "kty": "AKP", "kid": "x" }])).is_err());
 }
 
 /// The tokens were signed with OpenSSL, one for each algorithm.
