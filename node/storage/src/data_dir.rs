@@ -81,7 +81,10 @@ impl DataDir {
     /// # Errors
     /// As [`open`](DataDir::open); [`Error::Identity`] if it is not a data directory.
     pub fn open_to_read(path: &Path) -> Result<DataDir, Error> {
-        if !names(path)?.iter().any(|name| name.starts_with(IDENTITY)) {
+        if !list_file_names(path)?
+            .iter()
+            .any(|name| name.starts_with(IDENTITY))
+        {
             let what = "not found, so this is not a node's data directory".into();
             return Err(Error::Identity {
                 path: path.to_owned(),
@@ -135,7 +138,7 @@ impl DataDir {
 
     /// Whether `path` is a node's data directory. Does not modify it.
     pub fn is_at(path: &Path) -> bool {
-        names(path).is_ok_and(|names| names.iter().any(|name| name.starts_with(IDENTITY)))
+        list_file_names(path).is_ok_and(|names| names.iter().any(|name| name.starts_with(IDENTITY)))
     }
 
     /// The corruption recorded in a directory, if any.
@@ -176,7 +179,8 @@ impl DataDir {
     /// Whether data was set aside in this directory, which means that its next owner was a member
     /// before.
     pub fn has_set_aside(&self) -> bool {
-        names(&self.0.path).is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
+        list_file_names(&self.0.path)
+            .is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
     }
 
     /// The identity of the directory's owner, if it has one.
@@ -271,7 +275,7 @@ impl DataDir {
 
     /// The data shard whose replica is in the directory `path`, regardless of the directory's name.
     pub fn data_shard_at(path: &Path) -> Option<u32> {
-        names(path)
+        list_file_names(path)
             .ok()?
             .iter()
             .filter_map(|name| parse_state_name(name))
@@ -291,7 +295,7 @@ impl DataDir {
     /// The current generation of a shard's state: the highest one that is not a `.new` directory,
     /// or 0 if there is none.
     pub(crate) fn state_generation(&self, shard: u32) -> Result<u64, Error> {
-        let states = names(&self.0.path)?
+        let states = list_file_names(&self.0.path)?
             .into_iter()
             .filter_map(|name| parse_state_name(&name));
         Ok(states
@@ -306,7 +310,7 @@ impl DataDir {
         let kept = self.state_path(shard, generation);
         let plain = format!("{STATE}{shard}");
         let dotted = format!("{STATE}{shard}.");
-        for name in names(&self.0.path)?
+        for name in list_file_names(&self.0.path)?
             .into_iter()
             .filter(|n| *n == plain || n.starts_with(&dotted))
         {
@@ -419,7 +423,7 @@ impl DataDir {
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
     pub fn set_aside(path: &Path) -> Result<PathBuf, Error> {
         let _lock = take_lock(path)?;
-        let names = names(path)?;
+        let names = list_file_names(path)?;
         let taken = names
             .iter()
             .filter_map(|n| n.strip_prefix(ASIDE)?.parse::<u32>().ok())
@@ -473,7 +477,10 @@ fn is_node_file(name: &str) -> bool {
 }
 
 pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
-    for name in names(path)?.into_iter().filter(|name| which(name)) {
+    for name in list_file_names(path)?
+        .into_iter()
+        .filter(|name| which(name))
+    {
         let old = path.join(name);
         let removed = if old.is_dir() {
             fs::remove_dir_all(&old)
@@ -549,7 +556,7 @@ pub(crate) fn take_lock(path: &Path) -> Result<File, Error> {
     }
 }
 
-pub(crate) fn names(path: &Path) -> Result<Vec<String>, Error> {
+pub(crate) fn list_file_names(path: &Path) -> Result<Vec<String>, Error> {
     let failed = |e: std::io::Error| Error::io("listing", path, &e);
     let mut names = Vec::new();
     for entry in fs::read_dir(path).map_err(failed)? {
@@ -578,7 +585,7 @@ fn parse_state_name(name: &str) -> Option<(u32, u64)> {
 /// deleted.
 fn current_environment_paths(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
-    for name in names(path)? {
+    for name in list_file_names(path)? {
         if let Some((shard, generation)) = parse_state_name(&name) {
             let newest = states
                 .entry(shard)

@@ -4,7 +4,7 @@
 use twox_hash::XxHash3_64;
 
 use crate::identity::Identity;
-use crate::log::record::{HEADER_BYTES, decode, sum};
+use crate::log::record::{HEADER_BYTES, compute_checksum, decode};
 
 /// Decodes `bytes` as a log record of shard 0, after correcting its checksum.
 pub fn record(index: u64, bytes: &[u8]) {
@@ -13,7 +13,7 @@ pub fn record(index: u64, bytes: &[u8]) {
         assert!(decode(0, index, &value.into()).is_err());
         return;
     };
-    let right = sum(header, payload).to_le_bytes();
+    let right = compute_checksum(header, payload).to_le_bytes();
     header[48..].copy_from_slice(&right);
     drop(decode(0, index, &value.into()));
 }

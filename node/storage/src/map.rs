@@ -262,7 +262,7 @@ impl Map {
         let guard = seal();
         txn.commit().map_err(failure)?;
         self.used.store(used, Ordering::Relaxed);
-        self.retry.relieved(&self.path);
+        self.retry.record_success(&self.path);
         Ok(guard)
     }
 
@@ -279,7 +279,7 @@ impl Map {
     }
 
     /// Grows the map or waits for space after a non-fatal [`Failure`], so that the caller can retry
-    /// the transaction. `alone` acquires the lock that excludes all users of
+    /// the transaction. `lock_readers` acquires the lock that excludes all users of
     /// [`held_view`](Map::held_view).
     ///
     /// # Errors
@@ -289,11 +289,11 @@ impl Map {
         &self,
         failure: Failure,
         runner: &dyn DiskRunner,
-        alone: impl Fn() -> G,
+        lock_readers: impl Fn() -> G,
     ) -> Result<(), Error> {
         match failure {
             Failure::Fatal(error) => Err(error),
-            Failure::Full if self.can_grow() => self.grow(runner, alone).await,
+            Failure::Full if self.can_grow() => self.grow(runner, lock_readers).await,
             Failure::Full => {
                 self.wait_for_space(runner, "--map-bytes-max reached; waiting for space")
                     .await
@@ -309,28 +309,32 @@ impl Map {
         self.retry.wait(runner, &self.path, what).await
     }
 
-    /// See [`SpaceRetry::lose`].
+    /// See [`SpaceRetry::cancel`].
     pub fn stop_waiting_for_space(&self) {
-        self.retry.lose();
+        self.retry.cancel();
     }
 
     /// Whether the node is about to stop.
     pub fn is_stopping(&self) -> bool {
-        self.retry.is_lost()
+        self.retry.is_cancelled()
     }
 
     /// Whether a transaction is waiting for space, or for long readers to finish.
-    pub fn is_held_up(&self) -> bool {
+    pub fn is_write_blocked(&self) -> bool {
         self.retry.is_waiting() || self.waits_to_grow.load(Ordering::Relaxed)
     }
 
     /// Bytes of the file up to the last page that was ever used.
     pub fn file_bytes(&self) -> u64 {
         let _map_stays = self.gate.read();
-        self.claimed_bytes()
+        self.high_water_bytes()
     }
 
-    async fn grow<G>(&self, runner: &dyn DiskRunner, alone: impl Fn() -> G) -> Result<(), Error> {
+    async fn grow<G>(
+        &self,
+        runner: &dyn DiskRunner,
+        lock_readers: impl Fn() -> G,
+    ) -> Result<(), Error> {
         while self
             .long
             .compare_exchange(0, -1, Ordering::AcqRel, Ordering::Acquire)
@@ -346,10 +350,10 @@ impl Map {
             .saturating_mul(2)
             .clamp(1 << 16, self.limit_max);
         let result = {
-            let _alone = (alone(), self.gate.write());
+            let _exclusive = (lock_readers(), self.gate.write());
             // SAFETY: no transaction is active. Short readers would hold the gate or the lock that
-            // `alone` took, the count of long readers was zero, and the only writer is the actor
-            // that called this function.
+            // `lock_readers` took, the count of long readers was zero, and the only writer is the
+            // actor that called this function.
             unsafe { self.env.resize(map_size_for(limit) as usize) }
         };
         self.long.store(0, Ordering::Release);
@@ -375,7 +379,7 @@ impl Map {
     }
 
     /// Refreshes the volume's status. May block, so only disk actors may call it.
-    pub fn look(&self) -> Volume {
+    pub fn refresh_volume(&self) -> Volume {
         let volume = self.runner.volume(&self.path);
         *self.volume.lock() = volume;
         volume
@@ -383,14 +387,14 @@ impl Map {
 
     /// The free space once `owed` is written. The reserve is `reserve_bytes` of the volume, or a
     /// tenth of the quota.
-    pub fn room(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
+    pub fn free_space(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
         // Preallocated space is usable only if the file system overwrites in place.
         let held = if volume.writes_in_place {
-            self.preallocation.held_bytes()
+            self.preallocation.allocated_bytes()
         } else {
-            self.claimed_bytes()
+            self.high_water_bytes()
         };
         let on_volume = volume.free_bytes.saturating_add(held.saturating_sub(used));
         FreeSpace::of(
@@ -409,13 +413,13 @@ impl Map {
     }
 
     /// The file's size up to the last page that the newest transaction uses.
-    fn claimed_bytes(&self) -> u64 {
+    fn high_water_bytes(&self) -> u64 {
         let page_bytes = u64::from(self.env.unnamed_database_stat().page_size);
         (self.env.info().last_page_number as u64 + 1) * page_bytes
     }
 
     /// Preallocates space for a transaction of about `bytes` that is exempt from the quota.
-    pub fn foresee(&self, bytes: u64) -> Result<(), Failure> {
+    pub fn preallocate_ignoring_quota(&self, bytes: u64) -> Result<(), Failure> {
         self.preallocate(bytes, false).map(drop)
     }
 
@@ -426,12 +430,11 @@ impl Map {
         if planted(Bug::ShortWriteFatal) {
             return Ok(false);
         }
-        let claimed = self.claimed_bytes();
+        let claimed = self.high_water_bytes();
         let limit = self.env.info().map_size as u64;
-        match self
-            .preallocation
-            .take(claimed + 3 * bytes, limit, || self.look().free_bytes)
-        {
+        match self.preallocation.allocate(claimed + 3 * bytes, limit, || {
+            self.refresh_volume().free_bytes
+        }) {
             Ok(taken) => {
                 let mut volume = self.volume.lock();
                 volume.free_bytes = volume.free_bytes.saturating_sub(taken.bytes);
@@ -442,7 +445,7 @@ impl Map {
                 // those pages are usable.
                 let inside = self
                     .preallocation
-                    .held_bytes()
+                    .allocated_bytes()
                     .saturating_sub(self.used.load(Ordering::Relaxed));
                 if !must || inside > bytes + bytes / 2 + UNUSED_BYTES_MIN {
                     Ok(false)
@@ -477,7 +480,7 @@ impl Map {
     /// Whether the volume is full, or at least too full to extend this file.
     fn is_out_of_space(&self) -> bool {
         !planted(Bug::ShortWriteFatal)
-            && (is_volume_full(self.look()) || self.preallocation.is_stuck())
+            && (is_volume_full(self.refresh_volume()) || self.preallocation.is_unable_to_extend())
     }
 }
 

@@ -59,7 +59,7 @@ impl Preallocation {
     }
 
     /// The bytes allocated to the file on the volume.
-    pub fn held_bytes(&self) -> u64 {
+    pub fn allocated_bytes(&self) -> u64 {
         self.len
             .load(Ordering::Relaxed)
             .saturating_sub(self.hole_bytes)
@@ -71,7 +71,12 @@ impl Preallocation {
     /// # Errors
     /// An [`is_full`] error if `needed` bytes cannot be allocated. Any other error means a failing
     /// disk.
-    pub fn take(&self, needed: u64, limit: u64, free: impl Fn() -> u64) -> io::Result<Allocated> {
+    pub fn allocate(
+        &self,
+        needed: u64,
+        limit: u64,
+        free: impl Fn() -> u64,
+    ) -> io::Result<Allocated> {
         let wanted = (needed + AHEAD).min(limit.max(needed));
         let mut len = self.len.load(Ordering::Relaxed);
         if wanted <= len {
@@ -140,7 +145,7 @@ impl Preallocation {
     }
 
     /// Whether the volume is too full to extend the file at all.
-    pub fn is_stuck(&self) -> bool {
+    pub fn is_unable_to_extend(&self) -> bool {
         let more = self
             .file
             .metadata()
@@ -207,9 +212,11 @@ mod tests {
     #[test]
     fn preallocation_allocates_real_disk_blocks() {
         let (dir, preallocation) = open(0);
-        let taken = preallocation.take(1000, MANY, || MANY).unwrap();
+        let taken = preallocation.allocate(1000, MANY, || MANY).unwrap();
         assert!(
-            taken.is_whole && taken.bytes >= AHEAD && preallocation.held_bytes() == taken.bytes
+            taken.is_whole
+                && taken.bytes >= AHEAD
+                && preallocation.allocated_bytes() == taken.bytes
         );
         assert!(
             allocated_bytes(&dir) >= taken.bytes,
@@ -218,7 +225,7 @@ mod tests {
             taken.bytes
         );
         assert_eq!(
-            preallocation.take(2000, MANY, || 0).unwrap(),
+            preallocation.allocate(2000, MANY, || 0).unwrap(),
             Allocated {
                 bytes: 0,
                 is_whole: true
@@ -229,14 +236,14 @@ mod tests {
     #[test]
     fn preallocation_fills_existing_holes() {
         let (dir, preallocation) = open(32 << 20);
-        assert_eq!(preallocation.held_bytes(), 32 << 20);
+        assert_eq!(preallocation.allocated_bytes(), 32 << 20);
         assert!(allocated_bytes(&dir) >= 32 << 20);
     }
 
     #[test]
     fn preallocation_on_a_nearly_full_volume_takes_half_of_the_free_space() {
         let (_dir, preallocation) = open(0);
-        let taken = preallocation.take(1 << 20, MANY, || 4 << 20).unwrap();
+        let taken = preallocation.allocate(1 << 20, MANY, || 4 << 20).unwrap();
         assert_eq!(
             taken,
             Allocated {
@@ -244,15 +251,20 @@ mod tests {
                 is_whole: false
             }
         );
-        let full = preallocation.take(3 << 20, MANY, || 1 << 20).unwrap_err();
+        let full = preallocation
+            .allocate(3 << 20, MANY, || 1 << 20)
+            .unwrap_err();
         assert!(is_full(&full));
-        assert_eq!(preallocation.held_bytes(), 2 << 20);
+        assert_eq!(preallocation.allocated_bytes(), 2 << 20);
         assert!(
-            !preallocation.take(2 << 20, MANY, || 0).unwrap().is_whole,
+            !preallocation
+                .allocate(2 << 20, MANY, || 0)
+                .unwrap()
+                .is_whole,
             "what is needed is there"
         );
         let more = preallocation
-            .take((2 << 20) + (700 << 10), MANY, || 1 << 20)
+            .allocate((2 << 20) + (700 << 10), MANY, || 1 << 20)
             .unwrap();
         assert_eq!(
             more,

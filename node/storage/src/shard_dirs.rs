@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::data_dir::{names, take_lock};
+use crate::data_dir::{list_file_names, take_lock};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
@@ -93,7 +93,7 @@ fn rename(root: &Path, shard: u32, name: &str) -> Result<PathBuf, Error> {
 fn list_dir_names(root: &Path) -> Result<Vec<String>, Error> {
     let all = root.join(SHARDS);
     if all.exists() {
-        names(&all)
+        list_file_names(&all)
     } else {
         Ok(Vec::new())
     }

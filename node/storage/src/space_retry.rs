@@ -23,14 +23,14 @@ impl SpaceRetry {
     /// Pauses before a write that ran out of space is retried. Logs `what` at the first wait.
     ///
     /// # Errors
-    /// [`Error::Closed`] after [`lose`](Self::lose).
+    /// [`Error::Closed`] after [`cancel`](Self::cancel).
     pub async fn wait(
         &self,
         runner: &dyn DiskRunner,
         path: &Path,
         what: &str,
     ) -> Result<(), Error> {
-        if self.is_lost() {
+        if self.is_cancelled() {
             return Err(Error::Closed);
         }
         if !self.waiting.swap(true, Ordering::Relaxed) {
@@ -42,7 +42,7 @@ impl SpaceRetry {
     }
 
     /// Records a successful write, which ends the wait.
-    pub fn relieved(&self, path: &Path) {
+    pub fn record_success(&self, path: &Path) {
         if self.waiting.swap(false, Ordering::Relaxed) {
             tracing::info!(path = %path.display(), "disk space is available again");
         }
@@ -53,13 +53,12 @@ impl SpaceRetry {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    /// Whether [`lose`](Self::lose) was called.
-    pub fn is_lost(&self) -> bool {
+    pub fn is_cancelled(&self) -> bool {
         self.lost.load(Ordering::Relaxed)
     }
 
     /// Stops waiting for space. From now on, a write that lacks space fails with [`Error::Closed`].
-    pub fn lose(&self) {
+    pub fn cancel(&self) {
         self.lost.store(true, Ordering::Relaxed);
     }
 }

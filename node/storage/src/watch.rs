@@ -65,7 +65,8 @@ impl Watch {
         let (looks, mut asked) = mpsc::channel::<Answer>(1);
         let actor = async move {
             while let Some(answer) = asked.recv().await {
-                let _ = answer.send(watched.look()); // the caller may no longer be waiting
+                // The caller may no longer be waiting.
+                let _ = answer.send(watched.check_and_refresh());
             }
         };
         Watch {
@@ -95,7 +96,7 @@ impl Watch {
 }
 
 impl Watched {
-    fn look(&self) -> Result<(), Error> {
+    fn check_and_refresh(&self) -> Result<(), Error> {
         if planted(Bug::GoneIgnored) {
             return Ok(());
         }

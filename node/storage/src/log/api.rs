@@ -76,12 +76,12 @@ impl Log {
     pub fn room(&self) -> FreeSpace {
         self.core
             .room
-            .room(self.queued_bytes(), self.core.options.reserve_bytes)
+            .free_space(self.queued_bytes(), self.core.options.reserve_bytes)
     }
 
     /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
-        self.core.room.look()
+        self.core.room.refresh_volume()
     }
 
     /// Encoded bytes that were appended and are not on disk yet.
@@ -225,7 +225,7 @@ impl Log {
                 self.check_id(memory.id(last.index), last)?;
             }
             self.send(Job::Truncate { last, done })?;
-            memory.cut(last);
+            memory.truncate_after(last);
         }
         wait.await.unwrap_or_else(|_| Err(self.stop_reason()))
     }

@@ -244,7 +244,7 @@ impl<'a> Window<'a> {
     ///
     /// # Errors
     /// [`Error::Disk`].
-    pub fn claim(&mut self) -> Result<Option<(u32, Link)>, Error> {
+    pub fn unverified_link(&mut self) -> Result<Option<(u32, Link)>, Error> {
         Ok(self
             .header(0)?
             .map(|h| (h.u32_at(8), (h.u64_at(24), h.u64_at(32)))))
@@ -326,7 +326,7 @@ impl<'a> Window<'a> {
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].
-    pub fn later_batch(&mut self, mut from: u64, chain: Chain) -> Result<Option<u64>, Error> {
+    pub fn find_later_batch(&mut self, mut from: u64, chain: Chain) -> Result<Option<u64>, Error> {
         while let Some(start) = self.segment.next_written(from) {
             self.load(start, start + WINDOW_BYTES)?;
             for (at, block) in self
@@ -356,7 +356,9 @@ impl<'a> Window<'a> {
         for (header, place) in &batch.records {
             let value = self.get(u64::from(place.at), place.bytes as usize)?;
             let parts = value.and_then(|value| value.split_first_chunk::<HEADER_BYTES>());
-            let fits = parts.is_some_and(|(h, payload)| record::sum(h, payload) == header.checksum);
+            let fits = parts.is_some_and(|(h, payload)| {
+                record::compute_checksum(h, payload) == header.checksum
+            });
             if !fits && !planted(Bug::TornTailBelieved) {
                 return Ok(false);
             }

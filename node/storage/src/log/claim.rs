@@ -15,7 +15,7 @@ use crate::owner::{self, OWNER_FILE};
 /// # Errors
 /// [`Error::InUse`], [`Error::Foreign`], [`Error::Corrupt`], [`Error::NewerFormat`],
 /// [`Error::Disk`].
-pub(crate) fn claim(path: &Path, identity: &Identity) -> Result<File, Error> {
+pub(crate) fn create_and_lock(path: &Path, identity: &Identity) -> Result<File, Error> {
     let failed = |e: std::io::Error| Error::io("opening", path, &e);
     if !path.exists() {
         let new = PathBuf::from(format!("{}.new", path.display()));

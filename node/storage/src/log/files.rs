@@ -107,7 +107,7 @@ impl Files {
 
     /// Ensures that the last segment has space for a batch of `bytes` followed by its `summary`,
     /// moving to another segment if necessary. A batch that `frees` space may use the reserve.
-    pub fn place(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
+    pub fn ensure_space(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
         self.erase_torn()?;
         {
             let live = self.live.read();
@@ -119,7 +119,7 @@ impl Files {
             } else {
                 0
             };
-            if live.at() + bytes + if frees { 0 } else { kept.max(summary) } <= len {
+            if live.write_offset() + bytes + if frees { 0 } else { kept.max(summary) } <= len {
                 return Ok(());
             }
         }
@@ -143,7 +143,7 @@ impl Files {
             self.free.extend(live.pop_empty());
             live.push(next);
         }
-        self.note();
+        self.publish_usage();
         Ok(())
     }
 
@@ -157,7 +157,7 @@ impl Files {
             return Ok(false);
         };
         self.free.remove(at).remove().map_err(Failure::Fatal)?;
-        self.note();
+        self.publish_usage();
         Ok(true)
     }
 
@@ -183,11 +183,12 @@ impl Files {
         self.free.iter().enumerate().filter(fits).map(|(at, _)| at)
     }
 
-    /// Appends blocks to the last segment, after [`place`](Files::place) has found space for them.
+    /// Appends blocks to the last segment, after [`ensure_space`](Files::ensure_space) has found
+    /// space for them.
     pub fn write(&mut self, blocks: &[u8], cache: Cache) -> Result<(), Failure> {
         let (last, at) = {
             let live = self.live.read();
-            (live.last().cloned(), live.at())
+            (live.last().cloned(), live.write_offset())
         };
         let Some(last) = last else {
             return Err(Failure::Full);
@@ -197,8 +198,8 @@ impl Files {
             self.torn = Some((Arc::clone(&last), at));
             return Err(classify_write_error(&last, &error));
         }
-        self.live.write().set_at(at + blocks.len() as u64);
-        self.note();
+        self.live.write().set_write_offset(at + blocks.len() as u64);
+        self.publish_usage();
         Ok(())
     }
 
@@ -226,7 +227,7 @@ impl Files {
         } else {
             0
         };
-        self.note();
+        self.publish_usage();
         Ok(())
     }
 
@@ -247,7 +248,7 @@ impl Files {
     }
 
     /// Creates a spare segment and zero-fills ahead for the next batches, off the critical path.
-    pub fn prepare(&mut self, written: u64, buffer: &mut Buffer) {
+    pub fn preallocate_ahead(&mut self, written: u64, buffer: &mut Buffer) {
         if (self.free.is_empty() || self.lacking > 0)
             && let Err(Failure::Fatal(error)) = self.create_segment(0)
         {
@@ -256,7 +257,7 @@ impl Files {
         }
         let live = self.live.read();
         if let (Some(last), 1..=SHORT_BYTES) = (live.last(), written)
-            && let Some((at, bytes)) = last.unwritten_ahead(live.at())
+            && let Some((at, bytes)) = last.unwritten_ahead(live.write_offset())
             && let Err(error) = last.write(at, buffer.zeros(bytes), Cache::Bypass)
         {
             tracing::warn!(%error, path = %last.path().display(), "failed to zero-fill the log segment");
@@ -280,8 +281,8 @@ impl Files {
                 _ => Failure::Fatal(Error::io("creating a segment in", &self.dir, &error)),
             })?;
         self.free.push(Arc::new(segment));
-        self.room.note_chore();
-        self.note();
+        self.room.count_housekeeping_write();
+        self.publish_usage();
         Ok(())
     }
 
@@ -313,18 +314,18 @@ impl Files {
         let below = |room: u64| fits(len, room).or_else(|| fits(size.min_bytes, room));
         let taken = held + self.free_bytes();
         let in_quota = below(self.room.max_bytes.saturating_sub(taken)).ok_or(Failure::Full)?;
-        let on_volume =
-            below(self.room.look().free_bytes.saturating_sub(BLOCK)).ok_or(Failure::DiskFull)?;
+        let on_volume = below(self.room.refresh_volume().free_bytes.saturating_sub(BLOCK))
+            .ok_or(Failure::DiskFull)?;
         Ok(in_quota.min(on_volume))
     }
 
     /// Publishes the current segment usage to [`LogSpace`].
-    pub fn note(&self) {
+    pub fn publish_usage(&self) {
         let live = self.live.read();
-        let rest = live.last().map_or(0, |last| last.len - live.at());
+        let rest = live.last().map_or(0, |last| last.len - live.write_offset());
         // One free segment is reserved for operations that free space.
         let free: u64 = self.free.iter().skip(1).map(|free| free.len).sum();
-        self.room.note(live.bytes(), rest + free);
+        self.room.set_usage(live.bytes(), rest + free);
     }
 }
 

@@ -92,7 +92,7 @@ fn add_to_seal(dir: &Path, head: Head, record: Option<Record>) {
         seal[12..16].copy_from_slice(&2u32.to_le_bytes());
         seal[16..20].copy_from_slice(&u32::from(record.is_some()).to_le_bytes());
         seal[20..24].copy_from_slice(&(body.len() as u32).to_le_bytes());
-        let mut sum = XxHash3_64::oneshot_with_seed(seed(&identity(1)), &seal[..40]);
+        let mut sum = XxHash3_64::oneshot_with_seed(checksum_seed(&identity(1)), &seal[..40]);
         for row in &rows {
             sum = XxHash3_64::oneshot_with_seed(sum, row);
         }
@@ -114,7 +114,7 @@ fn add_to_summary(dir: &Path, shard: ShardId, head: Head) {
         body[..part.len()].copy_from_slice(&part);
         footer[8..16].copy_from_slice(&(len as u64).to_le_bytes());
         footer[40..48].copy_from_slice(&2u64.to_le_bytes());
-        let sum = XxHash3_64::oneshot_with_seed(seed(&identity(1)), body);
+        let sum = XxHash3_64::oneshot_with_seed(checksum_seed(&identity(1)), body);
         let sum = XxHash3_64::oneshot_with_seed(sum, &footer[..48]);
         footer[48..].copy_from_slice(&sum.to_le_bytes());
     });

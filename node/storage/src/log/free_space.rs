@@ -44,18 +44,18 @@ impl LogSpace {
     }
 
     /// Records the current segment usage.
-    pub fn note(&self, live: u64, inside: u64) {
+    pub fn set_usage(&self, live: u64, inside: u64) {
         self.live.store(live, Ordering::Relaxed);
         self.inside.store(inside, Ordering::Relaxed);
     }
 
     /// Counts a completed disk write other than a batch.
-    pub fn note_chore(&self) {
+    pub fn count_housekeeping_write(&self) {
         self.chores.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Refreshes the volume's status. May block, so only disk actors may call it.
-    pub fn look(&self) -> Volume {
+    pub fn refresh_volume(&self) -> Volume {
         let volume = self.runner.volume(&self.path);
         *self.volume.lock() = volume;
         volume
@@ -76,7 +76,7 @@ impl LogSpace {
     }
 
     /// The free space once the `queued` bytes are written.
-    pub fn room(&self, queued: u64, reserve_bytes: u64) -> FreeSpace {
+    pub fn free_space(&self, queued: u64, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         // Preallocated space is usable only if the file system overwrites in place.
         let inside = if volume.writes_in_place {

@@ -65,7 +65,7 @@ impl Index {
     }
 
     /// The records in this segment, in order.
-    pub fn within(&self, segment: u32) -> impl Iterator<Item = (LogId, Place)> {
+    pub fn records_in_segment(&self, segment: u32) -> impl Iterator<Item = (LogId, Place)> {
         let from = self.count_before_segment(segment);
         let to = self.count_before_segment(segment + 1);
         (from..to).filter_map(|nth| {
@@ -114,7 +114,7 @@ impl Index {
     }
 
     /// Drops the records that `head` shows as truncated or purged.
-    pub fn keep(&mut self, head: &Head) {
+    pub fn trim_to_head(&mut self, head: &Head) {
         if !head.has_records() {
             return self.clear();
         }
@@ -198,7 +198,7 @@ mod tests {
             (index.last(), index.get(7), index.get(8)),
             (Some(id(3, 7)), Some(place(70)), None)
         );
-        index.keep(&head(7, Some(id(3, 7)), Some(id(1, 6))));
+        index.trim_to_head(&head(7, Some(id(3, 7)), Some(id(1, 6))));
         assert_eq!(
             (index.first(), index.id(6), index.id(7)),
             (Some((7, place(70))), None, Some(id(3, 7)))
@@ -208,7 +208,7 @@ mod tests {
             (index.first(), index.last()),
             (Some((20, place(20))), Some(id(3, 20)))
         );
-        index.keep(&head(21, Some(id(3, 20)), Some(id(3, 20))));
+        index.trim_to_head(&head(21, Some(id(3, 20)), Some(id(3, 20))));
         assert_eq!((index.first(), index.last()), (None, None));
         index.push(id(4, 2), place(2));
         assert_eq!(

@@ -47,12 +47,12 @@ impl Live {
     }
 
     /// Sets the offset of the next batch in the last segment.
-    pub fn set_at(&mut self, at: u64) {
+    pub fn set_write_offset(&mut self, at: u64) {
         self.at = at;
     }
 
     /// The offset of the next batch in the last segment.
-    pub fn at(&self) -> u64 {
+    pub fn write_offset(&self) -> u64 {
         self.at
     }
 

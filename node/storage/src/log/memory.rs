@@ -79,8 +79,7 @@ impl Memory {
             .or_else(|| self.index.id(index))
     }
 
-    /// Drops everything after `last`.
-    pub fn cut(&mut self, last: Option<LogId>) {
+    pub fn truncate_after(&mut self, last: Option<LogId>) {
         let keep = last.map_or(0, |id| id.index + 1);
         while !planted(Bug::CutRecordsKept)
             && let Some(recent) = self.tail.pop_back_if(|recent| recent.id.index >= keep)
@@ -107,10 +106,10 @@ impl Memory {
 
     /// Records a completed write and its `new` records, and evicts durable records while the tail
     /// is too large.
-    pub fn flushed(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
+    pub fn record_flush(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));
-        self.index.keep(head);
+        self.index.trim_to_head(head);
         self.flushed = head.last;
         self.vote = head.vote;
         let durable = head.last.map_or(0, |id| id.index);

@@ -103,7 +103,7 @@ impl Log {
         if identity.voted && !path.exists() {
             return Err(amnesia("log/ is missing"));
         }
-        let lock = claim::claim(&path, &identity)?;
+        let lock = claim::create_and_lock(&path, &identity)?;
         let open = open_files::OpenFiles::default();
         let Recovered {
             live,
@@ -113,7 +113,7 @@ impl Log {
             head,
             index,
             torn,
-        } = recover::recover(&path, shard, seed(&identity), &open)?;
+        } = recover::recover(&path, shard, checksum_seed(&identity), &open)?;
         if identity.voted && live.last().is_none() {
             return Err(amnesia("the log directory contains no entries"));
         }
@@ -128,7 +128,7 @@ impl Log {
             steady_bytes: options.steady_bytes,
             ..empty
         };
-        files.note();
+        files.publish_usage();
         let core = Arc::new(Core {
             shard,
             live,
@@ -173,7 +173,7 @@ impl Log {
     /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it
     /// when the node is about to stop.
     pub fn stop_waiting_for_space(&self) {
-        self.core.room.retry.lose();
+        self.core.room.retry.cancel();
     }
 
     /// Completes the pending writes, then stops. Later calls fail with [`Error::Closed`]. The files
@@ -190,7 +190,7 @@ impl Log {
 
 /// The seed of the batch checksums. It is unique to the directory, so that no payload can pass for
 /// a batch.
-fn seed(identity: &Identity) -> u64 {
+fn checksum_seed(identity: &Identity) -> u64 {
     XxHash3_64::oneshot_with_seed(
         identity.node_id,
         &[identity.cluster_id, identity.incarnation].concat(),
@@ -200,7 +200,7 @@ fn seed(identity: &Identity) -> u64 {
 /// Logs any shortcomings of the file system that holds the log.
 fn report_volume(core: &Core, path: &std::path::Path) {
     let path = path.display();
-    let volume = core.room.look();
+    let volume = core.room.refresh_volume();
     if volume.is_remote {
         tracing::warn!(%path, "the data is on a network file system, which can corrupt it; use a block device");
     }

@@ -34,7 +34,7 @@ pub(crate) fn records(
             return Ok(records);
         }
     }
-    Err(record::damaged(
+    Err(record::corrupt_record_error(
         core.shard,
         from,
         "it is indexed but missing on disk",
@@ -67,7 +67,7 @@ pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(
         return Ok((to, 0));
     };
     let segment = core.live.read().get(first.segment).cloned();
-    segment.inspect(|segment| segment.forget_cached());
+    segment.inspect(|segment| segment.evict_from_page_cache());
     read_from_disk(core, from, &places)?;
     Ok((from + places.len() as u64, bytes))
 }
@@ -112,7 +112,13 @@ fn plan_read(
         let bytes = match (recent, place) {
             (Some(recent), _) => recent.payload.len(),
             (None, Some(place)) => place.bytes as usize - HEADER_BYTES,
-            (None, None) => return Err(record::damaged(shard, index, "the record is missing")),
+            (None, None) => {
+                return Err(record::corrupt_record_error(
+                    shard,
+                    index,
+                    "the record is missing",
+                ));
+            }
         };
         if index > from && bytes as u64 > left {
             break;
@@ -148,7 +154,7 @@ fn read_from_disk(
         let found = read().or_else(|error| {
             // The corruption may be only in the page cache.
             tracing::warn!(%error, "log read failed; dropping the page cache and retrying");
-            segment.forget_cached();
+            segment.evict_from_page_cache();
             read()
         });
         records.extend(found?);
@@ -182,7 +188,7 @@ fn decode(
         let (record, header) =
             record::decode(shard, index, &bytes.slice(at..at + place.bytes as usize))?;
         if header.checksum != place.checksum && !planted(Bug::ChecksumIgnored) {
-            return Err(record::damaged(
+            return Err(record::corrupt_record_error(
                 shard,
                 index,
                 "it differs from the record written",

@@ -59,12 +59,12 @@ pub(crate) fn header(shard: ShardId, record: &Record, prev: u64) -> ([u8; HEADER
     h[24..32].copy_from_slice(&record.id.term.to_le_bytes());
     h[32..40].copy_from_slice(&record.id.node.to_le_bytes());
     h[40..48].copy_from_slice(&prev.to_le_bytes());
-    let checksum = sum(&h, &record.payload);
+    let checksum = compute_checksum(&h, &record.payload);
     h[CHECKSUMMED_BYTES..].copy_from_slice(&checksum.to_le_bytes());
     (h, checksum)
 }
 
-pub(crate) fn sum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u64 {
+pub(crate) fn compute_checksum(header: &[u8; HEADER_BYTES], payload: &[u8]) -> u64 {
     XxHash3_64::oneshot_with_seed(XxHash3_64::oneshot(&header[..CHECKSUMMED_BYTES]), payload)
 }
 
@@ -90,14 +90,14 @@ pub(crate) fn peek(bytes: &[u8]) -> Option<Header> {
     })
 }
 
-pub(crate) fn damaged(shard: ShardId, index: u64, what: impl Into<String>) -> Error {
+pub(crate) fn corrupt_record_error(shard: ShardId, index: u64, what: impl Into<String>) -> Error {
     Error::corrupt(format!("the log of shard {shard} at index {index}"), what)
 }
 
 /// Decodes `value` as the record at `(shard, index)`, verifying its checksum, version, position,
 /// length and kind.
 pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Record, Header), Error> {
-    let bad = |what: &str| damaged(shard, index, what);
+    let bad = |what: &str| corrupt_record_error(shard, index, what);
     let (Some(header), Some((h, payload))) =
         (peek(value), value.split_first_chunk::<HEADER_BYTES>())
     else {
@@ -105,7 +105,7 @@ pub(crate) fn decode(shard: ShardId, index: u64, value: &Bytes) -> Result<(Recor
     };
     // Every version checksums the version field in the same way, so corruption is not mistaken for
     // a newer format.
-    if sum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
+    if compute_checksum(h, payload) != header.checksum && !planted(Bug::ChecksumIgnored) {
         return Err(bad("checksum mismatch"));
     }
     if header.version > VERSION {

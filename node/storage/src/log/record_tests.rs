@@ -151,7 +151,7 @@ fn newer_record_format_is_not_reported_as_corruption() {
         let (mut value, _) = encode_record(2, &example(), 0);
         value[place] = byte;
         let head: [u8; HEADER_BYTES] = value[..HEADER_BYTES].try_into().unwrap();
-        let checksum = sum(&head, &value[HEADER_BYTES..]);
+        let checksum = compute_checksum(&head, &value[HEADER_BYTES..]);
         value[48..56].copy_from_slice(&checksum.to_le_bytes());
         read(2, 7, &value)
     };

@@ -15,7 +15,7 @@ use super::head::Head;
 use super::index::Index;
 use super::live::Live;
 use super::open_files::OpenFiles;
-use super::record::{self, damaged};
+use super::record::{self, corrupt_record_error};
 use super::segment::Segment;
 use super::summary::{self, Summary};
 use super::survey::{Survey, survey};
@@ -102,7 +102,7 @@ pub(crate) fn recover(
     let mut live = Live::begin(first);
     for (segment, end) in segments.drain(..).zip(ends) {
         live.push(segment);
-        live.set_at(end);
+        live.set_write_offset(end);
     }
     let chain = if planted(Bug::NumbersBeginAgain) {
         Chain { number: 1, ..chain }
@@ -242,7 +242,7 @@ impl<'a> Scan<'a> {
     }
 
     fn accept_head(&mut self, head: Head) {
-        self.index.keep(&head);
+        self.index.trim_to_head(&head);
         self.head = head;
     }
 
@@ -321,7 +321,7 @@ impl<'a> Scan<'a> {
             .into_iter()
             .chain(others.into_iter().map(|other| (other, 0)))
         {
-            if let Some(at) = Window::new(segment).later_batch(end, self.chain)? {
+            if let Some(at) = Window::new(segment).find_later_batch(end, self.chain)? {
                 let what = format!(
                     "the batch at byte {end} is invalid, but a valid batch follows at byte {at}"
                 );
@@ -346,12 +346,13 @@ fn check(
     let read = |index: u64| {
         let place = records
             .get(index)
-            .ok_or_else(|| damaged(shard, index, "it is missing"))?;
+            .ok_or_else(|| corrupt_record_error(shard, index, "it is missing"))?;
         let segment = place
             .segment
             .checked_sub(first)
             .and_then(|at| segments.get(at as usize));
-        let segment = segment.ok_or_else(|| damaged(shard, index, "its log segment is missing"))?;
+        let segment = segment
+            .ok_or_else(|| corrupt_record_error(shard, index, "its log segment is missing"))?;
         let value = segment.read(u64::from(place.at), place.bytes as usize)?;
         record::decode(shard, index, &value.into())
     };
@@ -364,7 +365,7 @@ fn check(
             end.map_or((head.purged, head.purged_sum), |(id, sum)| (Some(id), sum));
         head.last = last;
         head.last_sum = last_sum;
-        records.keep(head);
+        records.trim_to_head(head);
         return Ok(());
     }
     if records.last() != Some(last)
@@ -374,23 +375,27 @@ fn check(
             "the log metadata says this is the last record, but the log ends at {:?}",
             records.last()
         );
-        return Err(damaged(shard, last.index, what));
+        return Err(corrupt_record_error(shard, last.index, what));
     }
     if records.first().map(|(start, _)| start) != Some(head.start) {
-        return Err(damaged(shard, head.start, "the first record is missing"));
+        return Err(corrupt_record_error(
+            shard,
+            head.start,
+            "the first record is missing",
+        ));
     }
     if head
         .purged
         .is_some_and(|purged| head.start != purged.index + 1)
     {
-        return Err(damaged(
+        return Err(corrupt_record_error(
             shard,
             head.start,
             "the log metadata has an invalid first index",
         ));
     }
     if read(head.start)?.1.prev != head.purged_sum {
-        return Err(damaged(
+        return Err(corrupt_record_error(
             shard,
             head.start,
             "it does not follow the last purged record",

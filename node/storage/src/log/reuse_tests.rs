@@ -118,7 +118,7 @@ fn first_batch_is_erased_before_a_segment_is_reused() {
         named: 1,
         ..Files::new(dir, Arc::default(), room, size)
     };
-    assert!(files.place(BLOCK, 0, true).is_ok());
+    assert!(files.ensure_space(BLOCK, 0, true).is_ok());
     assert_eq!(
         fs::read(tmp.path().join("segment-1")).unwrap()[..64],
         [0; 64]
@@ -144,11 +144,11 @@ fn small_free_segments_are_replaced_by_a_larger_segment_to_fit_a_large_batch() {
         named: 3,
         ..Files::new(dir, Arc::default(), room, size)
     };
-    assert!(files.place(2 * SEGMENT_BYTES, 0, false).is_ok());
+    assert!(files.ensure_space(2 * SEGMENT_BYTES, 0, false).is_ok());
     assert_eq!(files.live.read().last().unwrap().len, 2 * SEGMENT_BYTES);
 
     files.room = Arc::new(LogSpace::new(files.dir.clone(), 0, &runner));
-    assert!(files.place(3 * SEGMENT_BYTES, 0, false).is_err());
+    assert!(files.ensure_space(3 * SEGMENT_BYTES, 0, false).is_err());
     assert_eq!(files.free.len(), 1, "one stays for a purge");
 }
 
@@ -165,7 +165,7 @@ fn large_batches_share_a_segment_when_disk_space_is_plentiful() {
             room,
             SegmentSize::of(0),
         );
-        assert!(files.place(LONG, 0, false).is_ok());
+        assert!(files.ensure_space(LONG, 0, false).is_ok());
         assert_eq!(files.live.read().bytes() / LONG, batches);
         assert_eq!(
             files.room.chores.load(std::sync::atomic::Ordering::Relaxed),

@@ -256,7 +256,7 @@ impl Segment {
     }
 
     /// Evicts the file from the page cache, so that the next read hits the disk.
-    pub fn forget_cached(&self) {
+    pub fn evict_from_page_cache(&self) {
         #[cfg(target_os = "linux")]
         if let Ok(open) = self.handles()
             && let Err(error) =

@@ -60,7 +60,7 @@ pub(crate) fn survey(
     for (name, path) in segment::list(dir)? {
         survey.named = survey.named.max(name);
         let segment = Arc::new(Segment::open(&path, open)?);
-        match Window::new(&segment).claim()? {
+        match Window::new(&segment).unverified_link()? {
             Some((number, begins)) => {
                 let summary = summary::read(&segment, shard, number, seed)?;
                 claims.push((

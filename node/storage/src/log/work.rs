@@ -2,7 +2,7 @@
 
 use super::head::Head;
 use super::job::Job;
-use super::record::{self, HEADER_BYTES, damaged};
+use super::record::{self, HEADER_BYTES, corrupt_record_error};
 use super::shared::Core;
 use super::types::{LogId, Record};
 use crate::error::Error;
@@ -72,7 +72,7 @@ impl<'a> Work<'a> {
                     "it does not directly follow the last entry, {:?}",
                     head.last
                 );
-                return Err(damaged(self.core.shard, index, what));
+                return Err(corrupt_record_error(self.core.shard, index, what));
             }
             if !head.has_records() {
                 head.start = index;
@@ -102,8 +102,9 @@ impl<'a> Work<'a> {
         }
         let memory = self.core.memory.read();
         let found = memory.index.id(id.index).zip(memory.index.get(id.index));
-        let (found, place) = found
-            .ok_or_else(|| damaged(self.core.shard, id.index, "it is indexed but not on disk"))?;
+        let (found, place) = found.ok_or_else(|| {
+            corrupt_record_error(self.core.shard, id.index, "it is indexed but not on disk")
+        })?;
         self.check_id(found, id).map(|()| place.checksum)
     }
 

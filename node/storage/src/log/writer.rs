@@ -84,7 +84,8 @@ impl Writer {
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
         // Force an early summary; a node that keeps restarting might otherwise never write one.
-        let unsummarized = core.options.summary_records * u64::from(files.live.read().at() > 0);
+        let unsummarized =
+            core.options.summary_records * u64::from(files.live.read().write_offset() > 0);
         Writer {
             node,
             core,
@@ -220,7 +221,7 @@ impl Writer {
         }
         self.write_summary();
         self.write_interim_summary();
-        self.files.prepare(bytes, &mut self.buffer);
+        self.files.preallocate_ahead(bytes, &mut self.buffer);
         Ok(())
     }
 
@@ -254,7 +255,7 @@ impl Writer {
     /// The number of the last segment, and where its batches end.
     fn end_of_log(&self) -> (u32, u64) {
         let live = self.core.live.read();
-        (live.last_number(), live.at())
+        (live.last_number(), live.write_offset())
     }
 
     /// Writes `work` as one batch. Earlier segments may be released, so `work` must include the
@@ -264,7 +265,8 @@ impl Writer {
         let before = self.end_of_log();
         let within = self.core.memory.read().index.count_within(before.0);
         let summary = summary::bytes(within + work.records.len() as u64);
-        self.files.place(bytes, summary, work.records.is_empty())?;
+        self.files
+            .ensure_space(bytes, summary, work.records.is_empty())?;
         let (segment, at) = self.end_of_log();
         if segment > before.0 {
             self.prepare_summary(before.0, before.1, true);
@@ -281,7 +283,7 @@ impl Writer {
             prev: checksum,
             ..self.chain
         };
-        self.core.room.retry.relieved(&self.files.dir);
+        self.core.room.retry.record_success(&self.files.dir);
         let mut written = Vec::new();
         for ((offset, checksum), (_, record)) in
             offsets.iter().zip(&work.checksums).zip(&work.records)
@@ -300,7 +302,7 @@ impl Writer {
         self.core
             .memory
             .write()
-            .flushed(&self.head, written, self.core.options.tail_bytes);
+            .record_flush(&self.head, written, self.core.options.tail_bytes);
         self.core
             .durable
             .send_replace(self.head.last.map(|id| id.index));
@@ -330,7 +332,13 @@ impl Writer {
         let Some(segment) = self.core.live.read().get(number).cloned() else {
             return;
         };
-        let records = self.core.memory.read().index.within(number).collect();
+        let records = self
+            .core
+            .memory
+            .read()
+            .index
+            .records_in_segment(number)
+            .collect();
         let summary = Summary {
             is_final,
             end,
@@ -360,7 +368,7 @@ impl Writer {
             return;
         };
         match segment.write_end(&summary) {
-            Ok(()) => self.core.room.note_chore(),
+            Ok(()) => self.core.room.count_housekeeping_write(),
             // Harmless: startup scans the segment's batches instead.
             Err(error) => {
                 tracing::warn!(%error, path = %segment.path().display(), "segment summary write failed");

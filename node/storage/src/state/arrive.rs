@@ -34,7 +34,11 @@ impl Flusher {
     }
 
     /// Writes the snapshot's next chunks.
-    pub(super) async fn rows(&mut self, number: u64, group: &[Bytes]) -> Result<(), Error> {
+    pub(super) async fn write_snapshot_rows(
+        &mut self,
+        number: u64,
+        group: &[Bytes],
+    ) -> Result<(), Error> {
         let mut fresh = self.take_incoming(number)?;
         let shard = self.core.shard;
         match self
@@ -53,7 +57,7 @@ impl Flusher {
     }
 
     /// Blocks other snapshots until this one is installed or abandoned.
-    pub(super) fn keep(&mut self, number: u64) -> Result<(), Error> {
+    pub(super) fn mark_snapshot_complete(&mut self, number: u64) -> Result<(), Error> {
         self.fresh = Some(self.take_incoming(number)?);
         self.is_complete = true;
         Ok(())
@@ -87,10 +91,12 @@ impl Flusher {
             return Err(error);
         }
         // A failure from here on is fatal, since it is unknown which of the two states is on disk.
-        let (map, mut rows) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
+        let (map, mut rows) = fresh
+            .switch_over(&self.core)
+            .map_err(|error| self.fail(error))?;
         if early {
             self.runner.pause(LATER).await;
-            rows += Fresh::late(&map, self.core.shard, &last.group);
+            rows += Fresh::write_late_rows(&map, self.core.shard, &last.group);
         }
         self.switch_environment(map, rows, last.applied);
         self.remove_old_environment();
@@ -114,7 +120,7 @@ impl Flusher {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
         self.core.changes.lock().upgrade().inspect(|it| it.fail());
-        self.core.gaps.lock().forget();
+        self.core.gaps.lock().clear();
         if levels.map.is_stopping() {
             map.stop_waiting_for_space();
         }
@@ -124,7 +130,7 @@ impl Flusher {
             disk_rows,
             ..Levels::new(Arc::new(map))
         };
-        self.core.note_owed(&levels);
+        self.core.update_unflushed_bytes(&levels);
     }
 
     fn take_incoming(&mut self, number: u64) -> Result<Fresh, Error> {
@@ -173,7 +179,7 @@ impl Flusher {
         match failure {
             Failure::Fatal(error @ Error::BadChunk { .. }) => error,
             Failure::Fatal(error) => self.fail(error),
-            Failure::Full | Failure::DiskFull => fresh.no_space(self.core.shard),
+            Failure::Full | Failure::DiskFull => fresh.no_space_error(self.core.shard),
         }
     }
 }

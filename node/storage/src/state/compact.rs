@@ -47,7 +47,7 @@ impl Flusher {
         // The copy must not use the disk space that the log reserves for settles.
         let needed = old.quota(0).used_bytes;
         let free = old
-            .look()
+            .refresh_volume()
             .free_bytes
             .saturating_sub(self.core.log.reserve_bytes());
         let no_space = || {
@@ -67,7 +67,9 @@ impl Flusher {
                 error
             });
         }
-        let (map, _) = fresh.settle(&self.core).map_err(|error| self.fail(error))?;
+        let (map, _) = fresh
+            .switch_over(&self.core)
+            .map_err(|error| self.fail(error))?;
         self.core.levels.write().map = Arc::new(map);
         if old.is_stopping() {
             self.core.map().stop_waiting_for_space();
@@ -82,7 +84,8 @@ impl Flusher {
         if !planted(Bug::CompactionForgetsLog) {
             self.copy_part(Part::InLog, old, fresh).await?;
         }
-        let applied = applied::load(old, old.view()?.txn()).map_err(|e| self.core.met(e))?;
+        let applied =
+            applied::load(old, old.view()?.txn()).map_err(|e| self.core.handle_read_error(e))?;
         let complete = |fresh: &mut Fresh| {
             fresh.write(0, &mut |map, txn| Ok(applied::save(map, txn, &applied)?))?;
             if planted(Bug::CompactionWithoutSync) {
@@ -108,7 +111,7 @@ impl Flusher {
                 group.push((key.to_vec(), value.to_vec()));
                 Ok(())
             });
-            let bytes = bytes.map_err(|e| self.core.met(e))?;
+            let bytes = bytes.map_err(|e| self.core.handle_read_error(e))?;
             if group.is_empty() {
                 return Ok(());
             }

@@ -68,8 +68,8 @@ pub(crate) async fn run(
                 number,
                 group,
                 done,
-            } => drop(done.send(flusher.rows(number, &group).await)),
-            Job::Keep { number, done } => drop(done.send(flusher.keep(number))),
+            } => drop(done.send(flusher.write_snapshot_rows(number, &group).await)),
+            Job::Keep { number, done } => drop(done.send(flusher.mark_snapshot_complete(number))),
             Job::Install { number, last, done } => {
                 drop(done.send(flusher.install(number, last).await))
             }
@@ -127,7 +127,9 @@ impl Flusher {
         let mut disk_rows = 0;
         let mut needed = Needed::default();
         let before = self.core.levels.read().needed.bytes;
-        self.core.map().foresee(overlay.cost())?;
+        self.core
+            .map()
+            .preallocate_ignoring_quota(overlay.memory_bytes())?;
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = put_rows(shard, map, txn, overlay.iter(), before)?;
             applied::save(map, txn, applied_state)?;
@@ -143,7 +145,7 @@ impl Flusher {
         levels.flushed = applied_state.last;
         levels.needed = needed;
         levels.disk_rows = disk_rows;
-        self.core.note_owed(&levels);
+        self.core.update_unflushed_bytes(&levels);
         Ok(())
     }
 
@@ -172,7 +174,7 @@ impl Flusher {
         let bytes_max = BRING_IN_BYTES.min(core.map().quota(0).limit_bytes / 32);
         let mut fill = |map: &Map, txn: &mut heed::RwTxn| {
             needed.bytes = before;
-            for (index, key) in in_log::oldest(map, txn, upto, bytes_max)? {
+            for (index, key) in in_log::oldest_references(map, txn, upto, bytes_max)? {
                 let stored = map
                     .rows
                     .get(txn, &key)?
@@ -189,7 +191,7 @@ impl Flusher {
                     }
                 };
                 put_row(map, txn, &key, &Value::Inline(core.body(place)?))?;
-                in_log::forget(map, txn, &key, index)?;
+                in_log::remove_reference(map, txn, &key, index)?;
                 needed.bytes -= u64::from(place.len);
             }
             needed.from = in_log::first(map, txn)?;
@@ -200,7 +202,7 @@ impl Flusher {
         // purge the bodies.
         let mut levels = core.levels.write();
         levels.needed = needed;
-        core.note_owed(&levels);
+        core.update_unflushed_bytes(&levels);
         Ok(needed.from.is_some_and(|from| from <= upto))
     }
 
@@ -229,7 +231,7 @@ impl Flusher {
 
     /// Stops the state permanently.
     pub(super) fn fail(&self, error: Error) -> Error {
-        let error = self.core.met(error);
+        let error = self.core.handle_read_error(error);
         let poisoned = Error::Poisoned(error.to_string());
         self.core.stop(poisoned.clone());
         (self.core.options.on_fatal)(&error);
@@ -251,7 +253,7 @@ fn put_rows<'a>(
             && let Some(old) = map.rows.get(txn, key)?
             && let Stored::InLog(place) = row::read(shard, key, old)?
         {
-            in_log::forget(map, txn, key, place.index)?;
+            in_log::remove_reference(map, txn, key, place.index)?;
             in_log -= u64::from(place.len);
         }
         let Some(value) = value else {
@@ -260,7 +262,7 @@ fn put_rows<'a>(
         };
         put_row(map, txn, key, value)?;
         if let Value::InLog(place) = value {
-            in_log::note(map, txn, key, *place)?;
+            in_log::add_reference(map, txn, key, *place)?;
             in_log += u64::from(place.len);
         }
     }

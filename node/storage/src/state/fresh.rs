@@ -66,7 +66,7 @@ impl Fresh {
     }
 
     /// The error for a snapshot that ran out of space midway.
-    pub fn no_space(&self, shard: ShardId) -> Error {
+    pub fn no_space_error(&self, shard: ShardId) -> Error {
         let quota = self.map.quota(0);
         Error::NoSpaceForSnapshot {
             shard,
@@ -135,7 +135,7 @@ impl Fresh {
 
     /// Switches to this environment on disk by renaming it. Returns the reopened environment and
     /// its row count.
-    pub fn settle(self, core: &Core) -> Result<(Map, u64), Error> {
+    pub fn switch_over(self, core: &Core) -> Result<(Map, u64), Error> {
         let from = self.map.path().to_owned();
         let to = core.dir.state_path(core.shard, self.generation);
         drop(self.map);
@@ -147,7 +147,7 @@ impl Fresh {
     }
 
     /// For [`Bug::SwitchBeforeRows`]: writes the last rows after the environment has gone live.
-    pub fn late(map: &Map, shard: ShardId, group: &[Bytes]) -> u64 {
+    pub fn write_late_rows(map: &Map, shard: ShardId, group: &[Bytes]) -> u64 {
         let mut rows = 0;
         let mut fill = |map: &Map, txn: &mut RwTxn| {
             rows = group.iter().try_fold(0, |sum, chunk| {

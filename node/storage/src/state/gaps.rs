@@ -34,7 +34,7 @@ impl Gaps {
     }
 
     /// Records that `from..to` has no rows, if the read skipped enough tombstones (`dead`).
-    pub fn note(&mut self, dead: usize, from: &[u8], to: &[u8]) {
+    pub fn record_empty_range(&mut self, dead: usize, from: &[u8], to: &[u8]) {
         if dead < TOMBSTONES_MIN || from >= to {
             return;
         }
@@ -57,7 +57,7 @@ impl Gaps {
     }
 
     /// Splits the range that contains `key`, because a row is inserted there.
-    pub fn end_at(&mut self, key: &[u8]) {
+    pub fn split_at_key(&mut self, key: &[u8]) {
         let key = Key::new(key);
         let Some((from, to)) = self
             .0
@@ -80,7 +80,7 @@ impl Gaps {
     }
 
     /// Clears the cache, after the state was replaced.
-    pub fn forget(&mut self) {
+    pub fn clear(&mut self) {
         self.0.clear();
     }
 }
@@ -139,7 +139,7 @@ mod tests {
                     Op::Put(key) => {
                         rows.insert(key);
                         gone.remove(&key);
-                        gaps.end_at(&[key]);
+                        gaps.split_at_key(&[key]);
                     }
                     Op::Remove(key) => {
                         rows.remove(&key);
@@ -150,14 +150,14 @@ mod tests {
                         let expected = rows.range(from..to).next().copied();
                         prop_assert_eq!(rows.range(begin..to).next().copied(), expected);
                         let end = expected.unwrap_or(to);
-                        gaps.note(gone.range(begin..end.max(begin)).count(), &[begin], &[end]);
+                        gaps.record_empty_range(gone.range(begin..end.max(begin)).count(), &[begin], &[end]);
                     }
                     Op::Last(from, to) if from < to => {
                         let end = gaps.before(&[to]).map_or(to, |key| (key[0] + u8::from(key.len() > 1)).max(from));
                         let expected = rows.range(from..to).next_back().copied();
                         prop_assert_eq!(rows.range(from..end).next_back().copied(), expected);
                         let begin = expected.map_or(from, |key| key + 1);
-                        gaps.note(gone.range(begin.min(end)..end).count(), &[begin], &[end]);
+                        gaps.record_empty_range(gone.range(begin.min(end)..end).count(), &[begin], &[end]);
                     }
                     Op::First(..) | Op::Last(..) => {}
                 }
@@ -169,7 +169,7 @@ mod tests {
     #[test]
     fn cached_empty_key_ranges_merge_when_adjacent_and_split_on_insert() {
         let mut gaps = Gaps::default();
-        gaps.note(9, b"b", b"f");
+        gaps.record_empty_range(9, b"b", b"f");
         assert_eq!(
             (gaps.after(b"a"), gaps.after(b"b"), gaps.after(b"f")),
             (None, Some(Key::new(b"f")), None)
@@ -178,16 +178,16 @@ mod tests {
             (gaps.before(b"g"), gaps.before(b"f"), gaps.before(b"b")),
             (None, Some(Key::new(b"b")), None)
         );
-        gaps.note(9, b"f", b"h");
+        gaps.record_empty_range(9, b"f", b"h");
         assert_eq!(gaps.after(b"c"), Some(Key::new(b"h")));
-        gaps.note(0, b"m", b"n");
+        gaps.record_empty_range(0, b"m", b"n");
         assert_eq!(gaps.after(b"m"), None, "there was nothing to step over");
-        gaps.end_at(b"d");
+        gaps.split_at_key(b"d");
         assert_eq!(
             (gaps.after(b"c"), gaps.after(b"d"), gaps.after(b"e")),
             (Some(Key::new(b"d")), None, Some(Key::new(b"h")))
         );
-        gaps.forget();
+        gaps.clear();
         assert_eq!(gaps.after(b"c"), None);
     }
 }

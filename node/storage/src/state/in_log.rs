@@ -132,7 +132,7 @@ pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
 }
 
 /// The oldest rows that reference records up to `upto`, until their values total `max_bytes`.
-pub(crate) fn oldest(
+pub(crate) fn oldest_references(
     map: &Map,
     txn: &RoTxn,
     upto: u64,
@@ -153,7 +153,7 @@ pub(crate) fn oldest(
 }
 
 /// Adds a reference from the row at `key` to the log.
-pub(crate) fn note(
+pub(crate) fn add_reference(
     map: &Map,
     txn: &mut RwTxn,
     key: &[u8],
@@ -164,7 +164,12 @@ pub(crate) fn note(
 }
 
 /// Removes the reference from the row at `key` to record `index`.
-pub(crate) fn forget(map: &Map, txn: &mut RwTxn, key: &[u8], index: u64) -> Result<(), FillError> {
+pub(crate) fn remove_reference(
+    map: &Map,
+    txn: &mut RwTxn,
+    key: &[u8],
+    index: u64,
+) -> Result<(), FillError> {
     if map.in_log.delete(txn, &row_key(index, key))? {
         return Ok(());
     }

@@ -68,8 +68,8 @@ impl<'a> Disk<'a> {
     }
 
     fn decode_value(&self, key: &[u8], stored: &[u8]) -> Result<Bytes, Error> {
-        let stored =
-            row::read(self.core.shard, key, stored).map_err(|error| self.core.met(error))?;
+        let stored = row::read(self.core.shard, key, stored)
+            .map_err(|error| self.core.handle_read_error(error))?;
         match stored {
             Stored::Inline(bytes) => Ok(Bytes::copy_from_slice(bytes)),
             Stored::InLog(place) => self.core.body(place),

@@ -181,11 +181,11 @@ impl State {
     /// The size of the unflushed rows, as counted towards the flush threshold.
     pub fn unflushed_bytes(&self) -> u64 {
         let levels = self.core.levels.read();
-        levels.active.cost()
+        levels.active.memory_bytes()
             + levels
                 .frozen
                 .as_ref()
-                .map_or(0, |(frozen, _)| frozen.cost())
+                .map_or(0, |(frozen, _)| frozen.memory_bytes())
     }
 
     /// The total size of the bodies in the log that rows on disk reference, in bytes.
@@ -214,7 +214,7 @@ impl State {
     pub async fn ready(&self) {
         loop {
             let mut flushes = self.core.flushes.subscribe();
-            let held = self.core.levels.read().active.cost();
+            let held = self.core.levels.read().active.memory_bytes();
             if held <= 2 * self.core.options.flush_bytes || self.core.stopped.get().is_some() {
                 return;
             }
@@ -266,7 +266,7 @@ impl State {
     /// Whether a flush is waiting for space or for the map to grow. Either wait may last until all
     /// outgoing snapshots have ended.
     pub fn is_held_up(&self) -> bool {
-        self.core.map().is_held_up()
+        self.core.map().is_write_blocked()
     }
 
     /// The data directory that holds the state.
@@ -294,12 +294,12 @@ impl State {
             volume_bytes: core.unflushed.load(Ordering::Relaxed),
             quota_bytes: core.owed.load(Ordering::Relaxed),
         };
-        core.map().room(owed, core.options.reserve_bytes)
+        core.map().free_space(owed, core.options.reserve_bytes)
     }
 
     /// Refreshes the volume's status. May block, so only disk actors may call it.
     pub fn look(&self) -> Volume {
-        self.core.map().look()
+        self.core.map().refresh_volume()
     }
 
     /// Makes writes that lack disk space fail with [`Error::Closed`] instead of waiting. Call it

@@ -23,7 +23,7 @@ pub(crate) struct Overlay {
 
 impl Overlay {
     /// The overlay's approximate memory use, in bytes.
-    pub fn cost(&self) -> u64 {
+    pub fn memory_bytes(&self) -> u64 {
         self.cost
     }
 
@@ -48,7 +48,7 @@ impl Overlay {
 
     /// Applies the changes of `newer`. Keys flagged as `needless` are removed without leaving a
     /// tombstone.
-    pub fn absorb(&mut self, newer: Overlay, needless: &[bool]) {
+    pub fn merge_newer(&mut self, newer: Overlay, needless: &[bool]) {
         for ((key, value), needless) in newer.rows.into_iter().zip(needless) {
             let key_bytes = key.len();
             let old = if *needless {

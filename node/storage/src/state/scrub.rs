@@ -51,7 +51,7 @@ impl Scrub {
                 let (next, bytes) = core
                     .log
                     .check(next, end, STEP_BYTES)
-                    .map_err(|e| core.met(e))?;
+                    .map_err(|e| core.handle_read_error(e))?;
                 (At::Log { next, end }, bytes)
             }
             At::Log { .. } => (At::Rows { after: Vec::new() }, 0),
@@ -60,7 +60,7 @@ impl Scrub {
                 let check = |key: &[u8], value: &[u8]| row::read(core.shard, key, value).map(drop);
                 let bytes = map
                     .walk(map.rows, &mut after, STEP_BYTES, check)
-                    .map_err(|e| core.met(e))?;
+                    .map_err(|e| core.handle_read_error(e))?;
                 (
                     if bytes == 0 {
                         At::End

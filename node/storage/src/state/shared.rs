@@ -66,7 +66,7 @@ impl Core {
     /// Handles a read error. Corruption stops the store permanently, whichever caller finds it. A
     /// leader that continued would reject requests because of its own disk, and after a restart it
     /// would lead again with the same data.
-    pub fn met(&self, error: Error) -> Error {
+    pub fn handle_read_error(&self, error: Error) -> Error {
         if matches!(error, Error::Corrupt { .. }) && self.stopped.get().is_none() {
             self.dir.mark_damaged(&error);
             self.stop(error.clone());
@@ -76,12 +76,12 @@ impl Core {
     }
 
     /// Recomputes `owed` and `unflushed` from the levels.
-    pub fn note_owed(&self, levels: &Levels) {
+    pub fn update_unflushed_bytes(&self, levels: &Levels) {
         let frozen = levels.frozen.as_ref().map(|(overlay, _)| overlay.as_ref());
         let unflushed: u64 = frozen
             .into_iter()
             .chain([&levels.active])
-            .map(Overlay::cost)
+            .map(Overlay::memory_bytes)
             .sum();
         let in_log: u64 = frozen
             .into_iter()
@@ -98,7 +98,9 @@ impl Core {
 
     /// Reads a body from the log.
     pub fn body(&self, place: Place) -> Result<Bytes, Error> {
-        self.bodies.get(place).map_err(|error| self.met(error))
+        self.bodies
+            .get(place)
+            .map_err(|error| self.handle_read_error(error))
     }
 
     pub fn stop(&self, error: Error) {

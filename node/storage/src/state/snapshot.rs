@@ -85,7 +85,7 @@ impl Snapshot {
         };
         let view = map.long_view()?;
         let applied = applied::load(&map, view.txn())?;
-        let holds = in_log::first(&map, view.txn()).map_err(|e| core.met(e))?;
+        let holds = in_log::first(&map, view.txn()).map_err(|e| core.handle_read_error(e))?;
         let bytes = map.quota(0).used_bytes + in_log_bytes + in_log_bytes / 4;
         if let Some(index) = holds {
             *held.entry(index).or_default() += 1;
@@ -139,7 +139,9 @@ impl Snapshot {
             let lost =
                 planted(Bug::SnapshotMissesRows) && stored.first().is_some_and(|sum| sum % 16 == 0);
             if !lost {
-                match row::read(self.core.shard, key, stored).map_err(|e| self.core.met(e))? {
+                match row::read(self.core.shard, key, stored)
+                    .map_err(|e| self.core.handle_read_error(e))?
+                {
                     Stored::Inline(value) => filling.push(key, value),
                     Stored::InLog(place) => filling.push(key, &self.core.body(place)?),
                 }
@@ -199,7 +201,9 @@ impl Snapshot {
         let Some((key, stored)) = found else {
             return Ok(None);
         };
-        let value = match row::read(self.core.shard, key, stored).map_err(|e| self.core.met(e))? {
+        let value = match row::read(self.core.shard, key, stored)
+            .map_err(|e| self.core.handle_read_error(e))?
+        {
             Stored::Inline(value) => Bytes::copy_from_slice(value),
             Stored::InLog(place) => self.core.body(place)?,
         };

@@ -442,15 +442,15 @@ fn in_memory_write_buffer_tracks_its_size() {
     let mut overlay = Overlay::default();
     overlay.set(b"a", Some(Value::Inline(Bytes::from(vec![0; 1000]))));
     overlay.set(b"b", None);
-    let before = overlay.cost();
+    let before = overlay.memory_bytes();
     overlay.set(b"a", Some(Value::Inline(Bytes::from(vec![0; 3000]))));
-    assert_eq!(overlay.cost(), before + 2000);
+    assert_eq!(overlay.memory_bytes(), before + 2000);
     overlay.set(b"a", None);
-    assert_eq!(overlay.cost(), before - 1000);
+    assert_eq!(overlay.memory_bytes(), before - 1000);
     let mut newer = Overlay::default();
     newer.set(b"b", Some(Value::Inline(Bytes::from(vec![0; 500]))));
-    overlay.absorb(newer, &[false]);
-    assert_eq!(overlay.cost(), before - 500);
+    overlay.merge_newer(newer, &[false]);
+    assert_eq!(overlay.memory_bytes(), before - 500);
     assert!(!overlay.is_empty());
 }
 
@@ -474,7 +474,7 @@ fn message_body_stays_in_the_log_until_copied_into_the_state_database() {
             writer.commit(id(1, index), None).unwrap();
         }
         assert!(
-            state.core.levels.read().active.cost() < 2000,
+            state.core.levels.read().active.memory_bytes() < 2000,
             "bodies take no room in memory"
         );
         state.flush().await.unwrap();

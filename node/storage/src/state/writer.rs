@@ -127,16 +127,16 @@ impl<'a> StateWriter<'a> {
         if let Some(collected) = state.core.changes.lock().upgrade() {
             collected.add(&mine);
         }
-        now.active.absorb(mine, &hides_nothing);
+        now.active.merge_newer(mine, &hides_nothing);
         *state.core.gaps.lock() = gaps.into_inner();
         now.applied.last = Some(applied);
         if let Some(membership) = membership {
             now.applied.membership = Bytes::copy_from_slice(&membership);
         }
-        state.core.note_owed(now);
+        state.core.update_unflushed_bytes(now);
         now.active_entries += 1;
         let options = &state.core.options;
-        let over = now.active.cost() > options.flush_bytes
+        let over = now.active.memory_bytes() > options.flush_bytes
             || now.active_entries >= options.flush_entries
             || buggify("storage/writer/flush_now");
         let full = over && !now.flush_asked;
@@ -201,7 +201,9 @@ impl Read for StateWriter<'_> {
         let search = self.with_overlays(|overlays| merge::first(overlays, &self.disk, from, to))?;
         if search.dead > 0 {
             let end = search.found.as_ref().map_or(to, |(key, _)| key);
-            self.gaps.borrow_mut().note(search.dead, from, end);
+            self.gaps
+                .borrow_mut()
+                .record_empty_range(search.dead, from, end);
         }
         Ok(search.found)
     }
@@ -213,9 +215,11 @@ impl Read for StateWriter<'_> {
         let search = self.with_overlays(|overlays| merge::last(overlays, &self.disk, from, to))?;
         if search.dead > 0 {
             let begin = search.found.as_ref().map(|(key, _)| successor_key(key));
-            self.gaps
-                .borrow_mut()
-                .note(search.dead, begin.as_deref().unwrap_or(from), to);
+            self.gaps.borrow_mut().record_empty_range(
+                search.dead,
+                begin.as_deref().unwrap_or(from),
+                to,
+            );
         }
         Ok(search.found)
     }
@@ -230,7 +234,7 @@ impl Store for StateWriter<'_> {
             )));
         }
         touched(1, key.len() + value.len());
-        self.gaps.borrow_mut().end_at(key);
+        self.gaps.borrow_mut().split_at_key(key);
         self.last_read.take();
         let place = self
             .entry
