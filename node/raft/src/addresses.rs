@@ -55,7 +55,7 @@ impl Addresses {
 
     /// Records a member's announced, still unverified addresses. `written` is the member's record
     /// in the membership.
-    pub(crate) fn claim(&self, id: u64, written: &Peer, place: Place) {
+    pub(crate) fn record_claimed_address(&self, id: u64, written: &Peer, place: Place) {
         let mut known = written.clone();
         self.update_addresses(id, &mut known);
         if place.is_complete() && place != Place::of(&known) {
@@ -69,7 +69,7 @@ impl Addresses {
     }
 
     /// Records that the member responded at `place`.
-    pub(crate) fn found(&self, id: u64, written: &Peer, place: Place) {
+    pub(crate) fn record_verified_address(&self, id: u64, written: &Peer, place: Place) {
         if !planted(Bug::NewAddressIgnored) {
             self.moved.lock().insert(id, (Place::of(written), place));
         }
@@ -119,10 +119,10 @@ mod tests {
     #[test]
     fn discovered_peer_address_is_used_until_the_membership_records_a_newer_one() {
         let addresses = Addresses::default();
-        addresses.claim(1, &peer(10), place(10));
-        addresses.claim(2, &peer(20), Place::default());
+        addresses.record_claimed_address(1, &peer(10), place(10));
+        addresses.record_claimed_address(2, &peer(20), Place::default());
         assert!(addresses.take_claims().is_empty(), "nothing new");
-        addresses.claim(1, &peer(10), place(30));
+        addresses.record_claimed_address(1, &peer(10), place(30));
         assert_eq!(addresses.take_claims(), [(1, place(30))].into());
         let update_addresses = |written: u16| {
             let mut peer = peer(written);
@@ -133,7 +133,7 @@ mod tests {
             (false, place(10)),
             "nobody has looked yet"
         );
-        addresses.found(1, &peer(10), place(30));
+        addresses.record_verified_address(1, &peer(10), place(30));
         assert_eq!(update_addresses(10), (true, place(30)));
         assert_eq!(update_addresses(30), (false, place(30)), "it is written");
         assert_eq!(
@@ -141,9 +141,9 @@ mod tests {
             (false, place(40)),
             "and has moved again"
         );
-        addresses.claim(1, &peer(10), place(30));
+        addresses.record_claimed_address(1, &peer(10), place(30));
         assert!(addresses.take_claims().is_empty(), "that is known");
-        addresses.claim(1, &peer(10), place(10));
+        addresses.record_claimed_address(1, &peer(10), place(10));
         assert_eq!(
             addresses.take_claims(),
             [(1, place(10))].into(),

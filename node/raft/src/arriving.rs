@@ -19,7 +19,7 @@ pub(crate) struct Digest(u128);
 
 impl Digest {
     /// Extends the digest with one more chunk.
-    pub fn and(self, chunk: &[u8]) -> Self {
+    pub fn with_chunk(self, chunk: &[u8]) -> Self {
         let both = [
             self.0.to_be_bytes(),
             XxHash3_128::oneshot(chunk).to_be_bytes(),
@@ -104,7 +104,7 @@ impl IncomingSnapshot {
             .as_mut()
             .filter(|part| part.belongs_to(ticket))
             .ok_or(ReceiveError::Replaced)?;
-        part.digest = part.digest.and(&chunk);
+        part.digest = part.digest.with_chunk(&chunk);
         part.grown_at = Instant::now();
         part.installer
             .chunk(chunk)

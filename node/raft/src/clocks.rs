@@ -21,12 +21,12 @@ pub struct AgreedTime {
 }
 
 impl Clocks {
-    pub fn note(&self, peer: u64, wall_ms: u64) {
+    pub fn record_peer_time(&self, peer: u64, wall_ms: u64) {
         self.0.lock().insert(peer, (wall_ms, Instant::now()));
     }
 
     /// The majority's time as seen by node `me`, whose own clock reads `own_ms`.
-    pub fn agreed(&self, me: u64, own_ms: u64, voters: &BTreeSet<u64>) -> AgreedTime {
+    pub fn majority_time(&self, me: u64, own_ms: u64, voters: &BTreeSet<u64>) -> AgreedTime {
         let heard = self.0.lock();
         let by_now = |(wall_ms, at): &(u64, Instant)| {
             wall_ms.saturating_add(at.elapsed().as_millis() as u64)
@@ -56,8 +56,8 @@ mod tests {
     async fn minority_of_fast_clocks_does_not_set_cluster_time() {
         let clocks = Clocks::default();
         let voters = [1, 2, 3].into();
-        let agreed = |own_ms| clocks.agreed(1, own_ms, &voters);
-        clocks.note(9, 9000); // a learner
+        let agreed = |own_ms| clocks.majority_time(1, own_ms, &voters);
+        clocks.record_peer_time(9, 9000); // a learner
         assert_eq!(
             agreed(9000),
             AgreedTime {
@@ -65,7 +65,7 @@ mod tests {
                 unheard: 2
             }
         );
-        clocks.note(2, 50);
+        clocks.record_peer_time(2, 50);
         tokio::time::advance(std::time::Duration::from_millis(7)).await;
         assert_eq!(
             agreed(9000),
@@ -74,13 +74,13 @@ mod tests {
                 unheard: 1
             }
         );
-        clocks.note(3, 60);
+        clocks.record_peer_time(3, 60);
         assert_eq!(
             [9000, 58, 0].map(|own_ms| agreed(own_ms).wall_ms),
             [60, 58, 57]
         );
         assert_eq!(
-            clocks.agreed(1, 9000, &[1].into()),
+            clocks.majority_time(1, 9000, &[1].into()),
             AgreedTime {
                 wall_ms: 9000,
                 unheard: 0

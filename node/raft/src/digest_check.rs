@@ -64,7 +64,7 @@ pub(crate) fn from_wire(checkpoint: Option<&wire::Checkpoint>) -> Option<Checkpo
 }
 
 /// The state's current index and digest; `None` if the read fails, which the store reports itself.
-pub(crate) fn now(state: &State) -> Option<Checkpoint> {
+pub(crate) fn current_checkpoint(state: &State) -> Option<Checkpoint> {
     let reader = state.read();
     let index = reader.applied().last?.index;
     Some(Checkpoint {
@@ -79,7 +79,7 @@ pub struct Checkpoints(Arc<Mutex<VecDeque<Checkpoint>>>);
 
 impl Checkpoints {
     /// Called after each applied entry. Computes the digest only at a checkpoint.
-    pub(crate) fn applied(&self, index: u64, digest: impl FnOnce() -> Option<Digest>) {
+    pub(crate) fn record_if_due(&self, index: u64, digest: impl FnOnce() -> Option<Digest>) {
         if index == 0 || !index.is_multiple_of(CHECKPOINT_INTERVAL) {
             return;
         }
@@ -115,7 +115,7 @@ impl Checkpoints {
 
     /// The checkpoint at the requested index, or else the newest one. `now` is the state's current
     /// index and digest.
-    pub(crate) fn answer(
+    pub(crate) fn checkpoint_for_response(
         &self,
         asked: Option<Checkpoint>,
         now: Option<Checkpoint>,
@@ -134,7 +134,7 @@ impl Checkpoints {
         theirs: Checkpoint,
         now: Option<Checkpoint>,
     ) -> Option<Fatal> {
-        let mine = self.answer(Some(theirs), now);
+        let mine = self.checkpoint_for_response(Some(theirs), now);
         let mine =
             mine.filter(|mine| mine.index == theirs.index && mine.digest != theirs.digest)?;
         Some(divergence_error(mine, theirs))
@@ -211,13 +211,13 @@ impl Comparison {
     }
 
     /// The latest checkpoint at which each other replica's digest matched this one's.
-    pub(crate) fn agreed(&self) -> BTreeMap<u64, u64> {
+    pub(crate) fn matched_checkpoints(&self) -> BTreeMap<u64, u64> {
         self.found.lock().agreed.clone()
     }
 
     /// Records a follower's digest. Returns a fatal error if this replica has diverged. `voters` is
     /// called only during a dispute.
-    pub(crate) fn answered(
+    pub(crate) fn record_follower_digest(
         &self,
         node: u64,
         answer: Checkpoint,

@@ -13,8 +13,8 @@ fn checkpoint(digest: u8) -> Checkpoint {
 
 fn applied(digest: u8) -> Checkpoints {
     let checkpoints = Checkpoints::default();
-    checkpoints.applied(AT - 1, || panic!("it is no checkpoint"));
-    checkpoints.applied(AT, || Some([digest; 16]));
+    checkpoints.record_if_due(AT - 1, || panic!("it is no checkpoint"));
+    checkpoints.record_if_due(AT, || Some([digest; 16]));
     checkpoints
 }
 
@@ -28,7 +28,7 @@ impl Cluster {
 
     fn answered(&self, node: u64, digest: u8, after: Duration) -> Option<Fatal> {
         self.0
-            .answered(node, checkpoint(digest), self.1 + after, || {
+            .record_follower_digest(node, checkpoint(digest), self.1 + after, || {
                 (1..=3).collect()
             })
     }
@@ -48,7 +48,10 @@ fn replicas_with_matching_digests_keep_running() {
         (cluster.0.verdict_on(2), cluster.0.verdict_on(3)),
         (None, None)
     );
-    assert_eq!(cluster.0.agreed(), BTreeMap::from([(2, AT), (3, AT)]));
+    assert_eq!(
+        cluster.0.matched_checkpoints(),
+        BTreeMap::from([(2, AT), (3, AT)])
+    );
     assert_eq!(cluster.0.checkpoint_to_request(None), Some(checkpoint(7)));
 }
 
@@ -142,23 +145,26 @@ fn idle_leader_compares_state_digests_at_its_current_index() {
 fn lagging_follower_answers_a_digest_request_with_an_earlier_checkpoint() {
     let behind = Checkpoints::default();
     let index = |answer: Option<Checkpoint>| answer.map(|answer| answer.index);
-    assert_eq!(behind.answer(Some(checkpoint(7)), None), None);
     assert_eq!(
-        behind.answer(None, Some(checkpoint(7))),
+        behind.checkpoint_for_response(Some(checkpoint(7)), None),
+        None
+    );
+    assert_eq!(
+        behind.checkpoint_for_response(None, Some(checkpoint(7))),
         None,
         "nobody asks"
     );
     assert_eq!(
-        behind.answer(Some(checkpoint(7)), Some(checkpoint(8))),
+        behind.checkpoint_for_response(Some(checkpoint(7)), Some(checkpoint(8))),
         Some(checkpoint(8))
     );
-    behind.applied(CHECKPOINT_INTERVAL, || Some([1; 16]));
+    behind.record_if_due(CHECKPOINT_INTERVAL, || Some([1; 16]));
     assert_eq!(
-        index(behind.answer(Some(checkpoint(7)), None)),
+        index(behind.checkpoint_for_response(Some(checkpoint(7)), None)),
         Some(CHECKPOINT_INTERVAL)
     );
     for nth in 2..2 * CHECKPOINTS_MAX as u64 {
-        behind.applied(nth * CHECKPOINT_INTERVAL, || Some([1; 16]));
+        behind.record_if_due(nth * CHECKPOINT_INTERVAL, || Some([1; 16]));
     }
     assert_eq!(
         behind.0.lock().len(),
@@ -170,7 +176,7 @@ fn lagging_follower_answers_a_digest_request_with_an_earlier_checkpoint() {
         digest: [0; 16],
     };
     assert_eq!(
-        index(behind.answer(Some(asked), Some(checkpoint(7)))),
+        index(behind.checkpoint_for_response(Some(asked), Some(checkpoint(7)))),
         Some(asked.index)
     );
 }

@@ -40,7 +40,7 @@ struct Progress {
 impl Progress {
     /// Restarts the stall timer if the log has finished another housekeeping step. A batch may wait
     /// for several such steps on a slow disk, and each one shows that the disk is not hung.
-    fn note_chores(&mut self, chores: u64) {
+    fn record_housekeeping(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;
         }
@@ -92,7 +92,7 @@ impl Health {
         let last = index(self.log.last());
         let stalled = {
             let mut progress = self.progress.lock();
-            progress.note_chores(self.log.chores());
+            progress.record_housekeeping(self.log.chores());
             progress.stalled_for(durable, last, self.silent_after, Instant::now())
         };
         let FreeSpace {
@@ -137,7 +137,7 @@ impl Health {
     }
 
     /// Records whether the Raft core answered a leader in time.
-    pub fn core_answered(&self, in_time: bool) {
+    pub fn record_core_response(&self, in_time: bool) {
         self.progress.lock().unanswered = (!in_time).then(Instant::now);
     }
 }
@@ -185,7 +185,7 @@ mod tests {
         let mut progress = Progress::default();
         let mut now = Instant::now();
         for (chores, waited) in [(0, 0), (0, 1), (1, 0), (2, 0), (2, 1), (2, 2)] {
-            progress.note_chores(chores);
+            progress.record_housekeeping(chores);
             assert_eq!(
                 progress.stalled_for(Some(7), Some(8), SECOND, now),
                 waited * SECOND

@@ -142,7 +142,11 @@ impl Voters<'_> {
     /// not all can be paused, the first choice is a follower whose missing entries would not fit
     /// anyway, then one that is `already` paused, then the one with the least free space. `fits`
     /// returns whether a follower has space for all its missing entries.
-    pub fn spared(&self, already: &BTreeSet<u64>, fits: impl Fn(&Report) -> bool) -> BTreeSet<u64> {
+    pub fn followers_to_pause(
+        &self,
+        already: &BTreeSet<u64>,
+        fits: impl Fn(&Report) -> bool,
+    ) -> BTreeSet<u64> {
         let is_able = |id: &u64| {
             self.reports
                 .get(id)
@@ -394,7 +398,7 @@ mod tests {
             blocked: None,
         };
         voters
-            .spared(&already.iter().copied().collect(), |report| {
+            .followers_to_pause(&already.iter().copied().collect(), |report| {
                 report.free_bytes != TOO_LITTLE
             })
             .into_iter()
@@ -494,7 +498,10 @@ mod tests {
             stall_after: STALL,
             blocked: None,
         };
-        assert_eq!(voters.spared(&BTreeSet::new(), |_| true), [3, 4].into());
+        assert_eq!(
+            voters.followers_to_pause(&BTreeSet::new(), |_| true),
+            [3, 4].into()
+        );
     }
 
     fn successor(reports: &[Report], matched: &[u64]) -> Option<u64> {

@@ -104,7 +104,7 @@ async fn wait_until_refused(transport: &dyn Transport, addr: &str) {
             Ok(Ok(_)) if buggify("raft/failover/doubt") => return,
             Ok(Ok(connection)) => {
                 let since = tokio::time::Instant::now();
-                until_broken(connection).await;
+                wait_until_closed(connection).await;
                 unreachable = RECONNECT_INTERVAL;
                 let has_held = since.elapsed() > RECONNECT_INTERVAL;
                 tokio::time::sleep(if has_held {
@@ -127,7 +127,7 @@ async fn wait_until_refused(transport: &dyn Transport, addr: &str) {
     }
 }
 
-async fn until_broken(mut connection: BoxedIo) {
+async fn wait_until_closed(mut connection: BoxedIo) {
     let mut ignored = [0; 256];
     while connection
         .read(&mut ignored)

@@ -77,7 +77,7 @@ impl Gate {
 
     /// Decodes an entry from the leader. An unreadable entry is not stored, because a replica must
     /// be able to apply whatever it acknowledges.
-    pub(crate) fn entry(&self, entry: wire::Entry) -> Result<Entry, String> {
+    pub(crate) fn decode_entry(&self, entry: wire::Entry) -> Result<Entry, String> {
         let index = entry.id.map_or(0, |id| id.index);
         let what = || format!("the entry at index {index}");
         let entry = entry_from_wire(entry).map_err(|why| {

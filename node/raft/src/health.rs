@@ -39,7 +39,7 @@ pub async fn run(replica: Replica) {
     let mut interval = tokio::time::interval(CHECK_INTERVAL);
     interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leadership = replica.leadership();
-    let mut news = replica.reports().news();
+    let mut news = replica.reports().subscribe_to_changes();
     let mut watch = HealthMonitor::default();
     loop {
         tokio::select! {
@@ -72,12 +72,12 @@ impl HealthMonitor {
                 unwell: self.unwell,
                 ..Self::default()
             };
-            replica.reports().spare(BTreeSet::new());
+            replica.reports().set_paused_followers(BTreeSet::new());
             replica.set_refusal(None);
             return;
         }
         let leads_since = *self.leads_since.get_or_insert_with(Instant::now);
-        let silent_after = settings.silent_after();
+        let silent_after = settings.report_ttl();
         let mut reports = replica.reports().within(silent_after);
         reports.insert(replica.node_id(), own);
         let membership = replica.membership();
@@ -159,7 +159,7 @@ impl HealthMonitor {
 
 /// Updates the set of paused followers and resets the streams to newly paused ones.
 fn update_paused_followers(replica: &Replica, voters: &Voters<'_>) {
-    let before = replica.reports().spared();
+    let before = replica.reports().paused_followers();
     let fits = |report: &Report| {
         let needed = replica.log().index_leaving(report.free_bytes);
         needed.is_none_or(|needed| report.last_index >= needed.index)
@@ -168,12 +168,12 @@ fn update_paused_followers(replica: &Replica, voters: &Voters<'_>) {
     let now = if planted(Bug::FullFollowerFed) {
         BTreeSet::new()
     } else {
-        voters.spared(&before, fits)
+        voters.followers_to_pause(&before, fits)
     };
     if now == before {
         return;
     }
-    replica.reports().spare(now.clone());
+    replica.reports().set_paused_followers(now.clone());
     for id in now.symmetric_difference(&before) {
         let follower = replica
             .members()

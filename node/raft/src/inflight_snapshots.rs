@@ -30,8 +30,8 @@ struct InflightSnapshot {
     forget_at: Option<Instant>,
 }
 
-/// A snapshot being sent. Dropping it without [`arrived`](Transfer::arrived) releases the log at
-/// once.
+/// A snapshot being sent. Dropping it without [`mark_delivered`](Transfer::mark_delivered) releases
+/// the log at once.
 pub struct Transfer {
     all: Arc<InflightSnapshots>,
     number: u64,
@@ -70,8 +70,7 @@ impl InflightSnapshots {
 }
 
 impl Transfer {
-    /// Marks the snapshot as delivered.
-    pub fn arrived(mut self) {
+    pub fn mark_delivered(mut self) {
         self.has_arrived = true;
     }
 }
@@ -99,7 +98,7 @@ mod tests {
         let second = under_way.begin(90);
         tokio::time::advance(GRACE * 100).await;
         assert_eq!(under_way.oldest(), Some(70), "however long it takes");
-        first.arrived();
+        first.mark_delivered();
         assert_eq!(under_way.oldest(), Some(70));
         tokio::time::advance(GRACE).await;
         assert_eq!(under_way.oldest(), Some(90));

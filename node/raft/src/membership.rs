@@ -160,7 +160,7 @@ impl Replica {
             .recorded_peer(id)
             .filter(|written| written.incarnation == incarnation)
         {
-            self.addresses().claim(id, &written, place);
+            self.addresses().record_claimed_address(id, &written, place);
         }
     }
 
@@ -172,7 +172,8 @@ impl Replica {
     /// Records that the member responds at `place`, which new connections then use.
     pub fn found(&self, id: u64, place: Place) {
         if let Some(written) = self.recorded_peer(id) {
-            self.addresses().found(id, &written, place);
+            self.addresses()
+                .record_verified_address(id, &written, place);
         }
     }
 

@@ -42,7 +42,7 @@ use greeting::Greeting;
 use notices::coalesce_commit_notices;
 use problem::Problem;
 use streams::{StreamItem, message_bytes, needs_purged_entries, until_deposed, until_reset};
-use wire_form::{answer_from_wire, append_to_wire, incomplete, rpc_error};
+use wire_form::{answer_from_wire, append_to_wire, network_error, rpc_error};
 
 use crate::addresses::Addresses;
 use crate::clocks::Clocks;
@@ -53,7 +53,7 @@ use crate::gate::Gate;
 use crate::inflight_snapshots::InflightSnapshots;
 use crate::meters::Meters;
 use crate::peers::{self, Confirmed, Me};
-use crate::reports::{Reports, ahead, report_from_wire};
+use crate::reports::{Reports, clock_offset_ms, report_from_wire};
 use crate::resets::Resets;
 use crate::state_machine::SnapshotData;
 use crate::transport::Transport;
@@ -122,7 +122,7 @@ impl Network {
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
-            .checkpoint_to_request(digest_check::now(&self.state))
+            .checkpoint_to_request(digest_check::current_checkpoint(&self.state))
             .map(Into::into);
         request.differs = self.comparison.verdict_on(target).map(Into::into);
     }
@@ -158,9 +158,9 @@ impl Network {
             let members = members_from_bytes(&self.state.applied().membership).unwrap_or_default();
             members.membership().voter_ids().collect()
         };
-        if let Some(why) = self
-            .comparison
-            .answered(target, checkpoint, Instant::now(), voters)
+        if let Some(why) =
+            self.comparison
+                .record_follower_digest(target, checkpoint, Instant::now(), voters)
         {
             self.gate.end().because(why);
         }
@@ -206,7 +206,7 @@ impl Connections {
         });
         let channel = peers::channel(&self.0.transport, addr);
         let shared = self.0.clone();
-        let client = peers::client_on(channel.clone());
+        let client = peers::client_for_channel(channel.clone());
         Connection {
             shared,
             target,
@@ -314,13 +314,15 @@ impl Connection {
             .call_with_timeout(option.hard_ttl(), RPCTypes::Vote, call)
             .await?;
         if buggify("raft/network/lose_vote") {
-            return Err(incomplete("the vote response was lost"));
+            return Err(network_error("the vote response was lost"));
         }
-        self.shared.clocks.note(self.target, answer.clock_ms);
+        self.shared
+            .clocks
+            .record_peer_time(self.target, answer.clock_ms);
         let vote = answer
             .vote
             .map(vote_from_wire)
-            .ok_or_else(|| incomplete("the vote response has no vote"))?;
+            .ok_or_else(|| network_error("the vote response has no vote"))?;
         Ok(VoteResponse::new(
             vote,
             answer.last.map(log_id_from_wire),
@@ -337,7 +339,13 @@ impl Connection {
 
     /// Waits until replication to the follower may proceed.
     async fn until_replication_allowed(&self) {
-        while self.is_follower_disk_stuck() || self.shared.reports.spared().contains(&self.target) {
+        while self.is_follower_disk_stuck()
+            || self
+                .shared
+                .reports
+                .paused_followers()
+                .contains(&self.target)
+        {
             tokio::time::sleep(STUCK_POLL_INTERVAL).await;
         }
     }
@@ -373,9 +381,9 @@ impl Connection {
         .await
         {
             Ok(place) => {
-                self.greeting.answered();
+                self.greeting.record_handshake();
                 self.problem.clear();
-                shared.addresses.claim(
+                shared.addresses.record_claimed_address(
                     self.target,
                     &shared.recorded_peer(self.target, &self.peer),
                     place,
@@ -384,7 +392,7 @@ impl Connection {
             }
             Err(e) => {
                 if !matches!(e, peers::HelloError::Silent { .. })
-                    && self.problem.is_news(&e.to_string())
+                    && self.problem.record_if_changed(&e.to_string())
                 {
                     let shard = Some(self.shared.shard).filter(|id| *id != 0);
                     tracing::error!(
@@ -441,13 +449,13 @@ impl Connection {
         let answers = append_call::append(self.channel.clone(), requests)
             .await
             .map_err(|s| rpc_error(&s))?;
-        if !self.greeting.is_of_this_connection() {
-            return Err(incomplete("the connection changed after the handshake"));
+        if !self.greeting.is_for_current_connection() {
+            return Err(network_error("the connection changed after the handshake"));
         }
         let confirmed = shared.confirmed.clone();
         let answers = answers.map(move |answer| {
             if buggify("raft/network/break_stream") {
-                return Err(incomplete("the append response was lost"));
+                return Err(network_error("the append response was lost"));
             }
             let result = answer_from_wire(answer.map_err(|s| rpc_error(&s))?)?;
             if let Ok(Some(last)) = &result {
@@ -455,7 +463,7 @@ impl Connection {
             }
             Ok(result)
         });
-        Ok(until_reset(guard.held_by(answers), shared.resets.asked(target)).boxed())
+        Ok(until_reset(guard.attach_to(answers), shared.resets.next_reset(target)).boxed())
     }
 }
 
@@ -476,9 +484,11 @@ impl RaftNetworkV2<Types> for Connection {
             .await?;
         self.shared.compare_digest(self.target, &answer);
         if let Some(report) = &answer.report {
-            self.shared.clocks.note(self.target, report.clock_ms);
-            let ahead_ms = ahead(report.clock_ms, (self.shared.wall_ms)());
-            self.shared.reports.note(
+            self.shared
+                .clocks
+                .record_peer_time(self.target, report.clock_ms);
+            let ahead_ms = clock_offset_ms(report.clock_ms, (self.shared.wall_ms)());
+            self.shared.reports.record(
                 self.target,
                 Report {
                     ahead_ms,
@@ -489,7 +499,9 @@ impl RaftNetworkV2<Types> for Connection {
         match answer_from_wire(answer)? {
             // A heartbeat names only an acknowledged entry. openraft must not learn of its loss,
             // which the handshake reports.
-            Err(AppendError::Conflict { .. }) => Err(incomplete("the follower has lost entries")),
+            Err(AppendError::Conflict { .. }) => {
+                Err(network_error("the follower has lost entries"))
+            }
             result => Ok(result),
         }
     }

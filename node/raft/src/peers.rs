@@ -104,10 +104,10 @@ impl Me {
 /// failure.
 pub fn client(transport: &Arc<dyn Transport>, addr: &str) -> PeerClient<Channel> {
     let addr = addr.to_owned();
-    client_on(channel(transport, Arc::new(move || addr.clone())))
+    client_for_channel(channel(transport, Arc::new(move || addr.clone())))
 }
 
-pub(crate) fn client_on(channel: Channel) -> PeerClient<Channel> {
+pub(crate) fn client_for_channel(channel: Channel) -> PeerClient<Channel> {
     PeerClient::new(channel)
         .max_decoding_message_size(PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(PEER_MESSAGE_BYTES_MAX)

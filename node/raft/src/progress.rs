@@ -33,8 +33,7 @@ impl Progress {
         }
     }
 
-    /// Records progress.
-    pub fn note(&self) {
+    pub fn record(&self) {
         *self.last.lock() = Instant::now();
     }
 
@@ -70,7 +69,7 @@ mod tests {
         let work = async {
             for _ in 0..1000 {
                 tokio::time::sleep(step).await;
-                progress.note();
+                progress.record();
             }
         };
         assert_eq!(progress.watch(work).await, Ok(()));
@@ -78,7 +77,7 @@ mod tests {
         let progress = Progress::new(deadline);
         let work = async {
             tokio::time::sleep(step).await;
-            progress.note();
+            progress.record();
             std::future::pending::<()>().await;
         };
         assert_eq!(progress.watch(work).await, Err(Stalled(deadline)));

@@ -305,14 +305,14 @@ impl Replica {
 
     /// The latest checkpoint at which each other replica's digest matched, while this node led.
     pub fn agreed(&self) -> BTreeMap<u64, u64> {
-        self.0.network.comparison.agreed()
+        self.0.network.comparison.matched_checkpoints()
     }
 
     pub(crate) fn addresses(&self) -> &Addresses {
         &self.0.network.addresses
     }
 
-    pub(crate) fn arriving(&self) -> &IncomingSnapshot {
+    pub(crate) fn incoming_snapshot(&self) -> &IncomingSnapshot {
         &self.0.arriving
     }
 
@@ -345,7 +345,7 @@ impl Replica {
     pub fn successor(&self) -> Option<u64> {
         let me = self.0.me.node_id;
         // Full, stalled and drained nodes rank last.
-        let reports = self.0.reports.within(self.0.settings.silent_after());
+        let reports = self.0.reports.within(self.0.settings.report_ttl());
         let stall_after = self.0.settings.log_stall_after;
         let is_well = |id: &u64| {
             reports

@@ -21,13 +21,13 @@ pub struct Reports {
     by_peer: Mutex<BTreeMap<u64, (Instant, Report)>>,
     /// Counts reports that differ significantly from the same peer's previous one.
     news: watch::Sender<u64>,
-    /// The followers to which replication is paused; see [`crate::disk_policy::Voters::spared`].
+    /// The followers to which replication is paused; see
+    /// [`crate::disk_policy::Voters::followers_to_pause`].
     spared: Mutex<BTreeSet<u64>>,
 }
 
 impl Reports {
-    /// Records a peer's report.
-    pub fn note(&self, peer: u64, report: Report) {
+    pub fn record(&self, peer: u64, report: Report) {
         let before = self.by_peer.lock().insert(peer, (Instant::now(), report));
         let class = |report: Report| {
             (
@@ -43,7 +43,7 @@ impl Reports {
     }
 
     /// Notifies when a peer's report changes significantly.
-    pub fn news(&self) -> watch::Receiver<u64> {
+    pub fn subscribe_to_changes(&self) -> watch::Receiver<u64> {
         self.news.subscribe()
     }
 
@@ -61,12 +61,11 @@ impl Reports {
     }
 
     /// The followers to which replication is paused.
-    pub fn spared(&self) -> BTreeSet<u64> {
+    pub fn paused_followers(&self) -> BTreeSet<u64> {
         self.spared.lock().clone()
     }
 
-    /// Replaces the set of paused followers.
-    pub fn spare(&self, peers: BTreeSet<u64>) {
+    pub fn set_paused_followers(&self, peers: BTreeSet<u64>) {
         *self.spared.lock() = peers;
     }
 
@@ -89,8 +88,7 @@ pub struct Heard {
 }
 
 impl Heard {
-    /// Records a message from a leader.
-    pub fn note(&self, vote: &Vote) {
+    pub fn record_leader_message(&self, vote: &Vote) {
         let spoke = (vote.leader_id.term, vote.leader_id.node_id);
         if !vote.committed || *self.leader.borrow() > Some(spoke) {
             return;
@@ -125,7 +123,7 @@ pub fn report_to_wire(report: &Report, clock_ms: u64) -> wire::Report {
 }
 
 /// How far `theirs` is ahead of `own`, in milliseconds.
-pub fn ahead(theirs: u64, own: u64) -> i64 {
+pub fn clock_offset_ms(theirs: u64, own: u64) -> i64 {
     let apart = i64::try_from(theirs.abs_diff(own)).unwrap_or(i64::MAX);
     if theirs < own { -apart } else { apart }
 }
@@ -192,7 +190,7 @@ fn format_mib(bytes: u64) -> String {
 }
 
 /// A one-word disk status, for both people and programs.
-pub fn in_a_word(report: &Report, stall_after: Duration) -> &'static str {
+pub fn disk_status_label(report: &Report, stall_after: Duration) -> &'static str {
     match report.level() {
         _ if report.is_stalled(stall_after) => "stalled",
         _ if report.waiting => "waiting",
@@ -218,15 +216,15 @@ mod tests {
     #[test]
     fn disk_reports_expire() {
         let reports = Reports::default();
-        let mut news = reports.news();
+        let mut news = reports.subscribe_to_changes();
         let report = Report {
             free_bytes: 7,
             ..Report::default()
         };
-        reports.note(2, report);
+        reports.record(2, report);
         assert!(news.has_changed().unwrap());
         news.mark_unchanged();
-        reports.note(
+        reports.record(
             2,
             Report {
                 free_bytes: 8,
@@ -238,7 +236,7 @@ mod tests {
             stalled: Duration::from_secs(6),
             ..report
         };
-        reports.note(2, stalled);
+        reports.record(2, stalled);
         assert!(news.has_changed().unwrap());
         let now = Instant::now();
         let second = Duration::from_secs(1);
@@ -258,7 +256,7 @@ mod tests {
     fn last_known_leader_ignores_candidates_and_older_terms() {
         let heard = Heard::default();
         assert!(!heard.within(Duration::MAX));
-        heard.note(&vote(3, 1, false));
+        heard.record_leader_message(&vote(3, 1, false));
         assert_eq!(*heard.leader().borrow(), None, "a candidate leads nobody");
         for (term, node, latest) in [
             (3, 1, (3, 1)),
@@ -266,7 +264,7 @@ mod tests {
             (3, 2, (3, 2)),
             (4, 1, (4, 1)),
         ] {
-            heard.note(&vote(term, node, true));
+            heard.record_leader_message(&vote(term, node, true));
             assert_eq!(*heard.leader().borrow(), Some(latest));
         }
         assert!(heard.within(Duration::from_secs(60)) && !heard.within(Duration::ZERO));

@@ -23,7 +23,7 @@ impl Resets {
     }
 
     /// Resolves at the follower's next reset.
-    pub fn asked(&self, follower: u64) -> impl Future<Output = ()> + Send + use<> {
+    pub fn next_reset(&self, follower: u64) -> impl Future<Output = ()> + Send + use<> {
         let mut switched = self.0.lock().entry(follower).or_default().subscribe();
         async move {
             // The sender is never dropped. If it were, no reset could follow.
@@ -42,11 +42,11 @@ mod tests {
     async fn resetting_a_follower_ends_only_its_open_replication_streams() {
         let resets = Resets::default();
         assert!(!resets.reset(2), "there is none");
-        let two = resets.asked(2);
-        let three = resets.asked(3);
+        let two = resets.next_reset(2);
+        let three = resets.next_reset(3);
         assert!(resets.reset(2));
         two.await;
-        let again = resets.asked(2);
+        let again = resets.next_reset(2);
         tokio::select! {
             biased;
             () = again => panic!("a later stream was ended"),

@@ -31,7 +31,7 @@ pub async fn run(replica: Replica) {
     loop {
         interval.tick().await;
         let is_short = replica.log().room().is_short() || replica.state().room().is_short();
-        replica.arriving().expire(is_short);
+        replica.incoming_snapshot().expire(is_short);
         let bytes_max = log_size_limit(is_short, settings.log_bytes_max);
         if let Err(e) = reset_lagging_followers(&replica, asked.take(), bytes_max) {
             tracing::warn!("failed to check the log size: {e}");
@@ -58,9 +58,10 @@ pub async fn run(replica: Replica) {
 }
 
 /// Forces snapshots for nearly full followers to which replication is paused; see
-/// [`crate::disk_policy::Voters::spared`]. Such a follower may run out of space before it reaches
-/// the entries that would free some. A snapshot skips the entries in between. openraft offers one
-/// once the follower's missing entries are purged, and the follower accepts it if it fits.
+/// [`crate::disk_policy::Voters::followers_to_pause`]. Such a follower may run out of space before
+/// it reaches the entries that would free some. A snapshot skips the entries in between. openraft
+/// offers one once the follower's missing entries are purged, and the follower accepts it if it
+/// fits.
 #[derive(Default)]
 struct PausedFollowers {
     /// When a snapshot was last forced.
@@ -95,7 +96,13 @@ impl PausedFollowers {
                 .matched(id)
                 .map_or(began, |matched| began.max(matched + 1))
         };
-        let Some(lacks) = replica.reports().spared().into_iter().map(lacks).max() else {
+        let Some(lacks) = replica
+            .reports()
+            .paused_followers()
+            .into_iter()
+            .map(lacks)
+            .max()
+        else {
             return Ok(());
         };
         if lacks < replica.log().first() {
@@ -132,14 +139,14 @@ impl PausedFollowers {
 fn can_move_bodies(replica: &Replica) -> bool {
     let bytes = replica.state().bytes_in_log();
     let room = replica.state().room();
-    let reports = replica.reports().within(replica.settings().silent_after());
+    let reports = replica.reports().within(replica.settings().report_ttl());
     let fits = |id: &u64| {
         reports
             .get(id)
             .is_some_and(|report| bytes < report.free_bytes)
     };
     (1..room.free_bytes.saturating_sub(room.reserve_bytes)).contains(&bytes)
-        && replica.reports().spared().iter().all(fits)
+        && replica.reports().paused_followers().iter().all(fits)
 }
 
 /// The log's current size limit. When disk space is low, the limit shrinks, even though lagging

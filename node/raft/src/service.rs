@@ -28,7 +28,7 @@ use crate::reports::report_to_wire;
 use crate::types::{Peer as NewNode, Types, log_id_from_wire, versions_to_wire, vote_from_wire};
 use crate::{digest_check, snapshot};
 use convert::{
-    append_request_from_wire, append_response_to_wire, incomplete, new_node_from_wire,
+    append_request_from_wire, append_response_to_wire, missing_field_error, new_node_from_wire,
     vote_request_from_wire, vote_response_to_wire,
 };
 use seats::{PeerApiState, Seat};
@@ -195,7 +195,7 @@ impl Peer for PeerApi {
             0 => me.ok_or_else(|| Status::unavailable("this node is not a member yet"))?,
             _ => me
                 .filter(|me| me.cluster_id == request.cluster_id[..])
-                .ok_or_else(seats::no_replica)?,
+                .ok_or_else(seats::no_replica_status)?,
         };
         let new = new_node_from_wire(request)?;
         let (answer, answered) = oneshot::channel();
@@ -277,12 +277,12 @@ impl Peer for PeerApi {
         let asked = digest_check::from_wire(request.checkpoint.as_ref());
         let differs = digest_check::from_wire(request.differs.as_ref());
         let request = append_request_from_wire(request, replica.gate())?;
-        replica.heard().note(&request.vote);
+        replica.heard().record_leader_message(&request.vote);
         // Respond within one heartbeat interval, which is how long the leader waits. It needs the
         // disk report even if Raft is blocked on the disk.
         let timeout = Duration::from_millis(replica.settings().heartbeat_ms) * 3 / 4;
         let answered = tokio::time::timeout(timeout, replica.raft().append_entries(request)).await;
-        replica.health().core_answered(answered.is_ok());
+        replica.health().record_core_response(answered.is_ok());
         let report = replica.health().report();
         let mut response = match answered.ok().transpose().map_err(replica_stopped_status)? {
             // A replica with a stalled disk does not count towards the leader's quorum.
@@ -300,8 +300,11 @@ impl Peer for PeerApi {
         // Exchange digests only with a current leader, and stop if its verdict shows that this
         // replica has diverged.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
-            let now = digest_check::now(replica.state());
-            response.checkpoint = replica.checkpoints().answer(asked, now).map(Into::into);
+            let now = digest_check::current_checkpoint(replica.state());
+            response.checkpoint = replica
+                .checkpoints()
+                .checkpoint_for_response(asked, now)
+                .map(Into::into);
             if let Some(why) =
                 differs.and_then(|theirs| replica.checkpoints().check_divergence(theirs, now))
             {
@@ -317,7 +320,7 @@ impl Peer for PeerApi {
     ) -> Result<Response<wire::SnapshotResponse>, Status> {
         let mut parts = request.into_inner();
         let Some(Part::Head(mut head)) = parts.message().await?.and_then(|m| m.part) else {
-            return Err(incomplete("head"));
+            return Err(missing_field_error("head"));
         };
         let replica = self.replica_for_raft_message(head.route.take())?;
         tokio::select! {
@@ -339,7 +342,7 @@ impl Peer for PeerApi {
         let vote = request
             .vote
             .map(vote_from_wire)
-            .ok_or_else(|| incomplete("vote"))?;
+            .ok_or_else(|| missing_field_error("vote"))?;
         let request = TransferLeaderRequest::<Types>::new(
             vote,
             request.to,
@@ -362,7 +365,7 @@ impl Peer for PeerApi {
         let route = request
             .into_inner()
             .route
-            .ok_or_else(|| incomplete("route"))?;
+            .ok_or_else(|| missing_field_error("route"))?;
         let replicas = match route.shard {
             0 => self.check_node(route).map(|()| self.replicas())?,
             _ => vec![self.replica(Some(route))?],
@@ -381,7 +384,7 @@ impl Peer for PeerApi {
         request: Request<wire::PeerDrainRequest>,
     ) -> Result<Response<wire::PeerDrainResponse>, Status> {
         let wire::PeerDrainRequest { route, drained } = request.into_inner();
-        self.check_node(route.ok_or_else(|| incomplete("route"))?)?;
+        self.check_node(route.ok_or_else(|| missing_field_error("route"))?)?;
         self.drain_all(drained).await;
         Ok(Response::new(wire::PeerDrainResponse {}))
     }
@@ -403,6 +406,6 @@ impl Peer for PeerApi {
             .replica(request.into_inner().route)?
             .upkeep(asked)
             .await;
-        Ok(Response::new(crate::upkeep::answer(outcome)))
+        Ok(Response::new(crate::upkeep::to_response(outcome)))
     }
 }

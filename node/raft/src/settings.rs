@@ -58,7 +58,7 @@ impl Default for Settings {
 
 impl Settings {
     /// A disk report expires after this long.
-    pub(crate) fn silent_after(&self) -> Duration {
+    pub(crate) fn report_ttl(&self) -> Duration {
         Duration::from_millis(2 * self.election_ms_max)
     }
 

@@ -79,7 +79,7 @@ pub async fn send(
     bytes_per_second: u64,
 ) -> Result<Vote, NotSent> {
     let snapshot = state.snapshot().await.map_err(failed)?;
-    progress.note();
+    progress.record();
     let mut claimed = snapshot.applied();
     if planted(Bug::SnapshotClaimsTooMuch) {
         tokio::time::sleep(LATE).await;
@@ -213,7 +213,7 @@ impl Sending {
                 return Err(NotSent::Interrupted("the stream was lost midway".into()));
             }
             self.throttle.pass(chunk.bytes.len() as u64).await;
-            digest = digest.and(&chunk.bytes);
+            digest = digest.with_chunk(&chunk.bytes);
             rows += chunk.rows;
             if self.marks.len() == RESUME_POINTS_MAX {
                 self.marks.pop_front();
@@ -228,7 +228,7 @@ impl Sending {
             }
             if rows > self.rows_high_water {
                 self.rows_high_water = rows;
-                progress.note();
+                progress.record();
             }
         }
         let _ = send(Part::End(wire::SnapshotEnd {

@@ -140,7 +140,7 @@ impl StateMachine {
 
     /// Notes the digest of a checkpoint, and lets a simulation see what was applied.
     fn record_applied(&self, id: &LogId, entry: Option<&bytes::Bytes>) {
-        self.checkpoints.applied(id.index, || {
+        self.checkpoints.record_if_due(id.index, || {
             quorate_machine::read::digest(&self.state.read()).ok()
         });
         quorate_simpoint::applied(quorate_simpoint::Applied {

@@ -40,7 +40,7 @@ pub(crate) fn byte_budget(bytes_max: u64) -> (Requests, Answers) {
 
 impl Requests {
     /// Waits for budget for a request of this size. Returns false if the response side was dropped.
-    pub(crate) async fn take(&self, bytes: usize) -> bool {
+    pub(crate) async fn reserve(&self, bytes: usize) -> bool {
         if planted(Bug::ReadyIgnored) {
             return true;
         }
@@ -57,7 +57,7 @@ impl Requests {
 
 impl Answers {
     /// Releases the budget of the oldest unanswered request.
-    pub(crate) fn answered(&self) {
+    pub(crate) fn release_oldest(&self) {
         self.0.held.lock().pop_front();
     }
 }
@@ -80,7 +80,7 @@ mod tests {
     const HALF: usize = MAX as usize / 2;
 
     async fn is_blocked(requests: &Requests, bytes: usize) -> bool {
-        timeout(Duration::from_secs(9), requests.take(bytes))
+        timeout(Duration::from_secs(9), requests.reserve(bytes))
             .await
             .is_err()
     }
@@ -88,11 +88,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn request_over_the_in_flight_byte_limit_waits_for_earlier_responses() {
         let (requests, answers) = byte_budget(MAX);
-        assert!(requests.take(HALF).await && requests.take(HALF).await);
+        assert!(requests.reserve(HALF).await && requests.reserve(HALF).await);
         assert!(is_blocked(&requests, 1).await);
-        answers.answered();
+        answers.release_oldest();
         assert!(
-            requests.take(HALF - 1).await && requests.take(0).await,
+            requests.reserve(HALF - 1).await && requests.reserve(0).await,
             "an empty one counts, too"
         );
         assert!(is_blocked(&requests, 1).await);
@@ -101,17 +101,17 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn request_larger_than_the_byte_limit_is_admitted_once_no_other_is_in_flight() {
         let (requests, answers) = byte_budget(MAX);
-        assert!(requests.take(1).await);
+        assert!(requests.reserve(1).await);
         assert!(is_blocked(&requests, 9 * HALF).await);
-        answers.answered();
-        assert!(requests.take(9 * HALF).await);
+        answers.release_oldest();
+        assert!(requests.reserve(9 * HALF).await);
     }
 
     #[tokio::test(start_paused = true)]
     async fn request_waiting_for_in_flight_capacity_fails_when_the_response_stream_is_dropped() {
         let (requests, answers) = byte_budget(MAX);
-        assert!(requests.take(2 * HALF).await);
-        let waiting = tokio::spawn(async move { requests.take(1).await });
+        assert!(requests.reserve(2 * HALF).await);
+        let waiting = tokio::spawn(async move { requests.reserve(1).await });
         tokio::task::yield_now().await;
         drop(answers);
         assert!(!waiting.await.expect("no panic"));

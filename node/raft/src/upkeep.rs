@@ -55,7 +55,7 @@ impl From<&wire::UpkeepRequest> for Upkeep {
 }
 
 /// Builds the response to [`ask_for_upkeep`].
-pub(crate) fn answer(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
+pub(crate) fn to_response(outcome: Result<SoFar, String>) -> wire::UpkeepResponse {
     match outcome {
         Ok(SoFar { done, bytes }) => wire::UpkeepResponse {
             done,

@@ -37,7 +37,7 @@ pub(super) fn abortable<S>(requests: S) -> (Abortable<S>, AbortOnDrop<S>) {
 
 impl<S> AbortOnDrop<S> {
     /// Ties this guard's lifetime to the response stream.
-    pub(super) fn held_by<A: Stream + Unpin>(
+    pub(super) fn attach_to<A: Stream + Unpin>(
         self,
         mut answers: A,
     ) -> impl Stream<Item = A::Item> + Unpin {
@@ -83,7 +83,7 @@ mod tests {
             std::future::pending::<()>().await;
         }));
         let (mut requests, guard) = abortable(requests);
-        let answers = guard.held_by(futures::stream::pending::<()>());
+        let answers = guard.attach_to(futures::stream::pending::<()>());
         assert!(requests.next().now_or_never().is_none());
         assert!(state.try_lock().is_err(), "the stream waits with it");
         drop(answers);

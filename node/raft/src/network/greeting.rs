@@ -31,13 +31,13 @@ impl Greeting {
     }
 
     /// Records a successful handshake.
-    pub fn answered(&mut self) {
+    pub fn record_handshake(&mut self) {
         self.answered = Some((self.connects.load(Ordering::SeqCst), Instant::now()));
     }
 
     /// Whether a new stream can skip the handshake.
     pub fn is_fresh(&self) -> bool {
-        self.is_of_this_connection()
+        self.is_for_current_connection()
             && self
                 .answered
                 .is_some_and(|(_, at)| at.elapsed() < FRESH_FOR)
@@ -46,7 +46,7 @@ impl Greeting {
     /// Whether the channel still uses the connection of the last handshake. A channel reconnects
     /// transparently, even while opening a stream; the responses may then come from another process
     /// and must be ignored.
-    pub fn is_of_this_connection(&self) -> bool {
+    pub fn is_for_current_connection(&self) -> bool {
         self.answered
             .is_some_and(|(on, _)| on == self.connects.load(Ordering::SeqCst))
     }
@@ -61,13 +61,13 @@ mod tests {
         let mut greeting = Greeting::default();
         let connect = greeting.on_connect();
         connect();
-        assert!(!greeting.is_fresh() && !greeting.is_of_this_connection());
-        greeting.answered();
+        assert!(!greeting.is_fresh() && !greeting.is_for_current_connection());
+        greeting.record_handshake();
         assert!(greeting.is_fresh());
         tokio::time::sleep(FRESH_FOR).await;
-        assert!(!greeting.is_fresh() && greeting.is_of_this_connection());
-        greeting.answered();
+        assert!(!greeting.is_fresh() && greeting.is_for_current_connection());
+        greeting.record_handshake();
         connect();
-        assert!(!greeting.is_fresh() && !greeting.is_of_this_connection());
+        assert!(!greeting.is_fresh() && !greeting.is_for_current_connection());
     }
 }

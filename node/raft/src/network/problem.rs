@@ -6,7 +6,7 @@ pub(super) struct Problem(Option<String>);
 
 impl Problem {
     /// Records `problem` and returns whether it differs from the previous one.
-    pub fn is_news(&mut self, problem: &str) -> bool {
+    pub fn record_if_changed(&mut self, problem: &str) -> bool {
         self.0
             .replace(problem.to_owned())
             .is_none_or(|before| before != problem)
@@ -25,9 +25,10 @@ mod tests {
     #[test]
     fn repeated_peer_error_is_logged_only_once_until_it_clears() {
         let mut problem = Problem::default();
-        let said = ["empty", "empty", "empty", "back", "empty"].map(|what| problem.is_news(what));
+        let said = ["empty", "empty", "empty", "back", "empty"]
+            .map(|what| problem.record_if_changed(what));
         assert_eq!(said, [true, false, false, true, true]);
         problem.clear();
-        assert!(problem.is_news("empty"), "it was well in between");
+        assert!(problem.record_if_changed("empty"), "it was well in between");
     }
 }

@@ -51,13 +51,13 @@ impl Connection {
         match progress.watch(send).await {
             Ok(Ok(vote)) => {
                 self.problem.clear();
-                transfer.arrived();
+                transfer.mark_delivered();
                 shared.meters.count_snapshot_sent();
                 Ok(SnapshotResponse::new(vote))
             }
             Ok(Err(e)) => {
                 let is_refused = matches!(e, NotSent::Refused(_));
-                if is_refused && self.problem.is_news(&e.to_string()) {
+                if is_refused && self.problem.record_if_changed(&e.to_string()) {
                     tracing::warn!("cannot send a snapshot to {} yet: {e}", self.peer.name);
                 }
                 if is_refused {

@@ -31,7 +31,7 @@ pub(super) fn answer_from_wire(
     Ok(
         match answer
             .result
-            .ok_or_else(|| incomplete("the append response has no result"))?
+            .ok_or_else(|| network_error("the append response has no result"))?
         {
             Answer::Matched(matched) => Ok(matched.last.map(log_id_from_wire)),
             Answer::Conflict(id) => Err(AppendError::Conflict {
@@ -43,7 +43,7 @@ pub(super) fn answer_from_wire(
     )
 }
 
-pub(super) fn incomplete(what: &str) -> RPCError<Types> {
+pub(super) fn network_error(what: &str) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(&AnyError::error(what)))
 }
 

@@ -64,7 +64,7 @@ impl Replica {
             peer_message_bytes_max: settings.peer_message_bytes_max,
             reports: reports.clone(),
             resets: resets.clone(),
-            stuck: (settings.silent_after(), settings.log_stall_after),
+            stuck: (settings.report_ttl(), settings.log_stall_after),
             gate: gate.clone(),
             meters: machine.meters(),
             wall_ms: wall_ms.clone(),
@@ -86,7 +86,7 @@ impl Replica {
         let meters = network.meters.clone();
         let watcher =
             leadership::watch(raft.clone(), me.node_id, heard.leader(), told, end, meters);
-        let health = Health::new(log.clone(), state.clone(), settings.silent_after());
+        let health = Health::new(log.clone(), state.clone(), settings.report_ttl());
         let replica = Self(Arc::new(Inner {
             shard: me.shard,
             me,

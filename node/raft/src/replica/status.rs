@@ -12,7 +12,7 @@ use super::Replica;
 use crate::clocks::AgreedTime;
 use crate::disk_policy::Report;
 use crate::error::Error;
-use crate::reports::{Shortage, in_a_word, report_to_wire};
+use crate::reports::{Shortage, disk_status_label, report_to_wire};
 use crate::types::{Peer, log_id_to_wire, peer_to_wire};
 
 /// Another member, as the leader sees it.
@@ -90,7 +90,7 @@ impl Replica {
             digest: Bytes::copy_from_slice(&digest),
             disk_free: self.0.log.disk_free_bytes(),
             report: Some(report_to_wire(&report, self.wall_ms())),
-            disk: in_a_word(&report, self.0.settings.log_stall_after).into(),
+            disk: disk_status_label(&report, self.0.settings.log_stall_after).into(),
             clock_ms: self.wall_ms(),
             data_loss_epoch,
             numbers_from,
@@ -118,7 +118,7 @@ impl Replica {
         self.0
             .network
             .clocks
-            .agreed(self.0.me.node_id, self.wall_ms(), &voters)
+            .majority_time(self.0.me.node_id, self.wall_ms(), &voters)
     }
 
     /// Whether this node is fit to lead: its disk is healthy and it is not drained.
@@ -140,7 +140,7 @@ impl Replica {
         let metrics = self.0.raft.metrics().borrow_watched().clone();
         let last = metrics.last_log_index.unwrap_or(0);
         let matched = metrics.replication.unwrap_or_default();
-        let reports = self.0.reports.within(self.0.settings.silent_after());
+        let reports = self.0.reports.within(self.0.settings.report_ttl());
         let others = metrics
             .membership_config
             .membership()
@@ -163,7 +163,7 @@ impl Replica {
     /// Whether this replica heard from a leader within the last two election timeouts, or leads a
     /// responsive majority.
     pub fn is_in_touch(&self) -> bool {
-        let lately = self.0.settings.silent_after();
+        let lately = self.0.settings.report_ttl();
         if self.0.heard.within(lately) {
             return true;
         }

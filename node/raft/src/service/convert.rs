@@ -11,7 +11,7 @@ use crate::types::{
     vote_from_wire, vote_to_wire,
 };
 
-pub(super) fn incomplete(what: &str) -> Status {
+pub(super) fn missing_field_error(what: &str) -> Status {
     Status::invalid_argument(format!("the request has no {what}"))
 }
 
@@ -37,7 +37,7 @@ pub(super) fn vote_request_from_wire(
     let vote = request
         .vote
         .map(vote_from_wire)
-        .ok_or_else(|| incomplete("vote"))?;
+        .ok_or_else(|| missing_field_error("vote"))?;
     let mut vote_request = VoteRequest::new(vote, request.last.map(log_id_from_wire));
     let from = request.transfer_from.map(vote_from_wire).or(own);
     vote_request.leadership_transfer_from = from.filter(|_| request.leadership_transfer);
@@ -63,13 +63,13 @@ pub(super) fn append_request_from_wire(
     let entries = request
         .entries
         .into_iter()
-        .map(|entry| gate.entry(entry))
+        .map(|entry| gate.decode_entry(entry))
         .collect::<Result<_, _>>();
     Ok(AppendEntriesRequest {
         vote: request
             .vote
             .map(vote_from_wire)
-            .ok_or_else(|| incomplete("vote"))?,
+            .ok_or_else(|| missing_field_error("vote"))?,
         prev_log_id: request.prev.map(log_id_from_wire),
         entries: entries.map_err(Status::failed_precondition)?,
         leader_commit: request.committed.map(log_id_from_wire),

@@ -24,7 +24,7 @@ pub(super) struct InBatches {
 
 impl InBatches {
     /// Removes the request's commit index if it can be deferred.
-    pub(super) fn pass(
+    pub(super) fn defer_commit_index(
         &mut self,
         mut request: AppendEntriesRequest<Types>,
     ) -> AppendEntriesRequest<Types> {
@@ -83,7 +83,7 @@ mod tests {
             leader_commit,
             entries,
         };
-        batches.pass(request).leader_commit.is_some()
+        batches.defer_commit_index(request).leader_commit.is_some()
     }
 
     #[test]

@@ -43,7 +43,7 @@ impl LowDiskPause {
     }
 
     /// Waits until the request may be processed.
-    pub(super) async fn pass(&self, request: &wire::AppendRequest) {
+    pub(super) async fn wait_for_admission(&self, request: &wire::AppendRequest) {
         let bytes = request.encoded_len();
         if bytes <= SHORT_BYTES || planted(Bug::FullFollowerHurries) {
             return;

@@ -32,10 +32,10 @@ impl PeerApi {
         let gate = replica.gate().clone();
         let (taken, answers) = unanswered::byte_budget(log.queue_bytes_max() / 4);
         let pause = LowDiskPause::new(replica.clone());
-        pause.pass(&first).await;
-        taken.take(first.encoded_len()).await;
+        pause.wait_for_admission(&first).await;
+        taken.reserve(first.encoded_len()).await;
         let first = append_request_from_wire(first, &gate)?;
-        replica.heard().note(&first.vote);
+        replica.heard().record_leader_message(&first.vote);
         // An unreadable request ends the stream, and the leader reopens it from the last
         // acknowledged entry. If this build is too old for the request, the gate has stopped the
         // replica. While the disk is stalled, backpressure keeps further requests on the leader or
@@ -50,8 +50,8 @@ impl PeerApi {
                     let request = request?;
                     let bytes = request.encoded_len();
                     log.ready().await;
-                    pause.pass(&request).await;
-                    match taken.take(bytes).await {
+                    pause.wait_for_admission(&request).await;
+                    match taken.reserve(bytes).await {
                         true => append_request_from_wire(request, &gate),
                         false => Err(Status::cancelled("the leader disconnected")),
                     }
@@ -73,11 +73,11 @@ impl PeerApi {
             .filter_map(|request| futures::future::ready(request.ok()));
         let mut batches = InBatches::default();
         let rest = rest
-            .map(move |request| batches.pass(request))
+            .map(move |request| batches.defer_commit_index(request))
             .take_until(replica.shut_down());
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
-            answers.answered();
+            answers.release_oldest();
             answer
                 .map(append_response_to_wire)
                 .map_err(replica_stopped_status)

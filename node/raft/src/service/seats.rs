@@ -130,7 +130,7 @@ impl PeerApi {
             .read()
             .get(&shard)
             .cloned()
-            .ok_or_else(no_replica)
+            .ok_or_else(no_replica_status)
     }
 
     /// Checks a request that concerns the whole node.
@@ -146,7 +146,7 @@ impl PeerApi {
         let route = route.ok_or_else(|| Status::invalid_argument("the request has no route"))?;
         let replica = {
             let seats = self.0.seats.read();
-            let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(no_replica)?;
+            let Seat { me, replica, .. } = seats.get(&route.shard).ok_or_else(no_replica_status)?;
             let me = me
                 .as_ref()
                 .ok_or_else(|| Status::failed_precondition("this node has no cluster yet"))?;
@@ -212,7 +212,7 @@ fn check_recipient(me: &Me, route: &wire::Route) -> Result<(), Status> {
     )))
 }
 
-pub(super) fn no_replica() -> Status {
+pub(super) fn no_replica_status() -> Status {
     Status::not_found("this node has no replica of the shard")
 }
 

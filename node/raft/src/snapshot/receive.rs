@@ -46,7 +46,7 @@ pub async fn receive(
         .map_err(|e| Status::invalid_argument(e.to_string()))?;
     if head.asks {
         let arrived = replica
-            .arriving()
+            .incoming_snapshot()
             .interrupt()
             .await
             .map(Digest::to_wire)
@@ -98,7 +98,7 @@ async fn receive_rows(
     mut parts: Streaming<wire::SnapshotRequest>,
     progress: &Progress,
 ) -> Result<Arrived, Status> {
-    let arriving = replica.arriving();
+    let arriving = replica.incoming_snapshot();
     let ticket = if head.resumes.is_empty() {
         let installer = replica
             .state()
@@ -113,7 +113,7 @@ async fn receive_rows(
         match parts.message().await?.and_then(|m| m.part) {
             Some(Part::Chunk(chunk)) => {
                 arriving.chunk(&ticket, chunk).await.map_err(to_status)?;
-                progress.note();
+                progress.record();
             }
             Some(Part::End(end)) => {
                 let (installer, digest) = arriving.end(&ticket).await.map_err(to_status)?;
