@@ -233,7 +233,7 @@ fn apply_command<S: Store>(tx: &mut Tx<'_, S>, op: Op) -> Result<Outcome, StoreE
     if let Err(refusal) = validate(&op, tx.version) {
         return Ok(Err(refusal));
     }
-    if split::is_elsewhere(tx, &op)? {
+    if split::belongs_to_other_shard(tx, &op)? {
         return Ok(Err(Refusal::Moved));
     }
     tx.placing = Placing::of(&op);

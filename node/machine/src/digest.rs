@@ -75,13 +75,13 @@ impl<'a, S: Store> Digested<'a, S> {
     }
 
     /// Charges `rows` to the work budget, for work that touches no row.
-    pub(crate) fn work(&self, rows: u64) {
+    pub(crate) fn charge_rows(&self, rows: u64) {
         self.touched.set(self.touched.get() + rows);
     }
 
     /// The underlying store, whose reads are not charged to the work budget. The caller can charge
-    /// them with [`Digested::work`].
-    pub(crate) fn uncounted(&self) -> &S {
+    /// them with [`Digested::charge_rows`].
+    pub(crate) fn uncharged_store(&self) -> &S {
         self.store
     }
 

@@ -55,7 +55,7 @@ impl Joining {
     }
 
     /// Runs `publish` in this mode, unless the current mode is already more permissive.
-    pub(crate) fn during<S: Store, T>(
+    pub(crate) fn in_scope<S: Store, T>(
         self,
         tx: &mut Tx<'_, S>,
         publish: impl FnOnce(&mut Tx<'_, S>) -> T,

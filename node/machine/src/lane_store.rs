@@ -98,8 +98,9 @@ impl LaneStore {
         changes: impl Iterator<Item = (LaneId, Option<&'a [u8]>, Option<Vec<u8>>)>,
     ) -> Result<(), StoreError> {
         for (id, old, new) in changes {
-            let has_singles = old.is_some() && self.has_unpaged_lanes(rows.uncounted(), id.sub)?;
-            let page = self.load_page(rows.uncounted(), id)?;
+            let has_singles =
+                old.is_some() && self.has_unpaged_lanes(rows.uncharged_store(), id.sub)?;
+            let page = self.load_page(rows.uncharged_store(), id)?;
             let is_single = has_singles
                 && lane_page::split_at_hash(&page.stored, id.lane)?
                     .lane

@@ -108,7 +108,7 @@ impl Owners {
         })
     }
 
-    pub(crate) fn may(
+    pub(crate) fn is_permitted(
         &mut self,
         rows: &impl Read,
         owner: Option<&Owner>,

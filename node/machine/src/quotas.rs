@@ -29,11 +29,11 @@ pub(crate) fn check(what: &'static str, would_be: u64, quota: u64) -> Result<(),
 
 /// Refuses `more` bytes if they would exceed the byte quota.
 pub(crate) fn check_bytes(namespace: &Namespace, more: u64) -> Result<(), Refusal> {
-    check_bytes_beyond(namespace, more, 0)
+    check_bytes_with_allowance(namespace, more, 0)
 }
 
 /// Like [`check_bytes`], but the quota may be exceeded by `allowance`.
-pub(crate) fn check_bytes_beyond(
+pub(crate) fn check_bytes_with_allowance(
     namespace: &Namespace,
     more: u64,
     allowance: u64,
@@ -49,14 +49,14 @@ pub(crate) fn check_bytes_beyond(
     }
 }
 
-/// Like [`check_bytes_beyond`], with the current command's allowance.
+/// Like [`check_bytes_with_allowance`], with the current command's allowance.
 pub(crate) fn check_stored<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     more: u64,
 ) -> Result<(), Stop> {
     let allowance = tx.quota_allowance;
-    Ok(check_bytes_beyond(
+    Ok(check_bytes_with_allowance(
         tx.namespace(namespace)?,
         more,
         allowance,
@@ -106,7 +106,7 @@ pub(crate) fn draining_allowance<S: Store>(
 
 /// Whether the quotas on queues and subscriptions apply. Partition 0 checks them for the others,
 /// where a refusal would hold up every later definition.
-pub(crate) fn limits_definitions(version: u32, namespace: &str) -> bool {
+pub(crate) fn definition_quotas_apply(version: u32, namespace: &str) -> bool {
     let partition = quorate_terms::partitions::split(namespace).1;
     version < crate::versions::JOINS || partition.unwrap_or(0) == 0
 }

@@ -152,7 +152,7 @@ pub(crate) fn find(
                 .iter()
                 .any(|route| pattern::matches(route, subject))
             {
-                if owners.may(
+                if owners.is_permitted(
                     rows,
                     owner.as_ref(),
                     Permission::Consume,

@@ -107,7 +107,7 @@ pub(crate) fn release_body<S: Store>(
     // This read is not charged to the work budget, so that entries of earlier versions keep their
     // cost.
     let pin = if tx.may_have_pending(queue) {
-        row::get::<Pin>(tx.rows.uncounted(), &place)?
+        row::get::<Pin>(tx.rows.uncharged_store(), &place)?
     } else {
         None
     };
@@ -156,7 +156,7 @@ pub(crate) fn link_of<S: Store>(
     first: u64,
 ) -> Result<Option<Link>, StoreError> {
     if tx.may_have_links(queue.namespace) {
-        row::get(tx.rows.uncounted(), &key::link(queue, first))
+        row::get(tx.rows.uncharged_store(), &key::link(queue, first))
     } else {
         Ok(None)
     }

@@ -17,7 +17,7 @@ pub(crate) trait Header: Message + Default + Clone {
     type Id: Ord + Copy;
     fn key(id: Self::Id) -> Key;
     /// Whether the row is empty, and so is not stored.
-    fn is_void(&self) -> bool {
+    fn is_empty(&self) -> bool {
         false
     }
 }
@@ -28,7 +28,7 @@ impl Header for Namespace {
         key::namespace(id)
     }
 
-    fn is_void(&self) -> bool {
+    fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 }
@@ -67,8 +67,8 @@ impl Header for Lane {
         key::lane(id.sub, id.lane)
     }
 
-    fn is_void(&self) -> bool {
-        Lane::is_void(self)
+    fn is_empty(&self) -> bool {
+        Lane::is_empty(self)
     }
 }
 
@@ -178,7 +178,7 @@ impl<T: Header> Slots<T> {
             let new = slot
                 .row
                 .as_ref()
-                .filter(|row| !row.is_void())
+                .filter(|row| !row.is_empty())
                 .map(T::encode_to_vec);
             let old = slot.stored.as_deref();
             (old != new.as_deref()).then_some((*id, old, new))

@@ -107,7 +107,7 @@ impl<'a, S: Store> Tx<'a, S> {
     ) -> Result<Self, StoreError> {
         let mut rows = Digested::open(store)?;
         let old = rows.get(&key::now())?;
-        rows.work(1); // the format counts this read twice
+        rows.charge_rows(1); // the format counts this read twice
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
         let role = Role::of_last_garbage(rows.last_garbage()?)?;
         let now_ms = if planted(Bug::TimeGoesBack) {
@@ -288,13 +288,13 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// The count of touched rows at which a task must stop: the entry's budget, extended to allow
     /// at least `rows_min` more.
-    pub(crate) fn until(&self, rows_min: u64) -> u64 {
+    pub(crate) fn row_limit(&self, rows_min: u64) -> u64 {
         self.budget.rows_max.max(self.rows.touched() + rows_min)
     }
 
-    /// Like [`Tx::until`], but the guaranteed minimum is capped at the entry's whole budget.
-    pub(crate) fn until_at_least(&self, rows_min: u64) -> u64 {
-        self.until(rows_min.min(self.budget.rows_max))
+    /// Like [`Tx::row_limit`], but the guaranteed minimum is capped at the entry's whole budget.
+    pub(crate) fn capped_row_limit(&self, rows_min: u64) -> u64 {
+        self.row_limit(rows_min.min(self.budget.rows_max))
     }
 
     /// Whether the work budget is spent. Work that has not begun is then left to the next entry.
@@ -346,7 +346,7 @@ impl<'a, S: Store> Tx<'a, S> {
 
     /// How many target queues get their copy of a routed message in the entry that routes it. The
     /// others get theirs in later entries.
-    pub(crate) fn copies_at_once(&self) -> usize {
+    pub(crate) fn copies_per_entry_max(&self) -> usize {
         (self.budget.rows_max / ROWS_PER_COPY) as usize
     }
 
@@ -460,8 +460,8 @@ impl<'a, S: Store> Tx<'a, S> {
     /// The lane of a key; a new one if it has none.
     pub(crate) fn lane(&mut self, id: LaneId) -> Result<&mut Lane, StoreError> {
         let read = |_: &Key| {
-            self.rows.work(1); // one row in every version, however the lane is stored
-            self.lane_store.get(self.rows.uncounted(), id)
+            self.rows.charge_rows(1); // one row in every version, however the lane is stored
+            self.lane_store.get(self.rows.uncharged_store(), id)
         };
         Ok(self.lanes.load_with(id, read)?.get_or_insert_default())
     }
@@ -515,7 +515,7 @@ impl<'a, S: Store> Tx<'a, S> {
     ) -> Result<(), StoreError> {
         let waits = |row: &Option<Consumer>| {
             row.as_ref()
-                .filter(|row| row.free() > 0)
+                .filter(|row| row.free_credit() > 0)
                 .map(Consumer::sub_id)
         };
         let row = self.consumers.load(&self.rows, id)?;

@@ -208,7 +208,11 @@ impl Naive {
         let mut result = CopyResult::Queued;
         for (is_stopped, queues) in [(false, reached), (true, stopped)] {
             let is_behind = self.outbox_of(&one.routed_to("", &[])).is_some();
-            let mut copies_left = if is_behind { 0 } else { self.copies_at_once() };
+            let mut copies_left = if is_behind {
+                0
+            } else {
+                self.copies_per_entry_max()
+            };
             for queue in queues {
                 let routed = Unsent {
                     is_stopped,

@@ -293,12 +293,12 @@ impl Naive {
         from: &str,
         to: &str,
     ) -> bool {
-        self.topology_may(
+        self.is_topology_owner_permitted(
             owner,
             namespace,
             &[Permission::Peek, Permission::Consume],
             from,
-        ) && self.topology_may(owner, namespace, &[Permission::Publish], to)
+        ) && self.is_topology_owner_permitted(owner, namespace, &[Permission::Publish], to)
     }
 
     /// Applies the `x-delay` header, if the message's exchange supports delays.
@@ -379,15 +379,19 @@ impl Naive {
                 continue;
             }
             let works = |one: &Binding, owner: u64| {
-                let may_write = self.topology_may(
+                let may_write = self.is_topology_owner_permitted(
                     owner,
                     namespace,
                     &[Permission::Manage, Permission::Publish],
                     &one.target,
                 );
                 !checks_owners
-                    || self.topology_may(owner, namespace, &[Permission::Consume], name)
-                        && (may_write || !self.has_outboxes)
+                    || self.is_topology_owner_permitted(
+                        owner,
+                        namespace,
+                        &[Permission::Consume],
+                        name,
+                    ) && (may_write || !self.has_outboxes)
             };
             let own = topology.bindings.iter().filter(|(one, owners)| {
                 one.source == *name && owners.iter().any(|owner| works(one, *owner))
@@ -540,7 +544,8 @@ impl Naive {
         queues.sort_by_key(|(queue, _)| is_plain(self, queue));
         for (at, (queue, (indexes, messages))) in queues.into_iter().enumerate() {
             let singly = indexes.iter().any(|index| shared.contains(index));
-            if is_plain(self, &queue) && (at >= self.copies_at_once() || !self.deferred.is_empty())
+            if is_plain(self, &queue)
+                && (at >= self.copies_per_entry_max() || !self.deferred.is_empty())
             {
                 match self.defer(namespace, &queue, &messages, singly) {
                     Ok(()) => done.fan_out = 1,

@@ -35,7 +35,7 @@ impl Unsent {
 
 impl Naive {
     /// How many queues get a message in the entry that routes it.
-    pub(crate) fn copies_at_once(&self) -> usize {
+    pub(crate) fn copies_per_entry_max(&self) -> usize {
         if self.has_outboxes {
             (self.entry_rows.unwrap_or(ENTRY_ROWS) / ROWS_PER_COPY) as usize
         } else {

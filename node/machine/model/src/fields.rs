@@ -154,7 +154,10 @@ pub(crate) fn resolve_queue_settings(given: &QueueSettings) -> Result<QueueSetti
 
 /// An existing queue keeps its compression and its workflow settings unless others are chosen. The
 /// default compression is LZ4.
-pub(crate) fn keeping_omitted(mut given: QueueSettings, existing: &QueueSettings) -> QueueSettings {
+pub(crate) fn with_omitted_from(
+    mut given: QueueSettings,
+    existing: &QueueSettings,
+) -> QueueSettings {
     if given.workflow.is_none() || given.workflow() == existing.workflow() {
         given.workflow = existing.workflow;
     }

@@ -75,7 +75,7 @@ impl Naive {
     /// Applies one command. Call [`Naive::end`] after an entry's last command.
     pub fn carry_out(&mut self, op: &Op) -> Outcome {
         validate(op)?;
-        if self.splitting.is_elsewhere(op) {
+        if self.splitting.belongs_to_other_shard(op) {
             return Err(Refusal::Moved);
         }
         self.check_byte_quota(op)?;

@@ -36,7 +36,7 @@ impl Naive {
             let is_same = |sub: &Sub| {
                 sub.settings == settings && sub.filter == filter && sub.forward == command.forward
             };
-            let queue = fields::keeping_omitted(queue, &known.settings);
+            let queue = fields::with_omitted_from(queue, &known.settings);
             let is_as_asked = known.settings == queue && known.routes == command.routes;
             if !known.subs.get("default").is_some_and(is_same) || !is_as_asked {
                 return Err(Refusal::QueueExists(command.name.clone()));
@@ -117,7 +117,7 @@ impl Naive {
         let mut effects = Vec::new();
         let owner = self.owner;
         let queue = self.queue(&command.namespace, &command.name)?;
-        let settings = fields::keeping_omitted(
+        let settings = fields::with_omitted_from(
             fields::resolve_queue_settings(&command.queue)?,
             &queue.settings,
         );

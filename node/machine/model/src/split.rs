@@ -43,7 +43,7 @@ impl Splitting {
         self.parcels.clear();
     }
 
-    pub(crate) fn is_elsewhere(&self, op: &Op) -> bool {
+    pub(crate) fn belongs_to_other_shard(&self, op: &Op) -> bool {
         match op {
             Op::Import(_) | Op::SyncCatalogue(_) | Op::RaiseVersion(_) => false,
             Op::Tick(_) | Op::GiveNodeIds(_) | Op::BeginEpoch(_) => false,

@@ -93,7 +93,7 @@ impl Naive {
         if let Some(row) = latest {
             let message = Peeked {
                 message: Bytes::new(),
-                ..view::peeked(self, queue, sub, row)
+                ..view::to_peeked(self, queue, sub, row)
             };
             return Some(Status {
                 message,
@@ -108,7 +108,7 @@ impl Naive {
             result,
             ..
         } = sub.statuses.get(id)?.clone();
-        let done = view::peeked(
+        let done = view::to_peeked(
             self,
             queue,
             sub,

@@ -473,7 +473,7 @@ impl Naive {
         let after = queue.last_sub;
         *queue.sub(&command.name)? = Sub { id: after, ..sub };
         self.told = told;
-        self.keep_calls_from(queue_id, before, after, position);
+        self.migrate_calls_from(queue_id, before, after, position);
         self.reassign_consumers_to_sub(queue_id, before, after);
         self.effects.extend(revoked);
         Ok(Reply::Sought { position })

@@ -57,7 +57,7 @@ impl Naive {
 
     /// Like `may`, for the owner of an exchange or binding. A deleted user's last grants still
     /// apply, as far as its heir (the user who deleted it) has the same permission.
-    pub(crate) fn topology_may(
+    pub(crate) fn is_topology_owner_permitted(
         &self,
         owner: u64,
         namespace: &str,

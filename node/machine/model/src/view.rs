@@ -234,12 +234,12 @@ pub fn peek(
 ) -> Vec<Peeked> {
     let wanted = |row: &Peeked| state.map_or(row.state != State::Done, |state| state == row.state);
     let rows = sub.open().filter(|row| row.position >= from);
-    rows.map(|row| peeked(naive, queue, sub, row))
+    rows.map(|row| to_peeked(naive, queue, sub, row))
         .filter(wanted)
         .collect()
 }
 
-pub(crate) fn peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peeked {
+pub(crate) fn to_peeked(naive: &Naive, queue: &Queue, sub: &Sub, row: &Row) -> Peeked {
     let holder = match row.at {
         At::Leased { consumer, .. } => naive.consumers.get(&consumer),
         _ => None,

@@ -84,7 +84,7 @@ fn is_queued(lane: &Lane, position: u64, state: &State) -> bool {
 }
 
 fn check_lane(_: SubId, sub: &Sub, lane: &Lane, members: &[(u64, State)]) -> Result<(), String> {
-    ensure(!lane.is_void(), || "ordering group is empty".into())?;
+    ensure(!lane.is_empty(), || "ordering group is empty".into())?;
     let leased: Vec<u64> = members
         .iter()
         .filter(|(_, state)| matches!(state, State::Leased { .. }))

@@ -159,7 +159,7 @@ fn check_needed(
     // Compaction will delete the chunk when its timer fires or the open transaction ends.
     needed |= queue
         .log
-        .is_some_and(|log| log.has_yet_to_index(end) && (log.due_ms, log.undecided) != (0, 0));
+        .is_some_and(|log| log.has_unindexed_below(end) && (log.due_ms, log.undecided) != (0, 0));
     ensure(needed, || {
         format!("{id:?}: orphaned message block at {}", chunk.first)
     })?;

@@ -55,7 +55,7 @@ fn check_rows(store: &impl Read) -> Result<(), String> {
             subs::check(store, &mut view, SubId { queue: id, sub })?;
         }
     }
-    for (key, _) in scan(store, &key::all_looking())? {
+    for (key, _) in scan(store, &key::all_pending_scans())? {
         let id = Fields::of(&key).sub().map_err(failed)?;
         ensure(view.subs.contains_key(&id), || {
             format!("deleted subscription {id:?} is still marked as scanning its queue")

@@ -103,7 +103,7 @@ pub(super) fn check_deliveries(
     sub: &Sub,
     seen_end: u64,
 ) -> Result<(), String> {
-    if sub.is_stopped() || sub.waiting == 0 || sub.is_total() {
+    if sub.is_stopped() || sub.waiting == 0 || sub.has_total_order() {
         return Ok(());
     }
     let is_whole = throttle::Tenants::of(store, id)

@@ -33,10 +33,11 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         let row: Consumer = row::decode(key, value.clone()).map_err(failed)?;
         let sub = row.sub_id();
         let seat = row.seat_id();
-        let follows = || row_exists(store, &key::following(seat));
+        let follows = || row_exists(store, &key::consumer_migration(seat));
         let is_here = view.subs.get(&sub).is_some_and(|its| its.seat == seat.sub);
-        let comes =
-            || row_exists(store, &key::ending(seat)).and_then(|ends| Ok(ends || follows()?));
+        let comes = || {
+            row_exists(store, &key::consumer_teardown(seat)).and_then(|ends| Ok(ends || follows()?))
+        };
         ensure(is_here || comes()?, || {
             format!("consumer {id} has no subscription")
         })?;
@@ -51,10 +52,10 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
             format!("consumer {id} is missing from consumer list {seat:?}")
         })?;
         let waits = row_exists(store, &key::waiting(sub, id))?;
-        ensure(waits == (row.free() > 0), || {
+        ensure(waits == (row.free_credit() > 0), || {
             format!(
                 "consumer {id} has {} unused credit (prefetch), but its waiting flag is {waits}",
-                row.free()
+                row.free_credit()
             )
         })?;
         waiting += usize::from(waits);
@@ -63,7 +64,7 @@ pub(super) fn check(store: &impl Read, view: &View) -> Result<(), String> {
         }
         let runs = runs::held(store, sub, id, 0, u64::MAX).map_err(failed)?;
         let held: u64 = runs.iter().map(|run| run.count).sum();
-        let may_be_swept = sweeps_early && row_exists(store, &key::ending(seat))?;
+        let may_be_swept = sweeps_early && row_exists(store, &key::consumer_teardown(seat))?;
         ensure(
             held == row.outstanding || may_be_swept && held < row.outstanding,
             || {

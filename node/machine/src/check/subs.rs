@@ -44,7 +44,7 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
         format!("{id:?}: message counters by state are {kept:?}, but a recount gives {counted:?}")
     })?;
     let is_suspect = |run: &&Run| {
-        run.state == State::Ready && run.is_suspect() && !sub.is_total() && run.tenant == 0
+        run.state == State::Ready && run.is_suspect() && !sub.has_total_order() && run.tenant == 0
     };
     let suspects: u64 = runs.iter().filter(is_suspect).map(|run| run.count).sum();
     ensure(suspects == sub.suspects, || {
@@ -72,14 +72,14 @@ pub(super) fn check(store: &impl Read, view: &mut View, id: SubId) -> Result<(),
     lanes::check(store, id, &sub, &runs)?;
     super::options::check_tenants(store, view, id, &sub, &runs)?;
     if sub.unseen_from != 0 {
-        let looking = store.get(&key::looking(id)).map_err(failed)?.is_some();
+        let looking = store.get(&key::pending_scan(id)).map_err(failed)?.is_some();
         let waits = view.queues[&id.queue].stable_end() < view.queues[&id.queue].next_position;
         ensure(looking || waits, || {
             format!("{id:?} has messages left to scan, but no scan is scheduled")
         })?;
     }
     for run in runs {
-        let index = runs::index_keys(id, &run, sub.is_total());
+        let index = runs::index_keys(id, &run, sub.has_total_order());
         view.expected
             .extend(index.into_iter().flatten().map(|key| key.to_vec()));
     }
@@ -151,7 +151,7 @@ fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result
         };
         spans.push((first_token, first_token + run.count));
         let holder: Option<Consumer> = row::get(store, &key::consumer(consumer)).map_err(failed)?;
-        let leaving = || store.get(&key::leaving(id, consumer)).map_err(failed);
+        let leaving = || store.get(&key::ended_session(id, consumer)).map_err(failed);
         let here = match holder {
             Some(holder) => holder.sub_id() == id,
             None => leaving()?.is_some(),
@@ -206,7 +206,7 @@ fn check_assignment(
             },
         ),
     )?;
-    if !sub.is_total() {
+    if !sub.has_total_order() {
         // While suspected poison messages are delivered alone, the first consumer gets nothing
         // else.
         let aside = u32::from(sub.suspects > 0);
@@ -228,8 +228,9 @@ fn check_assignment(
             let consumer = key::last_u64(row).map_err(failed)?;
             let its: Option<Consumer> =
                 row::get(store, &key::consumer(consumer)).map_err(failed)?;
-            let idle =
-                its.is_some_and(|row| row.sub_id() == id && row.outstanding == 0 && row.free() > 0);
+            let idle = its.is_some_and(|row| {
+                row.sub_id() == id && row.outstanding == 0 && row.free_credit() > 0
+            });
             ensure(!idle || attached.len() > 16, || {
                 format!(
                     "{id:?}: suspected poison messages are ready while consumer {consumer} is idle"
@@ -263,7 +264,7 @@ fn check_assignment(
         None => sub.cursor < seen_end,
     };
     // A consumer that has not moved to the subscription's new id yet gets no messages.
-    let idle = row.is_some_and(|row| row.sub_id() == id && row.free() > 0)
+    let idle = row.is_some_and(|row| row.sub_id() == id && row.free_credit() > 0)
         && next_is_ready
         && !sub.is_stopped();
     ensure(!idle, || {

@@ -71,7 +71,7 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
             matching::lookup_key(source.exchange.kind(), &binding.key),
         );
         let indexed = store
-            .get(&key::bound(namespace, &binding))
+            .get(&key::binding_by_target(namespace, &binding))
             .map_err(failed)?
             .unwrap_or_default();
         ensure(key[..] == *expected && *indexed == *expected, || {

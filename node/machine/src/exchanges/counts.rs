@@ -15,7 +15,7 @@ const COUNTED_FROM: u64 = 32;
 /// Reads the counter without charging the work budget, because entries of earlier versions did not
 /// read it and must use the same budget when replayed.
 fn read_counter<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<Option<u64>, StoreError> {
-    row::get_u64(tx.rows.uncounted(), &key::binding_count(prefix))
+    row::get_u64(tx.rows.uncharged_store(), &key::binding_count(prefix))
 }
 
 pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreError> {

@@ -70,7 +70,8 @@ pub(crate) fn binding<S: Store>(
         return Ok(None);
     };
     tx.rows.delete(row)?;
-    tx.rows.remove(&key::bound(namespace, &binding), row)?;
+    tx.rows
+        .remove(&key::binding_by_target(namespace, &binding), row)?;
     counts::decrement(
         tx,
         &key::bindings_to(namespace, binding.to_exchange, &binding.target),
@@ -91,7 +92,7 @@ pub(crate) fn exchange<S: Store>(
     // This read is not charged to the work budget, because entries of earlier versions must touch
     // the same number of rows as before.
     let charged_bytes =
-        find(tx.rows.uncounted(), namespace, name)?.map_or(0, |row| row.charged_bytes);
+        find(tx.rows.uncharged_store(), namespace, name)?.map_or(0, |row| row.charged_bytes);
     let counts = tx.namespace(namespace)?;
     counts.exchanges = counts.exchanges.saturating_sub(1);
     counts.topology_bytes = counts.topology_bytes.saturating_sub(charged_bytes);

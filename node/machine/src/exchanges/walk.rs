@@ -195,7 +195,7 @@ impl<'m> Walk<'m> {
             let mut is_routed = false;
             if kind == ExchangeKind::Headers && !std::mem::replace(&mut by_headers, true) {
                 headers = Headers::of(message, tx.version >= OUTBOXES);
-                tx.rows.work(if tx.version >= OUTBOXES {
+                tx.rows.charge_rows(if tx.version >= OUTBOXES {
                     headers.len() as u64 / 4
                 } else {
                     0
@@ -204,7 +204,7 @@ impl<'m> Walk<'m> {
             for key in keys {
                 for lookup in matching::candidate_lookup_keys(kind, key) {
                     let found = self.permitted_bindings(tx, &name, lookup)?;
-                    tx.rows.work(matching_cost(tx.version, found, key));
+                    tx.rows.charge_rows(matching_cost(tx.version, found, key));
                     self.check_work_limit(tx)?;
                     for OwnedBinding { binding, .. } in
                         self.permitted_bindings(tx, &name, lookup)?

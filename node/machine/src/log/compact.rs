@@ -184,7 +184,7 @@ pub(crate) fn must_index<S: Store>(
     let is_dirty = tx
         .queue(id)?
         .log
-        .is_some_and(|log| log.has_yet_to_index(chunk.end()));
+        .is_some_and(|log| log.has_unindexed_below(chunk.end()));
     Ok(is_dirty
         && tx.version >= JOINS
         && chunk::from(&tx.rows, id, 0)?.is_some_and(|oldest| oldest.first < chunk.first))
@@ -241,7 +241,7 @@ pub(crate) fn copy_allowance<S: Store>(
         return Ok(0);
     }
     // This read is not counted, so that the cost of copies from other queues stays unchanged.
-    if log_settings(tx.rows.uncounted(), id)?.is_none_or(|log| log.compaction.is_none()) {
+    if log_settings(tx.rows.uncharged_store(), id)?.is_none_or(|log| log.compaction.is_none()) {
         return Ok(0);
     }
     let size = tx
@@ -375,7 +375,7 @@ fn mark_removed<S: Store>(
             .next_back()
             .filter(|(_, (it, _))| position < it.end());
         let chunk = known.map_or_else(
-            || chunk::holding(&tx.rows, id, position),
+            || chunk::containing(&tx.rows, id, position),
             |(_, it)| Ok(it.0.clone()),
         )?;
         by_chunk
@@ -431,7 +431,7 @@ fn rewrite_sparse_chunk<S: Store>(
     let Some((place, _)) = tx.rows.first(&all, &all.end())? else {
         return Ok(Progress::Idle);
     };
-    let chunk = chunk::holding(&tx.rows, id, key::last_u64(&place)?)?;
+    let chunk = chunk::containing(&tx.rows, id, key::last_u64(&place)?)?;
     let info = info(&tx.rows, id, &chunk)?;
     let is_empty = info.removed_count() == chunk.count();
     // Pending dead letters still refer to the body of their original message.

@@ -94,10 +94,8 @@ fn advance_time<S: Store>(tx: &mut Tx<'_, S>) -> Done {
 /// the active version as well as the entry's, because older entries may still follow a version
 /// raise.
 fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
-    Ok(
-        following::is_ending(tx)?
-            && tx.version.max(versions::active(tx.rows.uncounted())?) >= JOINS,
-    )
+    Ok(following::is_ending(tx)?
+        && tx.version.max(versions::active(tx.rows.uncharged_store())?) >= JOINS)
 }
 
 /// The part of a deadline's work that was done.
@@ -233,19 +231,23 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
 }
 
 /// The position up to which the work budget allows processing a run message by message.
-fn affordable_end<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<u64, StoreError> {
+fn end_within_budget<S: Store>(
+    tx: &mut Tx<'_, S>,
+    sub: SubId,
+    run: &Run,
+) -> Result<u64, StoreError> {
     Ok(run.first + run.count.min(tx.message_budget(sub)?))
 }
 
-/// Like [`affordable_end`], for expiring leases, each of which may revoke the other leases of its
-/// key.
-fn affordable_lease_end<S: Store>(
+/// Like [`end_within_budget`], for expiring leases, each of which may revoke the other leases of
+/// its key.
+fn lease_end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     run: &Run,
 ) -> Result<u64, StoreError> {
     let of_key = u64::from(tx.sub(sub)?.settings.per_key_inflight.max(1));
-    let to = affordable_end(tx, sub, run)?;
+    let to = end_within_budget(tx, sub, run)?;
     Ok(run.first + (to - run.first).div_ceil(of_key))
 }
 
@@ -263,10 +265,10 @@ fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part
         return Ok(Some(Part::of_sub(sub, run.first, run.end())));
     }
     // In order `total`, all later leases are requeued with the first, whichever run they are in.
-    let to = if tx.sub(sub)?.is_total() {
+    let to = if tx.sub(sub)?.has_total_order() {
         run.end()
     } else {
-        affordable_lease_end(tx, sub, &run)?
+        lease_end_within_budget(tx, sub, &run)?
     };
     requeue::expire(tx, sub, &run, to)?;
     Ok(Some(Part::of_sub(sub, run.first, to)))
@@ -279,7 +281,7 @@ fn end_backoff<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>,
     };
     let keyed = tx.sub(sub)?.is_keyed();
     let to = if keyed {
-        affordable_end(tx, sub, &run)?
+        end_within_budget(tx, sub, &run)?
     } else {
         run.end()
     };
@@ -319,7 +321,7 @@ fn end_delay<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
     };
     let keyed = tx.sub(sub)?.is_keyed();
     let to = if keyed {
-        affordable_end(tx, sub, &run)?
+        end_within_budget(tx, sub, &run)?
     } else {
         run.end()
     };

@@ -17,7 +17,7 @@ use super::consume::{cancel, settle};
 use super::partitioned::split;
 use super::produce::append;
 use super::produce::messages::Messages;
-use super::produce::producer_session::current_in;
+use super::produce::producer_session::require_session_in;
 use super::{joins, put, require, workflows};
 use crate::command::{
     Address, Join, Outcome, Put, QuotaUse, Report, RunRef, SettleLease, TakeParked, Transact,
@@ -357,7 +357,7 @@ fn publish_by_subject<S: Store>(
         if !known.contains_key(&message.subject) {
             let found = split::routed_to(tx, namespace, command, &message.subject, &mut owners)?;
             // Matching the patterns costs as much as reading them.
-            tx.rows.work(found.len() as u64);
+            tx.rows.charge_rows(found.len() as u64);
             bounds.check(tx)?;
             known.insert(message.subject.clone(), found);
         }
@@ -420,7 +420,7 @@ pub(super) fn check_session<S: Store>(
     if command.producer | command.epoch | command.seq == 0 {
         return Ok(None);
     }
-    let row = current_in(tx, namespace, command.producer, command.epoch)?;
+    let row = require_session_in(tx, namespace, command.producer, command.epoch)?;
     let given = command.seq;
     let acked = row.transactions_acked.max(command.acked_seq);
     if given <= acked {

@@ -226,7 +226,7 @@ pub fn explain(
             messages: sub.suspects,
         });
     }
-    if sub.is_total() {
+    if sub.has_total_order() {
         found.extend(total_order_obstacle(store, id, &sub, &stat)?);
     } else if sub.is_keyed() {
         add_key_obstacles(store, id, &mut found)?;
@@ -268,18 +268,18 @@ fn add_consumer_obstacles(
         from = key::Key::read(&row_key)?.next();
         let row: Option<Consumer> = row::get(store, &key::consumer(key::last_u64(&row_key)?))?;
         let Some(row) = row else { continue };
-        let free = row.free();
+        let free = row.free_credit();
         let messages = row.outstanding;
         let consumer = row.label;
         if row.away != 0 {
             away += 1;
             found.push(Obstacle::Away { consumer, messages });
-        } else if nth == 0 && sub.is_total() && free == 0 {
+        } else if nth == 0 && sub.has_total_order() && free == 0 {
             found.push(Obstacle::Active { consumer, messages });
         }
     }
     let here = sub.consumers.saturating_sub(away);
-    if here > 0 && sub.waiting == 0 && !sub.is_total() {
+    if here > 0 && sub.waiting == 0 && !sub.has_total_order() {
         found.push(Obstacle::NoCredit { consumers: here });
     }
     Ok(())
@@ -431,7 +431,7 @@ fn lane_obstacle(
 }
 
 fn key_at(store: &impl Read, queue: QueueId, position: u64) -> Result<Bytes, StoreError> {
-    let chunk = chunk::holding(store, queue, position)?;
+    let chunk = chunk::containing(store, queue, position)?;
     let body = chunk::body(store, queue, &chunk)?;
     Ok(Message::decode(chunk.head(&body, position)?)
         .map(|message| message.key)

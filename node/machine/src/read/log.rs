@@ -177,7 +177,7 @@ fn read_bounds(store: &impl Read, id: QueueId, row: &Queue) -> Result<LogBounds,
 pub(super) fn log_stat(store: &impl Read, id: QueueId, row: &Queue) -> Result<Stat, StoreError> {
     let LogBounds { base, start, .. } = row.log_bounds(0);
     let last_position = row.next_position - 1;
-    let published = row.published_from(1);
+    let published = row.published_count_from(1);
     let mut stat = Stat {
         last_position,
         published,
@@ -185,7 +185,7 @@ pub(super) fn log_stat(store: &impl Read, id: QueueId, row: &Queue) -> Result<St
     };
     if let Some(chunk) = chunk::at_or_after(store, id, base + start)? {
         stat.first_position = chunk.first.max(base + start);
-        stat.length = row.published_from(stat.first_position);
+        stat.length = row.published_count_from(stat.first_position);
         stat.bytes = row
             .bytes_published
             .saturating_sub(chunk.bytes_up_to(stat.first_position));

@@ -30,7 +30,7 @@ pub fn numbers_after_loss(store: &impl Read, wall_ms: u64) -> Result<u64, StoreE
         note(of_ends(row))
     })?;
     for_each_row(store, Table::Namespace, |row: Namespace| {
-        note(of_ends(row.ends()))
+        note(of_ends(row.high_water_marks()))
     })?;
     for_each_row(store, Table::Queue, |row: Queue| {
         note(row.next_position.max(row.first_token))

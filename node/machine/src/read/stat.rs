@@ -114,7 +114,7 @@ pub(super) fn compute_stat(
     let (oldest_age_ms, saved_bytes) = match first_position {
         0 => (0, 0),
         first => {
-            let chunk = chunk::holding(store, id.queue, first)?;
+            let chunk = chunk::containing(store, id.queue, first)?;
             (
                 now_ms(store)?.saturating_sub(chunk.published_at_ms()),
                 saved_bytes(queue, &chunk, first, bytes),
@@ -139,11 +139,11 @@ pub(super) fn compute_stat(
         saved_bytes,
         first_position,
         last_position: queue.next_position - 1,
-        published: queue.published_from(1),
+        published: queue.published_count_from(1),
         oldest_age_ms,
         consumers: sub.consumers,
         counts: sub.counts,
-        unseen: queue.published_from(seen_end),
+        unseen: queue.published_count_from(seen_end),
         pending_copies: queue.pending,
     })
 }

@@ -78,7 +78,7 @@ pub fn warnings(
     }
     let owner = routes::owner_of(store, id)?;
     for route in routes::of(store, id)? {
-        if !owners.may(
+        if !owners.is_permitted(
             store,
             owner.as_ref(),
             Permission::Consume,

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use quorate_simpoint::{Bug, planted};
 
 pub use copier::Copier;
-pub(crate) use source::{depart, end, schedule_sweep, sweep};
+pub(crate) use source::{end, schedule_sweep, stop_serving, sweep};
 pub(crate) use target::{follow_layout, import};
 
 use crate::command::{Op, SplitOutcome};
@@ -138,7 +138,10 @@ pub fn outcome(store: &impl Read) -> Result<SplitOutcome, StoreError> {
 
 /// Whether a command concerns rows that this shard must not act on. Commands that name a namespace
 /// find that out themselves, but those of sessions and relays name only a number.
-pub(crate) fn is_elsewhere<S: Store>(tx: &Tx<'_, S>, op: &Op) -> Result<bool, StoreError> {
+pub(crate) fn belongs_to_other_shard<S: Store>(
+    tx: &Tx<'_, S>,
+    op: &Op,
+) -> Result<bool, StoreError> {
     let keys: Vec<Key> = match (&tx.role, op) {
         (Role::Ordinary, _) => return Ok(false),
         (_, Op::Import(_) | Op::SyncCatalogue(_) | Op::RaiseVersion(_)) => return Ok(false),

@@ -39,13 +39,13 @@ pub(crate) fn end<S: Store>(tx: &mut Tx<'_, S>, command: &EndSplit) -> Done {
         .into());
     };
     if command.outcome.imports > 0 {
-        let is_copied = command.digest == read::digest(tx.rows.uncounted())?[..]
+        let is_copied = command.digest == read::digest(tx.rows.uncharged_store())?[..]
             || planted(Bug::ReleaseIgnoresDigest);
         let is_due = tx.is_state_unchanged && split.state() == SplitState::Copying;
         if !is_copied || !is_due || has_too_much_garbage(&tx.rows)? {
             return Err(Refusal::Postponed.into());
         }
-        depart(tx, split.names())?;
+        stop_serving(tx, split.names())?;
     }
     tx.put_message(&key::split_outcome(), &command.outcome)?;
     Ok(Reply::Done)
@@ -67,7 +67,7 @@ fn has_too_much_garbage(rows: &impl Read) -> Result<bool, StoreError> {
 
 /// Stops serving namespaces: deletes their names and their background work. Their timers are
 /// dropped when they are due.
-pub(crate) fn depart<'n, S: Store>(
+pub(crate) fn stop_serving<'n, S: Store>(
     tx: &mut Tx<'_, S>,
     names: impl IntoIterator<Item = &'n str>,
 ) -> Result<(), Stop> {
@@ -128,7 +128,7 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         true => key::all(Table::Meta),
         false => Key::read(&departure.cursor)?,
     };
-    let until = tx.until(SWEEP_ROWS_MIN);
+    let until = tx.row_limit(SWEEP_ROWS_MIN);
     while tx.rows.touched() < until {
         let Some(Scanned { row, next }) = scan(&tx.rows, &ids, &from)? else {
             if departure.is_last_pass {

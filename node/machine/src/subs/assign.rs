@@ -28,7 +28,7 @@ use super::{lanes, limits, throttle, trace};
 use crate::effect::Effect;
 use crate::limits::ASSIGN_ROWS_MIN;
 use crate::store::{Read, Store, StoreError};
-use crate::tables::chunk::count_until;
+use crate::tables::chunk::count_to_reach_bytes;
 use crate::tables::{EventKind, Key, LaneId, SubId, Table, key};
 use crate::tx::Tx;
 use crate::versions::BATCHED;
@@ -46,7 +46,7 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
     limits::unthrottle_tenants(tx)?;
     let all = key::all_unassigned();
     let mut budget = Allowance {
-        until: tx.until_at_least(ASSIGN_ROWS_MIN),
+        until: tx.capped_row_limit(ASSIGN_ROWS_MIN),
         none_yet: true,
     };
     let mut done = BTreeSet::new();
@@ -119,7 +119,7 @@ fn assign<S: Store>(
         && match reached {
             true if sub.is_rethrottling && throttle::unthrottle_all(tx, id, budget)? => true,
             true if sub.limits.is_some() => throttle::assign_within_limits(tx, id, tail, budget)?,
-            true if sub.is_total() => assign_in_total_order(tx, id, tail, budget)?,
+            true if sub.has_total_order() => assign_in_total_order(tx, id, tail, budget)?,
             true => assign_round_robin(tx, id, tail, budget)?,
             false => true,
         };
@@ -189,7 +189,7 @@ fn assign_round_robin<S: Store>(
             Ok,
         )?;
         for consumer in served.into_iter().take(some as usize) {
-            let take = tx.consumer(consumer)?.free().min(share).min(left);
+            let take = tx.consumer(consumer)?.free_credit().min(share).min(left);
             let given = lease_available(tx, id, consumer, take, tail, &mut *budget)?;
             if given > 0 {
                 tx.sub(id)?.last_served = consumer;
@@ -288,7 +288,7 @@ fn reserved_for_suspects<S: Store>(
         let consumer = key::last_u64(&row)?;
         let its = tx.consumer(consumer)?;
         if its.sub_id() == id && its.credit > 0 && !its.standby {
-            return Ok((its.free() > 0).then_some(consumer));
+            return Ok((its.free_credit() > 0).then_some(consumer));
         }
         from = Key::read(&row)?.next();
     }
@@ -316,7 +316,7 @@ fn assign_to_key_holders<S: Store>(
         if set_aside == Some(consumer)
             || tx
                 .find_consumer(consumer)?
-                .is_none_or(|row| row.free() == 0)
+                .is_none_or(|row| row.free_credit() == 0)
         {
             from = key::next_of(id, consumer).end();
             continue;
@@ -382,7 +382,7 @@ fn lease_available<S: Store>(
     budget: &mut Allowance,
 ) -> Result<u64, StoreError> {
     let wanted = take;
-    while take > 0 && budget.has_remaining(tx) && tx.consumer(consumer)?.free() > 0 {
+    while take > 0 && budget.has_remaining(tx) && tx.consumer(consumer)?.free_credit() > 0 {
         let sub = *tx.sub(id)?;
         let run = match sub.non_suspect_ready() {
             0 => None,
@@ -434,7 +434,11 @@ fn assign_in_total_order<S: Store>(
     let row = tx.consumer(active)?;
     // A consumer that has not migrated after a seek or purge gets nothing yet, but stays first in
     // line.
-    let mut free = if row.sub_id() == id { row.free() } else { 0 };
+    let mut free = if row.sub_id() == id {
+        row.free_credit()
+    } else {
+        0
+    };
     let mut next = 0;
     while free > 0 {
         if !budget.has_remaining(tx) {
@@ -468,7 +472,7 @@ fn assign_in_total_order<S: Store>(
             }
             None => break,
         };
-        free = (free - leased.count).min(tx.consumer(active)?.free());
+        free = (free - leased.count).min(tx.consumer(active)?.free_credit());
         next = leased.end();
     }
     Ok(false)
@@ -487,7 +491,7 @@ fn count_within_byte_credit<S: Store>(
     if planted(Bug::CreditIgnored) {
         Ok(count)
     } else {
-        count_until(&tx.rows, id.queue, first, count, left)
+        count_to_reach_bytes(&tx.rows, id.queue, first, count, left)
     }
 }
 

@@ -45,7 +45,7 @@ pub(crate) fn check_capacity<S: Store>(
     if is_copy {
         counts.pinned_bytes = 0;
     }
-    quotas::check_bytes_beyond(&counts, more, tx.quota_allowance)?;
+    quotas::check_bytes_with_allowance(&counts, more, tx.quota_allowance)?;
     if lengths.is_empty() || !is_limited(tx, queue)? || admits_oversized(tx, queue, lengths)? {
         return Ok(());
     }
@@ -94,7 +94,7 @@ pub(crate) fn is_oversized<S: Store>(tx: &Tx<'_, S>, queue: QueueId, lengths: &[
             .map_or(0, |row| row.settings.max_bytes)
     };
     matches!(tx.placing, Placing::Arrived | Placing::Passing)
-        && matches!(lengths, [only] if is_over((*only).into(), limit()))
+        && matches!(lengths, [only] if exceeds_limit((*only).into(), limit()))
 }
 
 /// Whether an oversized message is admitted anyway, because the queue is empty or drops its oldest
@@ -162,15 +162,15 @@ fn check_limits(
     };
     if settings.on_full() == OnFull::DropOldest {
         let largest = lengths.max().unwrap_or(0);
-        if is_over(largest, max_bytes) {
+        if exceeds_limit(largest, max_bytes) {
             return refused("bytes", biggest, largest, max_bytes);
         }
-    } else if is_over(longest + count, max_length) {
+    } else if exceeds_limit(longest + count, max_length) {
         return refused("messages", longest, count, max_length);
-    } else if is_over(biggest + bytes, max_bytes) {
+    } else if exceeds_limit(biggest + bytes, max_bytes) {
         return refused("bytes", biggest, bytes, max_bytes);
     }
-    let lags = |size: &&Size| !size.drops && is_over(size.messages + count, size.max_lag);
+    let lags = |size: &&Size| !size.drops && exceeds_limit(size.messages + count, size.max_lag);
     if !sizes.iter().any(|size| lags(&size)) {
         return Ok(None);
     }
@@ -224,7 +224,7 @@ pub(crate) fn drop_excess<S: Store>(
     Ok(())
 }
 
-fn is_over(sum: u64, limit: u64) -> bool {
+fn exceeds_limit(sum: u64, limit: u64) -> bool {
     limit != 0 && sum > limit
 }
 

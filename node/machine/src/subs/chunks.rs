@@ -78,7 +78,7 @@ pub(crate) fn is_deletable<S: Store>(
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<bool, StoreError> {
-    Ok(!retain::keeps(tx, queue, chunk)? && !is_needed(tx, queue, chunk)?)
+    Ok(!retain::retains_chunk(tx, queue, chunk)? && !is_needed(tx, queue, chunk)?)
 }
 
 /// Whether some subscription has unfinished messages in the chunk.

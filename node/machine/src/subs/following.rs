@@ -41,9 +41,10 @@ pub(crate) fn start_migration<S: Store>(tx: &mut Tx<'_, S>, sub: SubId) -> Resul
 
 /// Starts ending the consumers of a subscription whose row has been deleted.
 pub(crate) fn start_ending<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<(), StoreError> {
-    tx.rows.delete(&key::following(seat))?;
+    tx.rows.delete(&key::consumer_migration(seat))?;
     if !end_consumers(tx, seat, false)? {
-        tx.rows.insert(&key::ending(seat), Bytes::new())?;
+        tx.rows
+            .insert(&key::consumer_teardown(seat), Bytes::new())?;
     }
     Ok(())
 }
@@ -51,7 +52,7 @@ pub(crate) fn start_ending<S: Store>(tx: &mut Tx<'_, S>, seat: SubId) -> Result<
 /// Continues ending and migrating consumers within the work budget, always at least one. Returns
 /// true if none is left.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
-    let all = key::all_ending();
+    let all = key::all_consumer_teardowns();
     let before = tx.steps.len();
     while let Some((row, _)) = tx.rows.first(&all, &all.end())? {
         let seat = Fields::of(&row).sub()?;
@@ -61,10 +62,10 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
         }
         tx.rows.delete(&Key::read(&row)?)?;
     }
-    let all = key::all_following();
+    let all = key::all_consumer_migrations();
     while let Some((row, _)) = tx.rows.first(&all, &all.end())? {
         let seat = Fields::of(&row).sub()?;
-        let from = get_u64(&tx.rows, &key::following(seat))?.unwrap_or(0);
+        let from = get_u64(&tx.rows, &key::consumer_migration(seat))?.unwrap_or(0);
         let nothing_yet = tx.steps.len() == before;
         let left = match tx.sub_by_seat(seat)? {
             Some(sub) => migrate_consumers(tx, sub, seat, from, nothing_yet)?,
@@ -82,8 +83,8 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
 /// Whether a deleted subscription still has consumers. That can be so even after [`resume`] has
 /// finished, if an unused queue expires later in the same tick.
 pub(crate) fn is_ending<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
-    let all = key::all_ending();
-    Ok(tx.rows.uncounted().first(&all, &all.end())?.is_some())
+    let all = key::all_consumer_teardowns();
+    Ok(tx.rows.uncharged_store().first(&all, &all.end())?.is_some())
 }
 
 /// Stores the consumer at which the migration resumes, or clears the marker if it is complete.
@@ -93,8 +94,10 @@ fn save_progress<S: Store>(
     left: Option<u64>,
 ) -> Result<(), StoreError> {
     match left {
-        Some(consumer) => tx.rows.put(&key::following(seat), row::of_u64(consumer)),
-        None => tx.rows.delete(&key::following(seat)),
+        Some(consumer) => tx
+            .rows
+            .put(&key::consumer_migration(seat), row::of_u64(consumer)),
+        None => tx.rows.delete(&key::consumer_migration(seat)),
     }
 }
 

@@ -90,7 +90,7 @@ pub(crate) fn schedule_copies<S: Store>(
     };
     let mut at = run.first;
     while at < run.end() {
-        let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
+        let chunk = chunk::containing(&tx.rows, sub.queue, at)?;
         // Messages with recorded failures are forwarded singly, each with its own reason.
         let stop = if run.noted {
             at + 1

@@ -37,7 +37,7 @@ pub(crate) fn of(
     let mut found = Vec::new();
     let mut at = from;
     while at < to {
-        let chunk = chunk::holding(rows, queue, at)?;
+        let chunk = chunk::containing(rows, queue, at)?;
         let stop = chunk.end().min(to);
         found.extend((at..stop).map(|position| (position, chunk.lane(position))));
         at = stop;
@@ -58,7 +58,7 @@ pub(crate) fn offer_if_empty<S: Store>(
     position: u64,
 ) -> Result<bool, StoreError> {
     let lane = tx.lane(id)?;
-    let is_alone = lane.is_void();
+    let is_alone = lane.is_empty();
     if is_alone {
         lane.offered = position;
     }

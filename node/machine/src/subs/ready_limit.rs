@@ -75,7 +75,7 @@ pub(crate) fn remove_sizes<S: Store>(
 ) -> Result<(), StoreError> {
     let place = key::body_sizes(id, first);
     let found = if may_have_sizes(tx, id) {
-        tx.rows.uncounted().get(&place)?
+        tx.rows.uncharged_store().get(&place)?
     } else {
         None
     };
@@ -89,11 +89,11 @@ pub(crate) fn body_bytes<S: Store>(
     to: u64,
 ) -> Result<u64, StoreError> {
     let bytes = if may_have_sizes(tx, id) {
-        body_sizes::total(tx.rows.uncounted(), id, from, to)?
+        body_sizes::total(tx.rows.uncharged_store(), id, from, to)?
     } else {
         0
     };
-    tx.rows.work(if bytes == 0 { 0 } else { 2 });
+    tx.rows.charge_rows(if bytes == 0 { 0 } else { 2 });
     Ok(bytes)
 }
 
@@ -126,7 +126,7 @@ fn free_credit<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<u64, StoreErro
         let Some((row, _)) = tx.rows.first(&from, &all.end())? else {
             break;
         };
-        free += tx.consumer(key::last_u64(&row)?)?.free();
+        free += tx.consumer(key::last_u64(&row)?)?.free_credit();
         from = Key::read(&row)?.next();
     }
     Ok(free)
@@ -197,7 +197,7 @@ pub(crate) fn trim_after_publish<S: Store>(
         if free_credit(tx, id)? > 0 {
             continue;
         }
-        let until = tx.until(0);
+        let until = tx.row_limit(0);
         if let (dropped, false) = trim(tx, id, published, until)? {
             let tail = tx.queue(queue)?.next_position;
             tx.record_step(Kind::Trimmed, id, tail, dropped);
@@ -247,7 +247,7 @@ pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError
     let all = key::all_over_limit();
     let until = tx.rows.touched() + tx.budget_for(1).min(FORWARD_ROWS_MIN);
     while tx.rows.touched() < until
-        && let Some((row, value)) = tx.rows.uncounted().first(&all, &all.end())?
+        && let Some((row, value)) = tx.rows.uncharged_store().first(&all, &all.end())?
     {
         tx.rows.remove(&Key::read(&row)?, &value)?;
         let id = key::Fields::of(&row).sub()?;
@@ -313,7 +313,7 @@ fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>
         let mut from = 0;
         // Rate and concurrency limits move ready runs out of the ready index, and some may stay out
         // after the limits are removed. So search the runs themselves.
-        for _ in 0..if sub.is_total() || sub.is_keyed() || sub.limits_revision > 0 {
+        for _ in 0..if sub.has_total_order() || sub.is_keyed() || sub.limits_revision > 0 {
             RUNS_SEARCHED
         } else {
             0

@@ -130,7 +130,7 @@ pub(crate) fn requeue_or_expire<S: Store>(
     let mut at = part.first;
     let mut gone = Vec::new();
     while at < part.end() {
-        let chunk = chunk::holding(&tx.rows, sub.queue, at)?;
+        let chunk = chunk::containing(&tx.rows, sub.queue, at)?;
         let stop = chunk.end().min(part.end());
         let is_over = |position| {
             !part.kept && chunk.has(EXPIRES) && (1..=now_ms).contains(&chunk.expires_ms(position))
@@ -171,7 +171,7 @@ fn requeue_part<S: Store>(
 ) -> Result<(), StoreError> {
     let row = tx.sub(sub)?;
     if !row.is_keyed() {
-        if row.is_total() {
+        if row.has_total_order() {
             behind.record_requeued(0, piece.first);
         }
         return runs::place(tx, sub, Run { state, ..piece });

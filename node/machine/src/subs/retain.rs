@@ -4,8 +4,8 @@
 //! limits; `sweep.rs` enforces them.
 //!
 //! Age, size and count limits affect the oldest chunks first, so one position per queue records the
-//! progress ([`Queue::kept_from`]). Two indexes track the latest message of each key. [`keeps`] is
-//! the only function that decides whether a chunk is retained.
+//! progress ([`Queue::kept_from`]). Two indexes track the latest message of each key.
+//! [`retains_chunk`] is the only function that decides whether a chunk is retained.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const LARGE_CHUNK: u64 = 2048;
 
 /// Whether retention keeps a chunk, as far as the limits have been enforced. Reads nothing for a
 /// queue without limits.
-pub(crate) fn keeps<S: Store>(
+pub(crate) fn retains_chunk<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
@@ -47,7 +47,7 @@ pub(crate) fn is_outside_limits(
     time_ms: u64,
 ) -> bool {
     let retain = &queue.settings.retain;
-    let messages_after = queue.published_from(chunk.end());
+    let messages_after = queue.published_count_from(chunk.end());
     let bytes_to_end = chunk
         .bytes_before()
         .saturating_add(chunk.bytes(chunk.first, chunk.end()));
@@ -102,7 +102,7 @@ pub(crate) fn index_latest<S: Store>(
             Some(old) => {
                 superseded.push(old);
                 *former
-                    .entry(chunk::holding(&tx.rows, queue, old)?.first)
+                    .entry(chunk::containing(&tx.rows, queue, old)?.first)
                     .or_insert(0) -= 1;
                 latest += 1;
             }

@@ -390,7 +390,7 @@ pub(crate) fn held(
 /// Writes a run's row and index rows.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.insert(&key::run(sub, run.first), run.encode())?;
-    for index in index_keys(sub, run, tx.sub(sub)?.is_total())
+    for index in index_keys(sub, run, tx.sub(sub)?.has_total_order())
         .into_iter()
         .flatten()
     {
@@ -402,7 +402,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
 /// Removes a run's row and index rows.
 pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
-    for index in index_keys(sub, run, tx.sub(sub)?.is_total())
+    for index in index_keys(sub, run, tx.sub(sub)?.has_total_order())
         .into_iter()
         .flatten()
     {
@@ -499,7 +499,7 @@ fn update_counters<S: Store>(
     }
     let row = tx.sub(sub)?;
     row.ready_body_bytes = by(row.ready_body_bytes, body_bytes);
-    if run.state == State::Ready && run.is_suspect() && !row.is_total() && run.tenant == 0 {
+    if run.state == State::Ready && run.is_suspect() && !row.has_total_order() && run.tenant == 0 {
         row.suspects = by(row.suspects, run.count);
     }
     let counter = match run.state {

@@ -82,7 +82,7 @@ fn scan_within_budget<S: Store>(
             sub.unseen_from = at;
             sub.bytes_done += chunk.bytes(at, chunk.end());
             tx.record_step(Kind::Unseen, id, at, chunk.end());
-            return tx.rows.insert(&key::looking(id), Bytes::new());
+            return tx.rows.insert(&key::pending_scan(id), Bytes::new());
         }
         let to = chunk.end().min(at + tx.message_budget(id)?);
         scan_range(tx, id, chunk, body, at, to, &[])?;
@@ -124,7 +124,7 @@ fn scan_range<S: Store>(
     let order = tx.sub(id)?.settings.order();
     let now_ms = tx.now_ms;
     if filter.is_some() {
-        tx.rows.work(to - from); // the filter decodes each message
+        tx.rows.charge_rows(to - from); // the filter decodes each message
     }
     let classify = |position| -> Result<Classification, StoreError> {
         if let Some(filter) = &filter {
@@ -243,7 +243,7 @@ pub(crate) fn make_ready<S: Store>(
         if tx.version >= BATCHED
             && (lane == 0 || lanes::offer_if_empty(tx, LaneId { sub: id, lane }, position)?)
         {
-            tx.rows.work(LANE_ROWS);
+            tx.rows.charge_rows(LANE_ROWS);
             continue;
         }
         place(tx, from, position)?;
@@ -260,8 +260,8 @@ pub(crate) fn make_ready<S: Store>(
 /// advances. The subscriptions take turns, because one with a long backlog would otherwise stall
 /// deliveries for all after it.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let all = key::all_looking();
-    let turn = key::looking_turn();
+    let all = key::all_pending_scans();
+    let turn = key::scan_turn();
     let mut next = None;
     if let Some(from) = tx.rows.get(&turn)? {
         tx.rows.delete(&turn)?;
@@ -277,7 +277,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         let (from, to) = catch_up(tx, id)?;
         tx.record_step(Kind::Seen, id, from, to);
         has_progressed = true;
-        next = tx.rows.first(&key::looking(id).end(), &all.end())?;
+        next = tx.rows.first(&key::pending_scan(id).end(), &all.end())?;
     }
     next.map_or(Ok(()), |(row, _)| tx.rows.insert(&turn, row))
 }
@@ -300,18 +300,18 @@ pub(crate) fn catch_up<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(u64, 
             let tail = tx.queue(id.queue)?.next_position;
             skip(tx, id, from, tail)?;
             tx.sub(id)?.unseen_from = 0;
-            tx.rows.delete(&key::looking(id))?;
+            tx.rows.delete(&key::pending_scan(id))?;
             return Ok((first, tail));
         };
         if stable < chunk.end() {
-            tx.rows.delete(&key::looking(id))?;
+            tx.rows.delete(&key::pending_scan(id))?;
             break;
         }
         skip(tx, id, from, chunk.first)?;
         from = scan_old_chunk(tx, id, &chunk, from.max(chunk.first))?;
         if from == tx.queue(id.queue)?.next_position {
             tx.sub(id)?.unseen_from = 0;
-            tx.rows.delete(&key::looking(id))?;
+            tx.rows.delete(&key::pending_scan(id))?;
             break;
         }
     }

@@ -18,7 +18,7 @@ use crate::tables::{EventKind, Key, SubId, key};
 use crate::tx::Tx;
 use crate::work::Kind;
 
-/// The value of a `key::leaving` row if the consumer died instead of detaching.
+/// The value of a `key::ended_session` row if the consumer died instead of detaching.
 const DIED: &[u8] = &[1];
 
 /// Starts releasing the leases of a consumer whose session is ending.
@@ -33,8 +33,10 @@ pub(crate) fn begin<S: Store>(
             return Ok(());
         }
         let how: &[u8] = if died { DIED } else { &[] };
-        tx.rows
-            .insert(&key::leaving(sub, consumer), bytes::Bytes::from_static(how))?;
+        tx.rows.insert(
+            &key::ended_session(sub, consumer),
+            bytes::Bytes::from_static(how),
+        )?;
         tx.record_step(Kind::Leaving, sub, consumer, next);
     }
     Ok(())
@@ -43,7 +45,7 @@ pub(crate) fn begin<S: Store>(
 /// Continues releasing the leases of ended sessions, within the work budget. At least one session
 /// makes progress. Returns true if none is left.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<bool, StoreError> {
-    let all = key::all_leaving();
+    let all = key::all_ended_sessions();
     let mut has_progressed = false;
     while let Some((row, how)) = tx.rows.first(&all, &all.end())? {
         if has_progressed && tx.is_full() {
@@ -77,7 +79,7 @@ fn release<S: Store>(
     tx.touch(sub);
     // In order `total`, later messages must not be delivered first, so all leases are released at
     // once. That is why credit is capped in this order.
-    let whole = tx.sub(sub)?.is_total();
+    let whole = tx.sub(sub)?.has_total_order();
     let held = key::held_by(sub, consumer);
     let mut begun = false;
     while let Some((row, _)) = tx.rows.first(&held, &held.end())? {

@@ -76,7 +76,7 @@ pub(crate) fn tracked_messages<S: Store>(
 ) -> Result<Vec<(u64, u128, u64)>, StoreError> {
     let mut found = Vec::new();
     while from < to && tx.sub(sub)?.keep_status_ms != 0 {
-        let chunk = chunk::holding(&tx.rows, sub.queue, from)?;
+        let chunk = chunk::containing(&tx.rows, sub.queue, from)?;
         found.extend(
             chunk
                 .ids_within(from, to)

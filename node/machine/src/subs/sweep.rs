@@ -49,7 +49,7 @@ fn evict_superseded<S: Store>(
     queue: QueueId,
     superseded: &[u64],
 ) -> Result<Option<u64>, StoreError> {
-    let until = tx.until(RETAIN_ROWS_MIN);
+    let until = tx.row_limit(RETAIN_ROWS_MIN);
     if !tx.queue(queue)?.settings.retain.until_done
         && let Some(left) = drop_superseded(tx, queue, superseded, until)?
     {
@@ -72,7 +72,7 @@ fn evict_superseded<S: Store>(
         at = position + 1;
         if let Some(chunk) = chunk::at(&tx.rows, queue, position)? {
             at = chunk.end();
-            if !retain::keeps(tx, queue, &chunk)?
+            if !retain::retains_chunk(tx, queue, &chunk)?
                 && let Some(left) = evict_superseded_chunk(tx, queue, &chunk, until)?
             {
                 return Ok(Some(left));
@@ -245,7 +245,7 @@ pub(crate) fn apply_settings<S: Store>(
 ) -> Result<(), StoreError> {
     tx.queue(queue)?.kept_from = 0;
     let mut at = None;
-    let until = tx.until(RETAIN_ROWS_MIN);
+    let until = tx.row_limit(RETAIN_ROWS_MIN);
     let is_complete = sweep(tx, queue, &mut at, until)?;
     set_age_timer(tx, queue)?;
     let garbage = key::garbage_retain(queue);
@@ -286,7 +286,7 @@ pub(crate) fn sweep<S: Store>(
             continue;
         }
         let mut left = None;
-        if !retain::keeps(tx, queue, &chunk)? {
+        if !retain::retains_chunk(tx, queue, &chunk)? {
             left = evict_superseded_chunk(tx, queue, &chunk, until)?;
         } else if !retain.latest_per_key {
             return Ok(true); // this chunk and all later ones are retained
@@ -314,7 +314,7 @@ fn evict_oldest<S: Store>(
     queue: QueueId,
     time_ms: u64,
 ) -> Result<bool, StoreError> {
-    let until = tx.until(RETAIN_ROWS_MIN);
+    let until = tx.row_limit(RETAIN_ROWS_MIN);
     while tx.rows.touched() < until {
         let from = tx.queue(queue)?.kept_from;
         let Some(chunk) = chunk::from(&tx.rows, queue, from)? else {

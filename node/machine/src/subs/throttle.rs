@@ -53,7 +53,7 @@ pub(super) fn assign_within_limits<S: Store>(
             let mut end = run.first + 1;
             let limit = run.end().min(run.first + budget.count(tx, 1));
             while end < limit && budget.has_remaining(tx) && tenants.at(&tx.rows, end)? == tenant {
-                tx.rows.work(1);
+                tx.rows.charge_rows(1);
                 end += 1;
             }
             let part = take(tx, id, &run, end)?;
@@ -155,7 +155,7 @@ fn next_consumer<S: Store>(
     sub: &Sub,
     run: &Run,
 ) -> Result<Option<u64>, StoreError> {
-    let candidates = if sub.is_total() {
+    let candidates = if sub.has_total_order() {
         let attached = key::of_sub(
             Table::SubConsumer,
             SubId {
@@ -182,7 +182,10 @@ fn next_consumer<S: Store>(
     };
     for consumer in candidates {
         let row = tx.consumer(consumer)?;
-        if row.sub_id() == id && row.free() > 0 && (!run.is_suspect() || row.outstanding == 0) {
+        if row.sub_id() == id
+            && row.free_credit() > 0
+            && (!run.is_suspect() || row.outstanding == 0)
+        {
             return Ok(Some(consumer));
         }
     }
@@ -226,7 +229,7 @@ impl Tenants {
         let (chunk, body) = match self.last.take() {
             Some((chunk, body)) if (chunk.first..chunk.end()).contains(&position) => (chunk, body),
             _ => {
-                let chunk = chunk::holding(rows, self.id.queue, position)?;
+                let chunk = chunk::containing(rows, self.id.queue, position)?;
                 let body = chunk::body(rows, self.id.queue, &chunk)?;
                 (chunk, body)
             }

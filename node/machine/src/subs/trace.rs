@@ -104,7 +104,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
             _ => events.push(event),
         }
     }
-    let until = tx.until(TRACE_ROWS_MIN);
+    let until = tx.row_limit(TRACE_ROWS_MIN);
     for (queue, events) in of_queues {
         // The queue may have been deleted, or its tracing turned off.
         if !is_enabled(tx, queue)? {

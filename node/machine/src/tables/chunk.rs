@@ -472,7 +472,7 @@ pub(crate) fn at(
 }
 
 /// The chunk of a message that a subscription still needs. Fails if it is missing.
-pub(crate) fn holding(
+pub(crate) fn containing(
     rows: &impl Read,
     queue: QueueId,
     position: u64,
@@ -494,17 +494,17 @@ pub(crate) fn bytes_of(
     if from >= to {
         return Ok(0);
     }
-    let first = holding(rows, queue, from)?;
+    let first = containing(rows, queue, from)?;
     if to <= first.end() {
         return Ok(first.bytes(from, to));
     }
-    let last = holding(rows, queue, to - 1)?;
+    let last = containing(rows, queue, to - 1)?;
     Ok(last.bytes_up_to(to).saturating_sub(first.bytes_up_to(from)))
 }
 
 /// The number of messages, starting at `first`, that are needed to add up to `bytes`: at least one,
 /// and at most `count`.
-pub(crate) fn count_until(
+pub(crate) fn count_to_reach_bytes(
     rows: &impl Read,
     queue: QueueId,
     first: u64,

@@ -79,7 +79,7 @@ impl Consumer {
     }
 
     /// Its remaining credit in messages; 0 if it may not get any now.
-    pub(crate) fn free(&self) -> u64 {
+    pub(crate) fn free_credit(&self) -> u64 {
         let credit = u64::from(self.credit);
         match planted(Bug::CreditIgnored) {
             true => credit,

@@ -186,7 +186,7 @@ impl Unsent {
     }
 
     /// Returns a row with only the copy at index `number`, assigned to `class`.
-    pub(crate) fn set_aside(&self, number: usize, class: Class) -> Self {
+    pub(crate) fn single_copy_in_class(&self, number: usize, class: Class) -> Self {
         let mut one = self.clone().skip_first(number);
         one.lengths.truncate(1);
         one.targets.truncate(1);

@@ -347,18 +347,18 @@ pub(crate) fn failures(id: SubId, position: u64) -> Key {
     Key::table(Table::Failures).sub(id).u64(position)
 }
 
-pub(crate) fn looking(id: SubId) -> Key {
+pub(crate) fn pending_scan(id: SubId) -> Key {
     Key::table(Table::Garbage).u8(0).sub(id)
 }
 
 /// The row that records which subscription the next tick scans first, among those with unscanned
-/// messages (see [`looking`]).
-pub(crate) fn looking_turn() -> Key {
+/// messages (see [`pending_scan`]).
+pub(crate) fn scan_turn() -> Key {
     Key::table(Table::Meta).u8(7)
 }
 
-/// Every [`looking`].
-pub(crate) fn all_looking() -> Key {
+/// Every [`pending_scan`].
+pub(crate) fn all_pending_scans() -> Key {
     Key::table(Table::Garbage).u8(0)
 }
 
@@ -479,12 +479,12 @@ pub(crate) fn garbage_chunks_singly(id: QueueId) -> Key {
 }
 
 /// Marks a consumer whose session has ended, and whose leases are not released yet.
-pub(crate) fn leaving(id: SubId, consumer: u64) -> Key {
+pub(crate) fn ended_session(id: SubId, consumer: u64) -> Key {
     Key::table(Table::Garbage).u8(7).sub(id).u64(consumer)
 }
 
-/// Every [`leaving`].
-pub(crate) fn all_leaving() -> Key {
+/// Every [`ended_session`].
+pub(crate) fn all_ended_sessions() -> Key {
     Key::table(Table::Garbage).u8(7)
 }
 
@@ -501,22 +501,22 @@ pub(crate) fn all_unassigned() -> Key {
 }
 
 /// Marks a subscription that has a new id, and whose consumers have not all moved to it.
-pub(crate) fn following(seat: SubId) -> Key {
+pub(crate) fn consumer_migration(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(9).sub(seat)
 }
 
-/// Every [`following`].
-pub(crate) fn all_following() -> Key {
+/// Every [`consumer_migration`].
+pub(crate) fn all_consumer_migrations() -> Key {
     Key::table(Table::Garbage).u8(9)
 }
 
 /// Marks a deleted subscription whose consumers have not all ended.
-pub(crate) fn ending(seat: SubId) -> Key {
+pub(crate) fn consumer_teardown(seat: SubId) -> Key {
     Key::table(Table::Garbage).u8(10).sub(seat)
 }
 
-/// Every [`ending`].
-pub(crate) fn all_ending() -> Key {
+/// Every [`consumer_teardown`].
+pub(crate) fn all_consumer_teardowns() -> Key {
     Key::table(Table::Garbage).u8(10)
 }
 

@@ -39,7 +39,7 @@ impl Queue {
         let base = self.base();
         // Report all offsets as 0 until the first record is appended. Otherwise Kafka Streams would
         // mistake a jump in an empty log's offsets for a backlog.
-        if self.published_from(self.former_last + 1) == 0 {
+        if self.published_count_from(self.former_last + 1) == 0 {
             return LogBounds {
                 base,
                 start: 0,
@@ -108,7 +108,7 @@ pub(crate) struct Log {
 
 impl Log {
     /// Whether the log is compacted and has keys below `end` that are not indexed yet.
-    pub(crate) fn has_yet_to_index(&self, end: u64) -> bool {
+    pub(crate) fn has_unindexed_below(&self, end: u64) -> bool {
         self.compaction.is_some() && self.indexed_to < end
     }
 }

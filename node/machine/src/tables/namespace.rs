@@ -135,7 +135,7 @@ impl Namespace {
     }
 
     /// The highest position, token and KV version that its deleted queues and its KV have reached.
-    pub(crate) fn ends(&self) -> Ends {
+    pub(crate) fn high_water_marks(&self) -> Ends {
         Ends {
             position: self.floor_position.max(self.top_position),
             token: self.floor_token.max(self.top_token),

@@ -226,7 +226,7 @@ impl Queue {
     }
 
     /// The number of messages published at or after `position`, excluding skipped positions.
-    pub(crate) fn published_from(&self, position: u64) -> u64 {
+    pub(crate) fn published_count_from(&self, position: u64) -> u64 {
         let skipped = self
             .skipped
             .iter()
@@ -245,7 +245,7 @@ impl Queue {
     }
 
     /// Removes a subscription's current id and its permanent id (its seat).
-    pub(crate) fn forget(&mut self, sub: u32) {
+    pub(crate) fn remove_sub(&mut self, sub: u32) {
         if let Some(at) = self.subs.iter().position(|one| *one == sub) {
             self.subs.remove(at);
             self.seats.remove(at);
@@ -348,7 +348,7 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    pub(crate) fn is_void(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.leased.is_empty() && self.offered == 0 && self.queued == 0 && !self.parked
     }
 }

@@ -187,7 +187,7 @@ impl Sub {
         self.paused || self.is_held
     }
 
-    pub(crate) fn is_total(&self) -> bool {
+    pub(crate) fn has_total_order(&self) -> bool {
         self.settings.order() == Order::Total
     }
 
@@ -207,7 +207,7 @@ impl Sub {
 
     /// Messages that are not done, including those not scanned yet.
     pub(crate) fn length(&self, queue: &Queue) -> u64 {
-        self.unfinished_below_cursor() + queue.published_from(self.cursor)
+        self.unfinished_below_cursor() + queue.published_count_from(self.cursor)
     }
 
     /// The unfinished messages below the cursor.

@@ -49,7 +49,7 @@ pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
 }
 
 /// Refuses a value that is not a variant of the enum `T`.
-pub(super) fn known<T: TryFrom<i32>>(field: &'static str, value: i32) -> Result<(), Refusal> {
+pub(super) fn check_enum<T: TryFrom<i32>>(field: &'static str, value: i32) -> Result<(), Refusal> {
     T::try_from(value)
         .map(drop)
         .or_else(|_| invalid(field, format!("unknown value {value}")))

@@ -6,7 +6,7 @@ use quorate_terms::joins::{
 };
 use quorate_terms::partitions::PARTITIONS_MAX;
 
-use super::field::{at_most, invalid, known};
+use super::field::{at_most, check_enum, invalid};
 use crate::command::{Join, JoinKind};
 use crate::limits::{DELAY_MS_MAX, PUBLISH_BYTES_MAX};
 use crate::message::Message;
@@ -14,7 +14,7 @@ use crate::names::{KvKey, Name};
 use crate::reply::{Problem, Refusal};
 
 pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
-    known::<JoinKind>("kind", join.kind)?;
+    check_enum::<JoinKind>("kind", join.kind)?;
     KvKey::of(&join.key)?;
     if join.removes {
         return invalid("removes", "is no step of a transaction");

@@ -3,7 +3,7 @@
 use prost::Message as _;
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 
-use super::field::{at_most, invalid, known, queue};
+use super::field::{at_most, check_enum, invalid, queue};
 use crate::command::{Append, CreateLog, LogSettings, Mark, Marker, UpdateLog};
 use crate::limits::{APPEND_MESSAGES_MAX, LOG_SETTINGS_BYTES_MAX};
 use crate::reply::{Problem, Refusal};
@@ -65,5 +65,5 @@ pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
 
 pub(crate) fn mark(command: &Mark) -> Result<(), Refusal> {
     queue(&command.namespace, "queue", &command.queue)?;
-    known::<Marker>("marker", command.marker)
+    check_enum::<Marker>("marker", command.marker)
 }

@@ -118,7 +118,7 @@ pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
         "subscription",
         &command.subscription,
     )?;
-    field::known::<crate::command::Role>("role", command.role)?;
+    field::check_enum::<crate::command::Role>("role", command.role)?;
     SessionName::of(&command.session)?;
     at_most(
         "name",

@@ -3,7 +3,7 @@
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 use quorate_terms::routing::EXCHANGES;
 
-use super::field::{at_most, invalid, known, namespace, queue};
+use super::field::{at_most, check_enum, invalid, namespace, queue};
 use crate::command::{AvoidPartitions, Cargo, PartitionQueue, Relay, TrimRelayed};
 use crate::limits::{PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX};
 use crate::reply::{Problem, Refusal};
@@ -28,7 +28,7 @@ pub(crate) fn partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
 
 pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     namespace(&command.namespace)?;
-    known::<Cargo>("cargo", command.cargo)?;
+    check_enum::<Cargo>("cargo", command.cargo)?;
     let is_fit = match (command.cargo(), split(&command.namespace).1) {
         (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
         (Cargo::Unplaced, Some(0)) => true,

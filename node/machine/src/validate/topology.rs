@@ -1,6 +1,6 @@
 //! Validates exchanges, bindings and queue options.
 
-use super::field::{at_most, known, queue};
+use super::field::{at_most, check_enum, queue};
 use crate::command::{Bind, DeclareExchange, DeclareQueue, ExchangeKind, Label};
 use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, PRIORITY_MAX, ROUTING_KEY_BYTES_MAX, TTL_MS_MAX};
 use crate::names::check_queue_name;
@@ -31,7 +31,7 @@ pub(crate) fn declare_queue(
 
 pub(crate) fn declare_exchange(command: &DeclareExchange) -> Result<(), Refusal> {
     queue(&command.namespace, "name", &command.name)?;
-    known::<ExchangeKind>("kind", command.exchange.kind)?;
+    check_enum::<ExchangeKind>("kind", command.exchange.kind)?;
     check_optional_name("alternate", &command.exchange.alternate)?;
     check_labels(&command.exchange.labels)
 }

@@ -22,7 +22,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     if has_session && command.seq == 0 {
         return invalid("seq", "must be at least 1");
     }
-    super::field::known::<crate::command::Tolerance>("tolerance", command.tolerance)?;
+    super::field::check_enum::<crate::command::Tolerance>("tolerance", command.tolerance)?;
     check_counts(command)?;
     for part in &command.require {
         check_requirement(part)?;

@@ -5,7 +5,7 @@ use quorate_terms::workflows::{
     RECORD_BYTES_MAX, RECORD_ENTRIES_MAX, STEP_NAME_BYTES_MAX, TEXT_BYTES_MAX, VALUE_BYTES_MAX,
 };
 
-use super::field::{invalid, known};
+use super::field::{check_enum, invalid};
 use super::messages::reasons;
 use crate::command::{Address, AddressKind, Entry, EntryKind, Outcome, Record, Then, Transact};
 use crate::limits::MESSAGE_ID_BYTES_MAX;
@@ -49,7 +49,7 @@ fn at_most(field: &'static str, text: impl AsRef<[u8]>, limit: usize) -> Result<
 
 fn check_record(record: &Record) -> Result<(), Refusal> {
     Name::queue("workflow", &record.workflow)?;
-    known::<Then>("then", record.then)?;
+    check_enum::<Then>("then", record.then)?;
     at_most("value", &record.value, VALUE_BYTES_MAX)?;
     match record.then() {
         Then::Suspend => at_most("text", &record.text, TEXT_BYTES_MAX)?,
@@ -82,7 +82,7 @@ fn check_entry(entry: &Entry) -> Result<(), Refusal> {
 }
 
 fn check_address(command: &Transact, address: &Address) -> Result<(), Refusal> {
-    known::<AddressKind>("addresses", address.kind)?;
+    check_enum::<AddressKind>("addresses", address.kind)?;
     let batch = command.publish.get(address.nth as usize);
     if batch.is_none_or(|it| it.lengths.len() != 1 || ["", EXCHANGES].contains(&&*it.queue)) {
         return invalid(

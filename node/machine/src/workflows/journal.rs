@@ -151,7 +151,7 @@ pub(crate) fn initial_journal(
     id: RunId,
     workflow: &Workflow,
 ) -> Result<(Journal, Entry), StoreError> {
-    let chunk = chunk::holding(rows, id.queue, id.position)?;
+    let chunk = chunk::containing(rows, id.queue, id.position)?;
     let encoded = chunk.detached_message(&chunk::body(rows, id.queue, &chunk)?, id.position)?;
     let message = Message::decode(encoded).unwrap_or_default();
     Ok(journal_from_message(
@@ -224,7 +224,7 @@ impl OpenJournal {
         }
         let workflow = state(tx, id.queue)?.clone();
         let (header, started) = initial_journal(&tx.rows, id, &workflow)?;
-        tx.rows.work(started.size() / LONG_ROW_BYTES as u64);
+        tx.rows.charge_rows(started.size() / LONG_ROW_BYTES as u64);
         *tx.copied_inputs
             .entry(split(&workflow.namespace).0.into())
             .or_default() += started.size();

@@ -39,7 +39,7 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let from = key::all_undelivered_outcomes();
     let to = key::all_garbage_journals().end();
     if !tx.rows.is_garbage_empty(&from, &to)? {
-        tx.has_workflow_work |= tx.rows.uncounted().first(&from, &to)?.is_some();
+        tx.has_workflow_work |= tx.rows.uncharged_store().first(&from, &to)?.is_some();
     }
     Ok(())
 }
@@ -52,6 +52,6 @@ pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreErro
     }
     // Deliver afterwards, because an outcome changes a subscription that the operation which caused
     // it may be iterating over.
-    outcomes::deliver(tx, tx.until_at_least(WORKFLOW_ROWS_MIN))?;
+    outcomes::deliver(tx, tx.capped_row_limit(WORKFLOW_ROWS_MIN))?;
     cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
 }

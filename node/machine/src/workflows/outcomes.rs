@@ -256,7 +256,7 @@ pub(crate) fn migrate<S: Store>(
     let from = key::return_address(old, messages.first);
     let to = key::return_address(old, messages.end());
     // Not charged to the work budget, so that a purge without steps costs the same as before.
-    while let Some((place, value)) = tx.rows.uncounted().first(&from, &to)? {
+    while let Some((place, value)) = tx.rows.uncharged_store().first(&from, &to)? {
         tx.rows.remove(&Key::read(&place)?, &value)?;
         tx.rows
             .insert(&key::return_address(new, key::last_u64(&place)?), value)?;

@@ -48,7 +48,7 @@ pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, id: QueueId) -> Result<QueueSettings,
     Ok(match tx.loaded_queue(id) {
         Some(queue) => queue.settings,
         None => {
-            row::get::<Queue>(tx.rows.uncounted(), &key::queue(id))?
+            row::get::<Queue>(tx.rows.uncharged_store(), &key::queue(id))?
                 .unwrap_or_default()
                 .settings
         }

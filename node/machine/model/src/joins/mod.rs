@@ -208,7 +208,7 @@ impl Naive {
         let own = partition(&here.namespace);
         let way = Way {
             target: join.home,
-            ..Way::to_first(&here.namespace, Cargo::Joins, "")
+            ..Way::to_partition_zero(&here.namespace, Cargo::Joins, "")
         };
         self.check_outbox_capacity(&way)?;
         let mut join = join.clone();
@@ -447,7 +447,7 @@ impl Naive {
     }
 
     fn time_out(&mut self, home: &mut Home, key: &str, record: Record) -> Result<Record, Refusal> {
-        let mut then = record.then().clone();
+        let mut then = record.stored_continuation().clone();
         let queue = text(&then["queue"]).to_owned();
         let kept = decode(record::bytes(&then["message"]));
         if let Some(children) = record.children() {

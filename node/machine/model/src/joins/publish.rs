@@ -40,7 +40,7 @@ impl Naive {
         message: &Message,
     ) -> Result<(), Refusal> {
         let encoded = vec![Bytes::from(message.encode_to_vec())];
-        let way = Way::to_first(&home.namespace, Cargo::Unplaced, queue);
+        let way = Way::to_partition_zero(&home.namespace, Cargo::Unplaced, queue);
         let partitioning = self
             .queues
             .get(&path(&home.namespace, queue))

@@ -88,7 +88,7 @@ impl Record {
     }
 
     /// The stored continuation: the message to publish later, with its queue and due time.
-    pub(super) fn then(&self) -> &Value {
+    pub(super) fn stored_continuation(&self) -> &Value {
         if self.kind == "timed_fan_in" {
             &self.body["timeout"]
         } else {
@@ -101,7 +101,7 @@ impl Kept {
     /// When the timeout of its fan-in or waiter is due.
     pub(crate) fn join_due_ms(&self) -> Option<u64> {
         let record = self.is_join.then(|| Record::of(self))??;
-        record.then()["due_ms"]
+        record.stored_continuation()["due_ms"]
             .as_u64()
             .filter(|due_ms| *due_ms > 0)
     }

@@ -37,7 +37,7 @@ impl Naive {
                 keeps_open,
                 ..Join::default()
             };
-            let way = Way::to_first(namespace, Cargo::Joins, "");
+            let way = Way::to_partition_zero(namespace, Cargo::Joins, "");
             self.check_outbox_capacity(&way)?;
             self.send_parcel(Parcel::new(way, vec![join.encode_to_vec().into()]));
             return Ok(true);

@@ -264,7 +264,7 @@ impl Naive {
         mut definition: Definition,
         targets_end: u32,
     ) -> Result<(), Refusal> {
-        let way = Way::to_first(namespace, Cargo::Definitions, "");
+        let way = Way::to_partition_zero(namespace, Cargo::Definitions, "");
         self.check_outbox_capacity(&way)?;
         let place = path(namespace, &definition.name);
         if let Some(row) = self

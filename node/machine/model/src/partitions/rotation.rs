@@ -36,7 +36,7 @@ impl Naive {
             let way = Way {
                 target,
                 queue_id,
-                ..Way::to_first(namespace, Cargo::Placed, name)
+                ..Way::to_partition_zero(namespace, Cargo::Placed, name)
             };
             self.has_outbox(&way)
                 && self.transit.progress_ms[&way] + STALLED_OUTBOX_MS <= self.now_ms

@@ -139,7 +139,7 @@ impl Naive {
         let way = |target| Way {
             target,
             queue_id,
-            ..Way::to_first(namespace, Cargo::Placed, name)
+            ..Way::to_partition_zero(namespace, Cargo::Placed, name)
         };
         for (target, batch) in &batches {
             self.check_outbox_capacity(&way(*target))?;
@@ -248,7 +248,7 @@ impl Naive {
         queue: &str,
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
-        let way = Way::to_first(namespace, Cargo::Unplaced, queue);
+        let way = Way::to_partition_zero(namespace, Cargo::Unplaced, queue);
         self.check_outbox_capacity(&way)?;
         let is_forwarded = self.transit.source == Source::Rule;
         self.send_parcel(Parcel {
@@ -315,7 +315,7 @@ impl Naive {
             if batch.is_empty() {
                 continue;
             }
-            let way = Way::to_first(&command.namespace, Cargo::Unplaced, &route.queue);
+            let way = Way::to_partition_zero(&command.namespace, Cargo::Unplaced, &route.queue);
             self.check_outbox_capacity(&way)?;
             let positions = vec![RELAYED; batch.len()];
             self.send_parcel(Parcel {

@@ -30,7 +30,7 @@ pub struct Way {
 
 impl Way {
     /// The outbox from this partition to partition 0.
-    pub(crate) fn to_first(namespace: &str, cargo: Cargo, queue: &str) -> Self {
+    pub(crate) fn to_partition_zero(namespace: &str, cargo: Cargo, queue: &str) -> Self {
         Self {
             namespace: plain(namespace).into(),
             source: partition(namespace),

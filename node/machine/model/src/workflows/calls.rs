@@ -200,7 +200,7 @@ impl Naive {
     }
 
     /// After a seek, the steps from `start` on belong to the subscription's new id.
-    pub(crate) fn keep_calls_from(&mut self, queue: u64, before: u32, after: u32, start: u64) {
+    pub(crate) fn migrate_calls_from(&mut self, queue: u64, before: u32, after: u32, start: u64) {
         for call in &mut self.calls {
             if (call.queue, call.sub) == (queue, before) && call.position >= start {
                 call.sub = after;
@@ -282,7 +282,7 @@ impl Naive {
         {
             let way = Way {
                 target,
-                ..Way::to_first(&here, Cargo::Outcomes, "")
+                ..Way::to_partition_zero(&here, Cargo::Outcomes, "")
             };
             self.send_parcel(Parcel::new(way, vec![outcome.encode_to_vec().into()]));
         }

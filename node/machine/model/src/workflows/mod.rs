@@ -171,7 +171,7 @@ impl Queue {
             .expect("a workflow keeps its subscription")
     }
 
-    fn keep_ms(&self) -> u64 {
+    fn run_retention_ms(&self) -> u64 {
         self.settings
             .keep_runs_ms
             .filter(|it| *it > 0)
@@ -179,7 +179,7 @@ impl Queue {
     }
 
     fn expiry_ms(&self, run: &Run) -> Option<u64> {
-        Some(run.ended_ms? + self.keep_ms())
+        Some(run.ended_ms? + self.run_retention_ms())
     }
 
     /// When each finished run expires.
@@ -308,7 +308,7 @@ impl Naive {
             content_type: "application/json".into(),
             ..Message::default()
         };
-        let way = Way::to_first(namespace, Cargo::Unplaced, &target);
+        let way = Way::to_partition_zero(namespace, Cargo::Unplaced, &target);
         self.send_parcel(Parcel::new(way, vec![message.encode_to_vec().into()]));
         Some(())
     }

@@ -222,7 +222,7 @@ impl Queue {
         now_ms: u64,
     ) -> Result<bool, Refusal> {
         let (entries, bytes) = journal_limits(&self.settings);
-        let expires_ms = now_ms + self.keep_ms();
+        let expires_ms = now_ms + self.run_retention_ms();
         let run = self.run_mut(position);
         let start = run
             .entries

@@ -127,7 +127,7 @@ fn record_split<S: Store>(tx: &mut Tx<'_, S>, before: &Layout, after: &Layout) -
 
 /// Refuses a change of a namespace that a split is moving.
 pub(crate) fn check_not_moving<S: Store>(tx: &Tx<'_, S>, name: &str) -> Result<(), Stop> {
-    let layout = read::layout(tx.rows.uncounted())?;
+    let layout = read::layout(tx.rows.uncharged_store())?;
     match layout.open_split() {
         Some(split) if split.names().any(|moving| moving == name) => Err(Refusal::Moved.into()),
         _ => Ok(()),

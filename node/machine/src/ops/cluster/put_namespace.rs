@@ -153,7 +153,7 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     }
     let has = |all: Key| {
         tx.rows
-            .uncounted()
+            .uncharged_store()
             .first(&all, &all.end())
             .map(|found| found.is_some())
     };
@@ -189,7 +189,7 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     }
     let mut all: Namespaces = row::get(&tx.rows, &key::namespaces())?.unwrap_or_default();
     all.count = all.count.saturating_sub(1);
-    store_tombstone(tx, &mut all, name, row.ends())?;
+    store_tombstone(tx, &mut all, name, row.high_water_marks())?;
     tx.put_message(&key::namespaces(), &all)?;
     tx.rows.delete(&key::namespace_name(name))?;
     if row.tombstones > 0 || has_relayed {

@@ -156,7 +156,7 @@ fn put_placement<S: Store>(
     if placement.was_split && !placement.shards.contains(&shard) && !is_importing {
         // A recovery or restore has brought back rows from before the split.
         if local.take().is_some() {
-            split::depart(tx, [name.as_str()])?;
+            split::stop_serving(tx, [name.as_str()])?;
         }
         if split::has_left(&tx.rows, name.as_str())? {
             split::schedule_sweep(tx)?;

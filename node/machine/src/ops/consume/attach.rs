@@ -178,7 +178,7 @@ pub(crate) fn credit_bytes(given: u64) -> Result<u64, Refusal> {
 /// The requested credit, capped if the subscription's ordering requires it.
 pub(crate) fn capped_credit(sub: &Sub, credit: u32) -> u32 {
     let several_of_a_key = sub.is_keyed() && sub.settings.per_key_inflight > 1;
-    if sub.is_total() || several_of_a_key {
+    if sub.has_total_order() || several_of_a_key {
         credit.min(TOTAL_CREDIT_MAX)
     } else {
         credit

@@ -93,7 +93,7 @@ fn move_times<S: Store>(
     position: u64,
     deliver_at_ms: u64,
 ) -> Result<(), StoreError> {
-    let chunk = chunk::holding(&tx.rows, queue, position)?;
+    let chunk = chunk::containing(&tx.rows, queue, position)?;
     let due_ms = deliver_at_ms.max(tx.now_ms);
     let expires_ms = match chunk.expires_ms(position) {
         0 => 0,

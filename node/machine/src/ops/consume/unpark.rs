@@ -283,7 +283,7 @@ fn matches_selector<S: Store>(
     if selector.key.is_none() && selector.filter.is_none() {
         return Ok(true);
     }
-    let chunk = chunk::holding(&tx.rows, queue, position)?;
+    let chunk = chunk::containing(&tx.rows, queue, position)?;
     if selector
         .key
         .as_ref()

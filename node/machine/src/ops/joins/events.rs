@@ -171,7 +171,7 @@ pub(super) fn signal<S: Store>(
                     .retain(|header| header.name != TIMEOUT_HEADER);
                 let message = with_header(message, EVENT_HEADER, &join.event);
                 Joining::Replacing
-                    .during(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
+                    .in_scope(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
                 (Record::Delivered, JoinOutcome::Delivered)
             }
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),
@@ -271,7 +271,7 @@ fn stored_message<S: Store>(
     queue: QueueId,
     position: u64,
 ) -> Result<Message, StoreError> {
-    let chunk = chunk::holding(&tx.rows, queue, position)?;
+    let chunk = chunk::containing(&tx.rows, queue, position)?;
     let body = chunk::body(&tx.rows, queue, &chunk)?;
     Ok(decode(chunk.stretch(&body, position, position + 1)?))
 }

@@ -122,7 +122,7 @@ impl Home {
         queue: &str,
         message: &Message,
     ) -> Result<(), Stop> {
-        Joining::Exempt.during(tx, |tx| self.publish(tx, queue, message))
+        Joining::Exempt.in_scope(tx, |tx| self.publish(tx, queue, message))
     }
 
     /// Publishes a message. If the step is already accepted and the queue cannot take the message

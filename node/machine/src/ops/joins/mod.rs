@@ -72,7 +72,7 @@ pub(super) fn apply<S: Store>(
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
         }
-        found => Joining::Yes.during(tx, |tx| apply_step(tx, &mut here, join, found))?,
+        found => Joining::Yes.in_scope(tx, |tx| apply_step(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
     done.published
@@ -263,7 +263,7 @@ pub(super) fn take_relayed<S: Store>(
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
     let reason = match tx
-        .atomically(|tx| Joining::Yes.during(tx, |tx| apply_step(tx, &mut home, join, found)))
+        .atomically(|tx| Joining::Yes.in_scope(tx, |tx| apply_step(tx, &mut home, join, found)))
     {
         Err(Stop::Refused(Refusal::Invalid {
             field: STEP_FIELD,

@@ -210,6 +210,6 @@ fn first_awaited(
         *skips_left -= count;
         from = run.end();
     }
-    let has_tail = queue.published_from(sub.cursor) > queue.published_from(sub.cut);
+    let has_tail = queue.published_count_from(sub.cursor) > queue.published_count_from(sub.cut);
     Ok(has_tail.then_some(sub.cursor))
 }

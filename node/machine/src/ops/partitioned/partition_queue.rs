@@ -135,7 +135,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     let Some((namespace, name)) = op.defines().filter(|_| is_relayed) else {
         return op.apply(tx);
     };
-    let (id, partitions) = match lookup::whole_queue(tx.rows.uncounted(), namespace, name) {
+    let (id, partitions) = match lookup::whole_queue(tx.rows.uncharged_store(), namespace, name) {
         Ok(found @ (_, 2..)) => found,
         Ok(_) | Err(Stop::Refused(_)) => return op.apply(tx),
         Err(failed) => return Err(failed),

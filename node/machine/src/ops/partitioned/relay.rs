@@ -173,7 +173,7 @@ fn store_parcels<S: Store>(
         });
         tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
         let taken = Joining::of(parcel)
-            .during(tx, |tx| store_parcel(tx, command, queue, parcel, &mut next));
+            .in_scope(tx, |tx| store_parcel(tx, command, queue, parcel, &mut next));
         tx.sent.via = None;
         tx.sent.is_behind = false;
         match taken {

@@ -128,7 +128,7 @@ fn admit<S: Store>(
             .map(|(_, size)| *size)
             .collect()
     };
-    let lengths = messages.whole_lengths();
+    let lengths = messages.lengths_with_shared_body();
     let lengths = if known.is_empty() {
         lengths
     } else {
@@ -343,7 +343,7 @@ pub(crate) fn write<S: Store>(
     let row = Chunk::encode(
         published_at_ms,
         queue.bytes_published,
-        &messages.whole_lengths(),
+        &messages.lengths_with_shared_body(),
         bytes,
         &columns,
     );

@@ -1,6 +1,6 @@
 //! Ends a producer session. Later ticks remove its receipts.
 
-use super::producer_session::{current, remove_producer};
+use super::producer_session::{remove_producer, require_session};
 use crate::command::CloseProducer;
 use crate::error::Done;
 use crate::reply::Reply;
@@ -8,7 +8,7 @@ use crate::store::Store;
 use crate::tx::Tx;
 
 pub(crate) fn close_producer<S: Store>(tx: &mut Tx<'_, S>, command: CloseProducer) -> Done {
-    current(tx, command.producer, command.epoch)?;
+    require_session(tx, command.producer, command.epoch)?;
     remove_producer(tx, command.producer)?;
     Ok(Reply::Done)
 }

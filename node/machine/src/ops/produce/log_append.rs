@@ -65,7 +65,7 @@ fn append_to<S: Store>(tx: &mut Tx<'_, S>, id: QueueId, command: &Append) -> Don
     }
     if row.due_ms == 0 && tx.version >= JOINS {
         let allowance = tx.quota_allowance;
-        quotas::check_bytes_beyond(tx.namespace(id.namespace)?, APPENDER_BYTES, allowance)?;
+        quotas::check_bytes_with_allowance(tx.namespace(id.namespace)?, APPENDER_BYTES, allowance)?;
     }
     if row.is_open && row.transaction == 0 {
         row.transaction = tx.next_position(id)?;
@@ -239,7 +239,7 @@ fn end_transaction<S: Store>(
         .map(|sub| SubId { queue: id, sub })
     {
         if tx.sub(sub)?.unseen_from != 0 {
-            tx.rows.put(&key::looking(sub), Bytes::new())?;
+            tx.rows.put(&key::pending_scan(sub), Bytes::new())?;
         }
     }
     // Wake compaction in case it stopped at this transaction. Usually its timer is already set.

@@ -94,7 +94,7 @@ impl<'a> Messages<'a> {
     /// The uncompressed bytes, for a batch that has to be split.
     pub(crate) fn plain<S: Store>(&self, tx: &Tx<'_, S>) -> Result<Bytes, StoreError> {
         if self.is_compressed() {
-            tx.rows.work(self.size() / LONG_ROW_BYTES as u64);
+            tx.rows.charge_rows(self.size() / LONG_ROW_BYTES as u64);
         }
         compression::decompress(self.bytes)
     }
@@ -105,7 +105,7 @@ impl<'a> Messages<'a> {
     }
 
     /// The messages' lengths, including a shared body.
-    pub(crate) fn whole_lengths(&self) -> Cow<'a, [u32]> {
+    pub(crate) fn lengths_with_shared_body(&self) -> Cow<'a, [u32]> {
         match self.link {
             Some(link) => self
                 .lengths
@@ -197,7 +197,7 @@ impl<'a> Messages<'a> {
     /// Whether a message is so long that its body may be too large for a run's input.
     pub(crate) fn may_exceed_input_limit(&self) -> bool {
         let is_long = |length: &u32| *length as usize > VALUE_BYTES_MAX;
-        self.whole_lengths().iter().any(is_long)
+        self.lengths_with_shared_body().iter().any(is_long)
     }
 
     /// Returns the lengths, bytes and attributes of the messages at these ascending indexes. They

@@ -10,8 +10,8 @@ use crate::tables::key;
 use crate::tables::row::Producer;
 use crate::tx::Tx;
 
-/// Like [`current`], but also refuses a session of another namespace.
-pub(crate) fn current_in<'t, S: Store>(
+/// Like [`require_session`], but also refuses a session of another namespace.
+pub(crate) fn require_session_in<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     namespace: u32,
     producer: u64,
@@ -24,11 +24,11 @@ pub(crate) fn current_in<'t, S: Store>(
     {
         return Err(Refusal::UnknownProducer.into());
     }
-    current(tx, producer, epoch)
+    require_session(tx, producer, epoch)
 }
 
 /// Looks up a session, and refuses a command from another epoch.
-pub(crate) fn current<'t, S: Store>(
+pub(crate) fn require_session<'t, S: Store>(
     tx: &'t mut Tx<'_, S>,
     producer: u64,
     epoch: u64,

@@ -10,7 +10,7 @@ use quorate_simpoint::{Bug, planted};
 
 use super::append::{self, push};
 use super::messages::Messages;
-use super::producer_session::{current, current_in};
+use super::producer_session::{require_session, require_session_in};
 use crate::command::Publish;
 use crate::error::{Done, Stop};
 use crate::limits::{PRODUCER_UNACKED_MAX, RECEIPTS_DROPPED_MIN};
@@ -68,7 +68,7 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
 
     let count = lengths.len() as u64;
     let now_ms = tx.now_ms;
-    let row = current(tx, command.producer, command.epoch)?;
+    let row = require_session(tx, command.producer, command.epoch)?;
     row.used_at_ms = now_ms;
     row.acked_seq = row.acked_seq.max(command.acked_seq);
     row.last_seq = row.last_seq.max(command.first_seq + count - 1);
@@ -110,7 +110,7 @@ fn check_session<S: Store>(
     namespace: u32,
     command: &Publish,
 ) -> Result<u64, Stop> {
-    let row = current_in(tx, namespace, command.producer, command.epoch)?;
+    let row = require_session_in(tx, namespace, command.producer, command.epoch)?;
     let first = command.first_seq;
     let count = command.lengths.len() as u64;
     if command.acked_seq > row.last_seq {

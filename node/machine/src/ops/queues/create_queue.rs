@@ -41,7 +41,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         }
         .into());
     }
-    if quotas::limits_definitions(tx.version, &command.namespace) {
+    if quotas::definition_quotas_apply(tx.version, &command.namespace) {
         quotas::check("queues", counts.queues + 1, counts.quotas().queues)?;
         quotas::check(
             "subscriptions",

@@ -53,7 +53,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
         .into());
     }
     let start = position_of(tx, queue, &command.start)?;
-    let is_limited = quotas::limits_definitions(tx.version, &command.namespace);
+    let is_limited = quotas::definition_quotas_apply(tx.version, &command.namespace);
     let counts = tx.namespace(queue.namespace)?;
     if is_limited {
         quotas::check(
@@ -133,7 +133,7 @@ pub(crate) fn start_scan<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), 
     if tx.sub(id)?.unseen_from == 0 {
         return Ok(());
     }
-    tx.rows.insert(&key::looking(id), Bytes::new())?;
+    tx.rows.insert(&key::pending_scan(id), Bytes::new())?;
     let (from, to) = scan::catch_up(tx, id)?;
     tx.record_step(Kind::Begun, id, from, to);
     Ok(())

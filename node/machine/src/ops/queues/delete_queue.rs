@@ -86,7 +86,7 @@ pub(crate) fn delete<S: Store>(
             seats.push(SubId { sub: seat, ..sub });
         }
         if unseen_from != 0 {
-            tx.rows.delete(&key::looking(sub))?;
+            tx.rows.delete(&key::pending_scan(sub))?;
         }
         *tx.find_sub(sub)? = None;
         tx.forget_lanes(sub);

@@ -49,12 +49,12 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: SubId, name: Name<'_>) ->
 /// Retires a subscription's internal id. Ticks delete its rows, and the chunks that no other
 /// subscription needs.
 pub(crate) fn retire_id<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
-    tx.queue(id.queue)?.forget(id.sub);
+    tx.queue(id.queue)?.remove_sub(id.sub);
     *tx.find_sub(id)? = None;
     tx.forget_lanes(id);
     tx.rows.delete(&key::filter(id))?;
     tx.rows.delete(&key::forward(id))?;
-    tx.rows.delete(&key::looking(id))?;
+    tx.rows.delete(&key::pending_scan(id))?;
     tx.rows.insert(&key::garbage_sub(id), Bytes::new())?;
     schedule_chunk_sweep(tx, id.queue)
 }

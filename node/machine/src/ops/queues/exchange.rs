@@ -127,13 +127,13 @@ pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExch
 pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
     let binding = &command.binding;
-    let index = key::bound(namespace, binding);
+    let index = key::binding_by_target(namespace, binding);
     let known = tx.rows.get(&index)?;
     if command.remove {
         let twin = if binding.labels.is_empty() {
             None
         } else {
-            unlabelled_twin(tx, namespace, binding)?
+            find_unlabelled_binding(tx, namespace, binding)?
         };
         remove::bindings(tx, namespace, known.into_iter().chain(twin).collect())?;
         return Ok(Reply::Done);
@@ -219,7 +219,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
 
 /// Finds the same binding without labels, if it was created before version 6, when labels were not
 /// stored. Returns the key of its row.
-fn unlabelled_twin<S: Store>(
+fn find_unlabelled_binding<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
     of: &Binding,
@@ -228,7 +228,7 @@ fn unlabelled_twin<S: Store>(
         labels: Vec::new(),
         ..of.clone()
     };
-    let Some(place) = tx.rows.get(&key::bound(namespace, &twin))? else {
+    let Some(place) = tx.rows.get(&key::binding_by_target(namespace, &twin))? else {
         return Ok(None);
     };
     let row: Option<OwnedBinding> = row::get(&tx.rows, &Key::read(&place)?)?;

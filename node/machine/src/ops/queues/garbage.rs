@@ -56,11 +56,11 @@ fn queue_tables() -> impl Iterator<Item = Table> {
 }
 
 pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
-    let from = key::all_looking().end();
-    let to = key::all_leaving();
+    let from = key::all_pending_scans().end();
+    let to = key::all_ended_sessions();
     let later = key::all_garbage_namespaces();
     let end = key::all_unsent();
-    let until = tx.until(SWEEP_ROWS_MIN);
+    let until = tx.row_limit(SWEEP_ROWS_MIN);
     while tx.rows.touched() < until {
         let found = match tx.rows.first(&from, &to)? {
             None => tx.rows.first(&later, &end)?,
@@ -158,7 +158,11 @@ fn sweep_one<S: Store>(
         // Entries before version 6 did not read these tables, so checking that one is empty must
         // not be charged to the work budget.
         if range[0] >= Table::SubOptions as u8
-            && tx.rows.uncounted().first(&range, &range.end())?.is_none()
+            && tx
+                .rows
+                .uncharged_store()
+                .first(&range, &range.end())?
+                .is_none()
         {
             continue;
         }
@@ -231,7 +235,7 @@ fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(
 
 /// Immediately deletes the unneeded chunks that a later tick would sweep.
 pub(crate) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), StoreError> {
-    let until = tx.until(RETAIN_ROWS_MIN);
+    let until = tx.row_limit(RETAIN_ROWS_MIN);
     if tx.rows.get(&key::garbage_chunks(id))?.is_some() {
         sweep_chunks(tx, id, &mut None, until)?;
     }

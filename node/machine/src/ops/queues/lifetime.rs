@@ -26,7 +26,8 @@ pub(crate) fn declare_queue<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareQueue
         replace,
     } = command;
     if *options != QueueOptions::default() {
-        let existing = lookup::whole_queue(tx.rows.uncounted(), &create.namespace, &create.name);
+        let existing =
+            lookup::whole_queue(tx.rows.uncharged_store(), &create.namespace, &create.name);
         let queue = match existing {
             Ok((id, _)) => settings::of(tx, id)?,
             Err(_) => create.queue,

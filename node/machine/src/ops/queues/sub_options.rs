@@ -14,7 +14,7 @@ pub(crate) fn set_sub_options<S: Store>(tx: &mut Tx<'_, S>, command: SetSubOptio
     let id = find(tx, &command.namespace, &command.queue, &command.name)?;
     let new = command.options.resolved();
     let old: SubOptions = row::get(&tx.rows, &key::sub_options(id))?.unwrap_or_default();
-    if tx.sub(id)?.is_total() && !new.limit_per.is_empty() {
+    if tx.sub(id)?.has_total_order() && !new.limit_per.is_empty() {
         let problem =
             "cannot be combined with total order, in which one tenant would hold up the others";
         return Err(Refusal::Invalid {

@@ -240,7 +240,8 @@ impl Copies {
                 };
                 let copied =
                     Publish::pack(&each().zip(&adapted).map(encode).collect::<Vec<Bytes>>());
-                tx.rows.work((copied.1.len() / LONG_ROW_BYTES) as u64);
+                tx.rows
+                    .charge_rows((copied.1.len() / LONG_ROW_BYTES) as u64);
                 copied
             }
         };

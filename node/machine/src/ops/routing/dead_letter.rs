@@ -86,7 +86,7 @@ pub(crate) fn publish<S: Store>(
         };
     }
     let mut class = classes::find_waiting_class(tx, of, &copy)?;
-    if class.is_none() && others_may_pass(tx, of, to, why)? {
+    if class.is_none() && may_route_other_classes(tx, of, to, why)? {
         class = classes::finest_class(tx, of, &copy, headers)?;
     }
     if let Some(class) = class.filter(|class| of.class.as_ref() != Some(class)) {
@@ -133,7 +133,7 @@ fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String
 /// Whether dead letters of other classes (other routing keys or headers) might be routable although
 /// this one is blocked for the reason `why`. An exchange without bindings or an alternate blocks
 /// all classes, so the dead letters stay in one outbox and keep their order.
-fn others_may_pass<S: Store>(
+fn may_route_other_classes<S: Store>(
     tx: &Tx<'_, S>,
     of: &Unsent,
     DeadLetter { exchange, .. }: &DeadLetter,
@@ -160,7 +160,7 @@ fn start_fan_out<S: Store>(
     let at_once = if outbox::exists(tx, of)? {
         0
     } else {
-        tx.copies_at_once().min(targets.len())
+        tx.copies_per_entry_max().min(targets.len())
     };
     let mut result = Sent::HandedOn;
     let mut done = 0;

@@ -49,7 +49,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     }
     tx.some_unsent = Some(true); // keeps the originals' bodies from being deleted
     retry_copies::retry(tx, &mut copier)?;
-    let until = tx.until_at_least(FORWARD_ROWS_MIN);
+    let until = tx.capped_row_limit(FORWARD_ROWS_MIN);
     let begun = tx.steps.len();
     let mut copies = 0;
     let mut postponed = 0;
@@ -278,8 +278,9 @@ impl Copier {
                 let mut body = tx.rows.get(&key::body(queue, chunk))?.ok_or_else(missing)?;
                 let size = compression::plain_bytes(&body);
                 // Charge the decompression as if the uncompressed row were read.
-                tx.rows
-                    .work((size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64);
+                tx.rows.charge_rows(
+                    (size.saturating_sub(body.len()) / crate::limits::LONG_ROW_BYTES) as u64,
+                );
                 if (size as u64) < of.bytes(1) {
                     body = shared::with_shared_body(&tx.rows, queue, chunk, body)?;
                 }

@@ -45,7 +45,7 @@ fn append<S: Store>(
     let to = lookup::find_queue(&tx.rows, of.namespace, Name::stored(&of.to)?)?;
     let source = match to {
         None if tx.version >= OUTBOXES => {
-            let row = tx.rows.uncounted().get(&key::queue(of.source()))?;
+            let row = tx.rows.uncharged_store().get(&key::queue(of.source()))?;
             row.map(|row| row::decode::<Queue>(b"queue", row))
                 .transpose()?
                 .and_then(|row| row.partitioning)

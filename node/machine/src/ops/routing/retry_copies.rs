@@ -17,7 +17,7 @@ use crate::versions::OUTBOXES;
 use crate::work::{Kind, Step};
 
 pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result<(), StoreError> {
-    let until = tx.until_at_least(FORWARD_ROWS_MIN);
+    let until = tx.capped_row_limit(FORWARD_ROWS_MIN);
     for (nth, place) in std::mem::take(&mut tx.due_outboxes).iter().enumerate() {
         let mut outbox: Outbox = row::get(&tx.rows, place)?
             .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
@@ -77,9 +77,11 @@ fn drain<S: Store>(
             tx.steps[step].end += 1;
             match copier.send(tx, &of, done, successor.as_ref(), has_waited)? {
                 sent if is_abandoned => sent.record_result(tx, &of, done)?,
-                Sent::Aside(why, class) => outbox::push(tx, of.set_aside(done, class), why)?,
+                Sent::Aside(why, class) => {
+                    outbox::push(tx, of.single_copy_in_class(done, class), why)?
+                }
                 Sent::Blocked(why @ Blocked::Unsuitable) if of.class.is_none() => {
-                    outbox::push(tx, of.set_aside(done, Class::default()), why)?;
+                    outbox::push(tx, of.single_copy_in_class(done, Class::default()), why)?;
                 }
                 Sent::Blocked(why) => blocked = why,
                 sent => sent.record_result(tx, &of, done)?,

@@ -89,15 +89,18 @@ pub(crate) fn publish<S: Store>(
     let mut partitioned = BTreeSet::new();
     if tx.namespace(namespace)?.partitioned_queues > 0 {
         for ((name, id), _) in &queues {
-            let found =
-                lookup::find_partitioned(tx.rows.uncounted(), namespace, Name::stored(name)?)?;
+            let found = lookup::find_partitioned(
+                tx.rows.uncharged_store(),
+                namespace,
+                Name::stored(name)?,
+            )?;
             partitioned.extend(found.filter(|(_, count)| *count > 0).map(|_| *id));
         }
         queues.sort_by_key(|((_, id), _)| !partitioned.contains(id));
     }
     for (at, (target @ (queue, id), some)) in queues.into_iter().enumerate() {
         let has_capacity = |tx: &mut Tx<'_, S>| {
-            Ok::<_, Stop>(at < tx.copies_at_once() && bounds.has_capacity(tx, *id)?)
+            Ok::<_, Stop>(at < tx.copies_per_entry_max() && bounds.has_capacity(tx, *id)?)
         };
         if tx.version >= OUTBOXES
             && !partitioned.contains(id)
@@ -178,7 +181,7 @@ fn relay_copies<S: Store>(
         });
         stored.parcel.origin = *id;
         stored.shared = split::relay_parcel(tx, from, queue, stored.clone(), false)?;
-        tx.rows.work(some.len() as u64 / 8);
+        tx.rows.charge_rows(some.len() as u64 / 8);
         bounds.check(tx)?;
         let positions = vec![PositionRun {
             first_position: 0,
@@ -240,7 +243,7 @@ impl Batch {
                 .into());
             }
         }
-        tx.rows.work(count / 8);
+        tx.rows.charge_rows(count / 8);
         bounds.check(tx)?;
         let unroutable = self
             .copies
@@ -282,7 +285,7 @@ impl Batch {
                 (Err(Stop::Refused(_)), Some(rejected)) => drop(rejected.insert(*at)),
                 (appended, _) => positions.extend(appended?),
             }
-            tx.rows.work(1);
+            tx.rows.charge_rows(1);
             bounds.check(tx)?;
         }
         Ok(positions)

@@ -51,7 +51,7 @@ pub(in crate::ops) fn check_outbound_quota<S: Store>(
     if address.is_some_and(|it| it.kind() != AddressKind::Step) && bytes <= SIGNAL_RESERVE_BYTES {
         beyond = beyond.max(step_quota_allowance(tx, namespace)? - STEPS_RESERVE_BYTES / 2);
     }
-    Ok(quotas::check_bytes_beyond(
+    Ok(quotas::check_bytes_with_allowance(
         tx.namespace(namespace)?,
         bytes,
         beyond,
@@ -242,7 +242,7 @@ fn check_quota<S: Store>(
     if is_relayed {
         counts.pinned_bytes = 0; // they may include this signal
     }
-    Ok(quotas::check_bytes_beyond(
+    Ok(quotas::check_bytes_with_allowance(
         &counts,
         signal.size(),
         tx.quota_allowance,

@@ -59,7 +59,7 @@ pub(crate) fn bindings_to(namespace: u32, to_exchange: bool, target: &str) -> Ke
         .u128(XxHash3_128::oneshot(target.as_bytes()))
 }
 
-pub(crate) fn bound(namespace: u32, binding: &Binding) -> Key {
+pub(crate) fn binding_by_target(namespace: u32, binding: &Binding) -> Key {
     bindings_to(namespace, binding.to_exchange, &binding.target)
         .u128(XxHash3_128::oneshot(&binding.encode_to_vec()))
 }
