@@ -11,7 +11,7 @@ use super::access::Need;
 use super::error::QueryError;
 use super::served::Served;
 use super::{Context, Service};
-use crate::admin::summaries::walk;
+use crate::admin::summaries::for_each_summary;
 use crate::served::rate_history::{Counters, History, Name, Sample};
 pub use crate::served::rate_history::{Point, Rates, Span};
 use crate::shards::Shard;
@@ -132,7 +132,7 @@ async fn read_counters(shard: &Shard) -> Result<Vec<(Arc<Name>, Counters)>, Read
                 }
                 found.len() < SUBSCRIPTIONS_MAX
             };
-            match walk(shard, &namespace.name, "", add).await {
+            match for_each_summary(shard, &namespace.name, "", add).await {
                 // The namespace may have been deleted meanwhile.
                 Err(ReadError::Refused(_)) | Ok(()) => {}
                 Err(error) => return Err(error),

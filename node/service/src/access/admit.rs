@@ -136,7 +136,7 @@ impl Service {
             );
             context.is_legacy = matches!(target, Target::NamespaceIn(_, None));
             if context.is_legacy && !context.owner().is_empty() {
-                self.0.legacy_clients.note(context.stored_namespace());
+                self.0.legacy_clients.record(context.stored_namespace());
             }
             self.check_version(&context).await?;
             if is_rate_limited {

@@ -120,7 +120,7 @@ impl Service {
                 let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
                     send(
-                        bytes.map_err(|why| Part::failed(part.id, &why))?,
+                        bytes.map_err(|why| Part::backup_error(part.id, &why))?,
                         &mut throttle,
                         pieces,
                     )

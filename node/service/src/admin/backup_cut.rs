@@ -42,7 +42,7 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    pub(crate) fn failed(id: ShardId, why: &str) -> QueryError {
+    pub(crate) fn backup_error(id: ShardId, why: &str) -> QueryError {
         tracing::warn!("failed to back up shard {id}: {why}");
         Unavailable::ShardDown(id).into()
     }
@@ -55,7 +55,7 @@ impl Part {
         let _ = self.steps.send(true).await; // if the part has ended, its stream reports why
         self.await_confirmation()
             .await
-            .map_err(|why| Self::failed(self.id, &why))
+            .map_err(|why| Self::backup_error(self.id, &why))
     }
 }
 
@@ -86,7 +86,7 @@ impl Service {
                 try_join_all(parts.iter_mut().map(Part::run_next_step)).await?;
                 let new = shards().into_iter().find(|id| !ids.contains(id));
                 new.map_or(Ok(()), |id| {
-                    Err(Part::failed(id, "it was created during the backup"))
+                    Err(Part::backup_error(id, "it was created during the backup"))
                 })
             };
             attempts += 1;
@@ -118,7 +118,7 @@ impl Service {
             };
             match begun.await {
                 Ok(part) => return Ok(part),
-                Err(why) if Instant::now() >= deadline => return Err(Part::failed(id, &why)),
+                Err(why) if Instant::now() >= deadline => return Err(Part::backup_error(id, &why)),
                 Err(_) => sleep(LEADER_POLL).await,
             }
         }

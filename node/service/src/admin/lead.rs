@@ -18,7 +18,7 @@ const REPORT_POLL: Duration = Duration::from_millis(20);
 
 impl Service {
     /// The error for a name that is not a member of the context's shard.
-    pub(crate) fn no_member(&self, context: &Context, name: &str) -> LeadError {
+    pub(crate) fn not_a_member_error(&self, context: &Context, name: &str) -> LeadError {
         match self.0.directory.catalogue().layout.node(name) {
             Some(_) => Unfit::new(
                 name,
@@ -59,9 +59,10 @@ impl Service {
                 .replica
                 .successor()
                 .and_then(|id| membership.members.iter().find(|m| m.id == id)),
-            name => {
-                Some(find_member(&membership, name).map_err(|_| self.no_member(context, name))?)
-            }
+            name => Some(
+                find_member(&membership, name)
+                    .map_err(|_| self.not_a_member_error(context, name))?,
+            ),
         };
         let Some(Member { id, peer }) = successor else {
             return Err(
@@ -76,11 +77,11 @@ impl Service {
                 Unfit::new(&peer.name, "is not a voter yet: it is still catching up").into(),
             );
         }
-        if why_unfit(&shard.replica, *id).is_some() {
+        if transfer_obstacle(&shard.replica, *id).is_some() {
             let _ = shard.replica.read_barrier(HAND_OVER_TIMEOUT).await;
         }
         let deadline = Instant::now() + REPORT_TIMEOUT;
-        while let Some(why) = why_unfit(&shard.replica, *id) {
+        while let Some(why) = transfer_obstacle(&shard.replica, *id) {
             shard.check_leader()?;
             if Instant::now() >= deadline {
                 return Err(Unfit::new(&peer.name, why).into());
@@ -128,7 +129,7 @@ impl Service {
 }
 
 /// Why a voter cannot take over from this leader now.
-fn why_unfit(leader: &Replica, id: u64) -> Option<&'static str> {
+fn transfer_obstacle(leader: &Replica, id: u64) -> Option<&'static str> {
     let follower = leader
         .followers()
         .into_iter()

@@ -83,7 +83,7 @@ impl Service {
             .iter()
             .filter(|one| one.name == name)
             .max_by_key(|one| one.id);
-        let chosen = chosen.ok_or_else(|| self.no_member(context, name))?;
+        let chosen = chosen.ok_or_else(|| self.not_a_member_error(context, name))?;
         // Succeed if the recovery is already done: the node restarts to recover, so the caller may
         // have missed the response and asked again.
         let is_only_voter = survivors
@@ -93,7 +93,7 @@ impl Service {
         if is_only_voter && chosen.tail.is_some() && losses.is_ok_and(|count| count > 0) {
             return Ok(());
         }
-        if let Some(why) = why_unfit(chosen, &survivors) {
+        if let Some(why) = recovery_obstacle(chosen, &survivors) {
             return Err(Unfit::new(name, &why).into());
         }
         let me = self.shard(context)?.replica.me();
@@ -109,7 +109,7 @@ impl Service {
 }
 
 /// Why the cluster must not be recovered from this member.
-fn why_unfit(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
+fn recovery_obstacle(chosen: &Survivor, all: &[Survivor]) -> Option<String> {
     let voters = all.iter().filter(|one| one.voter);
     let count = voters.clone().count();
     let answering = voters.filter(|one| one.tail.is_some()).count();
@@ -148,7 +148,7 @@ mod tests {
                     tail: *tail,
                 })
                 .collect();
-            why_unfit(&all[chosen], &all).unwrap_or_default()
+            recovery_obstacle(&all[chosen], &all).unwrap_or_default()
         };
         assert_eq!(problem(&[Some((1, 9)), None, None], 0), "");
         assert_eq!(problem(&[Some((1, 9)), None, None], 1), "is unreachable");

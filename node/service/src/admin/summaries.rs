@@ -31,13 +31,13 @@ impl Service {
         }
         let visible =
             |queue: QueueSummary| context.permit(Need::Any(&queue.name)).is_err() || each(queue);
-        Ok(walk(self.shard(context)?, context.namespace(), after, visible).await?)
+        Ok(for_each_summary(self.shard(context)?, context.namespace(), after, visible).await?)
     }
 }
 
 /// Passes the summaries of a namespace's queues to `each`. Reads this node's state without a read
 /// barrier.
-pub(crate) async fn walk(
+pub(crate) async fn for_each_summary(
     shard: &Shard,
     namespace: &str,
     after: &str,

@@ -36,7 +36,7 @@ impl Service {
         let me = shard.replica.me();
         let membership = shard.replica.membership();
         let Member { id, peer } =
-            find_member(&membership, name).map_err(|_| self.no_member(context, name))?;
+            find_member(&membership, name).map_err(|_| self.not_a_member_error(context, name))?;
         let so_far = match *id == me.node_id {
             true => shard.replica.upkeep(upkeep).await,
             false => {

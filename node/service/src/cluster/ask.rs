@@ -57,7 +57,7 @@ impl MemberPoller {
         let membership = replica.membership();
         // After an absence, the addresses that this node knows may be stale, including its own.
         let needs_discovery =
-            membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.leads();
+            membership.moved.contains(&me.node_id) || !replica.is_in_touch() || parts.is_leader();
         let interval = if needs_discovery {
             POLL_ALL_INTERVAL
         } else {

@@ -17,7 +17,7 @@ use quorate_terms::limits::NODE_NAME_BYTES_MAX;
 
 use super::directory::{CatalogueError, Directory, entry_of, peer_of};
 use super::members::Inbox;
-use super::parts::{Parts, not_changed};
+use super::parts::{Parts, to_membership_error};
 use super::wanted::Wanted;
 use crate::cluster::settings::split_addr;
 use crate::shards::FIRST;
@@ -29,7 +29,7 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 impl Parts {
     /// Handles a new node's join request.
     pub(super) async fn join(&self, new: Peer) -> Result<Joined, NotJoined> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Ok(self.redirect_to(self.leader()));
         }
         validate_peer(&new)?;
@@ -138,7 +138,7 @@ impl Parts {
         self.replica
             .read_barrier(BARRIER_TIMEOUT)
             .await
-            .map_err(not_changed)?;
+            .map_err(to_membership_error)?;
         read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))
     }
 
@@ -253,7 +253,7 @@ impl Parts {
                 "unexpected reply type from the state machine".into(),
             )),
             Ok(Err(refusal)) => Err(NotChanged::Busy(refusal.to_string())),
-            Err(e) => Err(not_changed(e)),
+            Err(e) => Err(to_membership_error(e)),
         }
     }
 }

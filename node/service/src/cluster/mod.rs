@@ -93,7 +93,7 @@ impl Task {
                     let _ = removal.answer.send(done);
                 }
                 Some(raise) = inbox.raises.recv() => {
-                    let _ = raise.answer.send(self.parts.raise(raise.to).await);
+                    let _ = raise.answer.send(self.parts.raise_active_version(raise.to).await);
                 }
                 _ = interval.tick() => self.do_pending_work().await,
             }
@@ -103,7 +103,7 @@ impl Task {
     async fn do_pending_work(&mut self) {
         self.parts.verify_moved_members().await;
         self.poller.note_contact(&self.parts);
-        if self.parts.leads() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
+        if self.parts.is_leader() && !self.parts.directory.lacks_recovery(&self.parts.replica) {
             // A leader keeps its role without a majority, even if a recovery has left it out, so it
             // must poll to learn of its removal.
             if !self.parts.replica.is_in_touch() {

@@ -33,7 +33,7 @@ pub struct Parts {
 }
 
 impl Parts {
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.replica.leadership().borrow().mine
     }
 
@@ -61,7 +61,7 @@ impl Parts {
 }
 
 /// Converts a proposal error to a membership change error.
-pub(super) fn not_changed(e: NotDone) -> NotChanged {
+pub(super) fn to_membership_error(e: NotDone) -> NotChanged {
     match e {
         NotDone::NotLeader { leader } => NotChanged::NotLeader { leader },
         NotDone::NoQuorum | NotDone::TooLarge { .. } | NotDone::Unknown => NotChanged::Unknown,

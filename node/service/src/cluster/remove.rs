@@ -9,7 +9,7 @@ use super::parts::Parts;
 
 impl Parts {
     pub(super) async fn remove(&self, name: &str) -> Result<(), RemoveError> {
-        if !self.leads() {
+        if !self.is_leader() {
             return Err(NotChanged::NotLeader {
                 leader: self.leader(),
             }

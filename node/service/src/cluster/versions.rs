@@ -13,14 +13,14 @@ use quorate_raft::{Member, Membership, NotChanged, peers};
 use quorate_simpoint::{Bug, planted};
 
 use super::members::RaiseError;
-use super::parts::{Parts, not_changed};
+use super::parts::{Parts, to_membership_error};
 
 /// The timeout for a proposed version raise. After a timeout, the caller must check the active
 /// version to learn the outcome.
 const RAISE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Parts {
-    pub(super) async fn raise(&self, to: u32) -> Result<u32, RaiseError> {
+    pub(super) async fn raise_active_version(&self, to: u32) -> Result<u32, RaiseError> {
         let leadership = self.replica.leadership().borrow().clone();
         if !leadership.mine {
             return Err(NotChanged::NotLeader {
@@ -46,7 +46,7 @@ impl Parts {
         let outcome = tokio::time::timeout(RAISE_TIMEOUT, proposed).await;
         match outcome
             .map_err(|_| NotChanged::Unknown)?
-            .map_err(not_changed)?
+            .map_err(to_membership_error)?
         {
             Ok(Reply::VersionActive(active)) => {
                 tracing::info!("cluster version {active} is now active");

@@ -51,7 +51,7 @@ impl Wanted {
             .nodes
             .iter()
             .filter(|name| is_voter_named(membership, name));
-        is_settled && membership.members.len() == voting.count() && self.all_vote(membership)
+        is_settled && membership.members.len() == voting.count() && self.are_all_voters(membership)
     }
 
     /// The unwanted voters if `voters` is set, and otherwise the unwanted learners.
@@ -68,7 +68,7 @@ impl Wanted {
 
     /// Whether all wanted nodes vote. Nodes lost in a recovery are ignored, because a move must not
     /// wait for them.
-    fn all_vote(&self, membership: &Membership) -> bool {
+    fn are_all_voters(&self, membership: &Membership) -> bool {
         let is_lost = |name: &String| {
             self.was_recovered
                 && self.entry.is_active
@@ -93,7 +93,9 @@ impl Parts {
     /// was due, even if it did not succeed.
     pub(super) async fn drop_surplus(&self, wanted: &Wanted, membership: &Membership) -> bool {
         let surplus = wanted.surplus(membership, true);
-        if surplus.is_empty() || !wanted.all_vote(membership) && !planted(Bug::VoterRemovedFirst) {
+        if surplus.is_empty()
+            || !wanted.are_all_voters(membership) && !planted(Bug::VoterRemovedFirst)
+        {
             return false;
         }
         self.drop_voters(surplus, membership).await;

@@ -108,7 +108,10 @@ impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
             unavailable: BTreeSet::new(),
         };
         let found = async {
-            if let Some(messages) = poll.sweep(polls.first_partition(partitions)).await? {
+            if let Some(messages) = poll
+                .try_each_partition(polls.first_partition(partitions))
+                .await?
+            {
                 return Ok(Some(messages));
             }
             let watch_lock = polls.watch_lock(key);
@@ -138,7 +141,7 @@ struct Poll<T, E> {
 
 impl<T: Send + 'static, E: AskError> Poll<T, E> {
     /// Tries each partition once.
-    async fn sweep(&mut self, first: u32) -> Result<Option<T>, E> {
+    async fn try_each_partition(&mut self, first: u32) -> Result<Option<T>, E> {
         let probe = self.probe.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();

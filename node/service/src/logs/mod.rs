@@ -153,7 +153,7 @@ impl Service {
         let may = |permission| context.permit(Need::To(permission, Subject::Queue(queue)));
         may(Permission::Consume).or_else(|denied| may(Permission::Peek).map_err(|_| denied))?;
         let kafka_use = &context.served()?.order_hazards.kafka;
-        kafka_use.note(context.namespace(), queue);
+        kafka_use.record(context.namespace(), queue);
         self.read_applied(context, |state| {
             read::records(state, context.namespace(), queue, wanted)
         })
@@ -302,7 +302,7 @@ impl Service {
         }
         let served = context.served()?;
         let kafka_use = &served.order_hazards.kafka;
-        kafka_use.note(context.namespace(), &batch.queue);
+        kafka_use.record(context.namespace(), &batch.queue);
         let count = batch.lengths.len() as u64;
         batch.sent_bytes = batch
             .sent_bytes

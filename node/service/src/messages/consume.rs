@@ -170,7 +170,7 @@ impl Service {
         let old = context
             .is_legacy
             .then(|| old_consumers.add(consumer, generation));
-        let holds_others = holds_others(&shard, context, &source);
+        let holds_others = blocks_other_partitions(&shard, context, &source);
         let service = self.clone();
         let context = context.clone();
         let session = Session {
@@ -209,7 +209,11 @@ impl Service {
 }
 
 /// Whether the subscription's other partitions wait for the one that `context` names.
-fn holds_others(shard: &Shard, context: &Context, (queue, sub): &(String, String)) -> bool {
+fn blocks_other_partitions(
+    shard: &Shard,
+    context: &Context,
+    (queue, sub): &(String, String),
+) -> bool {
     let namespace = context.namespace();
     namespace.ends_with("@0")
         && read::holds_other_partitions(&shard.state().read(), namespace, queue, sub)
@@ -266,8 +270,9 @@ impl<E> Session<E> {
             self.shard.await_partitions(namespace, &self.source.0).await;
             return;
         }
-        let has_changed =
-            || self.holds_others && !holds_others(&self.shard, &self.context, &self.source);
+        let has_changed = || {
+            self.holds_others && !blocks_other_partitions(&self.shard, &self.context, &self.source)
+        };
         let mut moves = self.shard.hub.moves();
         while *moves.borrow_and_update() == 0 || !has_changed() {
             // The hub has the sender.

@@ -18,7 +18,7 @@ use quorate_raft::hex;
 use quorate_storage::state::StateReader;
 use sha2::{Digest as _, Sha256};
 
-use super::settle::at_most;
+use super::settle::check_at_most;
 use super::transactions::{Transaction, check_key};
 use crate::access::Need;
 use crate::error::{CommandError, Overload};
@@ -242,12 +242,12 @@ fn check_keyed(
         return Err(invalid(&format!("must be 1 to {KEY_BYTES_MAX} bytes")));
     }
     transaction.check_not_empty()?;
-    at_most(
+    check_at_most(
         "require",
         transaction.require.len(),
         TRANSACTION_PARTS_MAX - 1,
     )?;
-    at_most("put", transaction.put.len(), TRANSACTION_PARTS_MAX - 1)?;
+    check_at_most("put", transaction.put.len(), TRANSACTION_PARTS_MAX - 1)?;
     transaction
         .put
         .iter()

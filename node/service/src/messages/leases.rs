@@ -10,7 +10,7 @@ use quorate_machine::reply::{LeftHow, Refusal, Settled};
 use quorate_storage::state::StateReader;
 use tokio::time::Instant;
 
-use super::settle::{Range, at_most, settle};
+use super::settle::{Range, check_at_most, settle};
 use super::transactions::Transaction;
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
@@ -198,7 +198,7 @@ impl Service {
 /// Checks the number of leases, and rejects duplicates, because results are matched to leases by
 /// position.
 fn check_leases(leases: &[Range]) -> Result<(), Refusal> {
-    at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
+    check_at_most("leases", leases.len(), SETTLE_RANGES_MAX)?;
     let mut seen = BTreeSet::new();
     match leases
         .iter()

@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::sequence::Sequence;
-use super::settle::at_most;
+use super::settle::check_at_most;
 use crate::error::describe::Describe as _;
 use crate::error::{CommandError, Unavailable};
 use crate::partitions::relay::STREAM_WAIT;
@@ -274,7 +274,7 @@ impl Session {
             .await
         {
             Ok(pending) => {
-                self.sequence.proposed(first_seq, count);
+                self.sequence.record_proposed(first_seq, count);
                 BatchOutcome::Pending(pending)
             }
             Err(why) => BatchOutcome::NotTaken(CommandError::from(why).into()),
@@ -287,7 +287,7 @@ impl Session {
         let Some(Op::Publish(Publish { queue, .. })) = command.op() else {
             return Ok(None);
         };
-        let refused = self.sequence.refused();
+        let refused = self.sequence.refused_count();
         let last_check = &mut self.last_check;
         if last_check.queue == *queue
             && last_check.batches_left > 0
@@ -370,7 +370,7 @@ pub(crate) fn pack_with(
     shard: &Shard,
     is_step: bool,
 ) -> Result<(Vec<u32>, Bytes, u32), Refusal> {
-    at_most("messages", messages.len(), PUBLISH_MESSAGES_MAX)?;
+    check_at_most("messages", messages.len(), PUBLISH_MESSAGES_MAX)?;
     let mut attributes = 0;
     let now_ms = LazyCell::new(|| shard.time.likely_ms());
     let mut messages = Cow::Borrowed(messages);
@@ -398,7 +398,7 @@ pub(crate) fn pack_with(
             .filter(|it| it.is_empty())
             .for_each(|it| *it = EMPTY_MESSAGE.into());
     }
-    at_most(
+    check_at_most(
         "messages",
         messages.iter().map(Bytes::len).sum(),
         PUBLISH_BYTES_MAX,
@@ -437,7 +437,7 @@ async fn answer_in_order<E>(
             BatchOutcome::Pending(pending) => {
                 let answer = pending.answer().await;
                 if let Ok(answer) = &answer {
-                    sequence.answered(answer);
+                    sequence.record_answer(answer);
                 }
                 match answer {
                     Ok(Ok(Reply::Published { positions })) => Ok(positions),

@@ -24,7 +24,7 @@ const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 /// repeated until the counts change.
 pub type CountsDigest = u64;
 
-fn digest(stat: &Stat) -> CountsDigest {
+fn counts_digest(stat: &Stat) -> CountsDigest {
     let counts = [
         stat.ready,
         stat.leased,
@@ -64,7 +64,7 @@ impl Service {
             // Register before the read, so that no later change is missed.
             let changed = watch.as_ref().map(|watch| watch.changed());
             let now = self.read_applied(context, lookup)?;
-            let ready = (now.stat.ready > 0 && !now.is_paused).then(|| digest(&now.stat));
+            let ready = (now.stat.ready > 0 && !now.is_paused).then(|| counts_digest(&now.stat));
             if ready.is_some() && (ready != tried || Instant::now() >= retry_at) {
                 return Ok(ready);
             }

@@ -56,7 +56,7 @@ impl Sequence {
     }
 
     /// Records a proposed batch. A batch without messages ends the session.
-    pub fn proposed(&self, first_seq: u64, count: u64) {
+    pub fn record_proposed(&self, first_seq: u64, count: u64) {
         let mut inner = self.0.lock();
         let batch = if count == 0 {
             (0, 0)
@@ -68,7 +68,7 @@ impl Sequence {
     }
 
     /// Records the reply to the oldest in-flight batch.
-    pub fn answered(&self, answer: &Result<Reply, Refusal>) {
+    pub fn record_answer(&self, answer: &Result<Reply, Refusal>) {
         let mut inner = self.0.lock();
         let Some(batch) = inner.in_flight.pop_front() else {
             return;
@@ -93,7 +93,7 @@ impl Sequence {
     }
 
     /// How many batches were refused.
-    pub fn refused(&self) -> u64 {
+    pub fn refused_count(&self) -> u64 {
         self.0.lock().refused
     }
 }
@@ -134,12 +134,12 @@ mod tests {
         for fine in [0, 1, 10, 11] {
             assert_eq!(sequence.refusal(fine), None, "{fine}");
         }
-        sequence.proposed(11, 5);
+        sequence.record_proposed(11, 5);
         assert_eq!(
             (sequence.refusal(16), sequence.refusal(17)),
             (None, gap(17, 15))
         );
-        sequence.answered(&STORED);
+        sequence.record_answer(&STORED);
         assert_eq!(
             (sequence.refusal(16), sequence.refusal(17)),
             (None, gap(17, 15))
@@ -150,23 +150,23 @@ mod tests {
     fn rejected_batch_causes_sequence_gap_errors_for_later_batches_until_it_is_resent() {
         let sequence = Sequence::new(0);
         for first in [1, 3, 5] {
-            sequence.proposed(first, 2);
+            sequence.record_proposed(first, 2);
         }
-        sequence.answered(&full());
+        sequence.record_answer(&full());
         assert_eq!(
             (sequence.refusal(7), sequence.refusal(3)),
             (gap(7, 0), gap(3, 0))
         );
         assert_eq!(sequence.refusal(1), None);
         // The batch is resent while those proposed after it are still in flight.
-        sequence.proposed(1, 2);
-        sequence.proposed(3, 2);
+        sequence.record_proposed(1, 2);
+        sequence.record_proposed(3, 2);
         for _ in 0..2 {
-            sequence.answered(&Err(Refusal::SequenceGap { given: 3, last: 0 }));
+            sequence.record_answer(&Err(Refusal::SequenceGap { given: 3, last: 0 }));
             assert_eq!(sequence.refusal(5), None, "what came again may be stored");
         }
-        sequence.answered(&STORED);
-        sequence.answered(&STORED);
+        sequence.record_answer(&STORED);
+        sequence.record_answer(&STORED);
         assert_eq!(
             (sequence.refusal(5), sequence.refusal(6)),
             (None, gap(6, 4))
@@ -176,12 +176,12 @@ mod tests {
     #[test]
     fn fenced_producer_session_rejects_all_later_batches() {
         let sequence = Sequence::new(4);
-        sequence.proposed(5, 1);
+        sequence.record_proposed(5, 1);
         let fenced = Refusal::ProducerFenced {
             given: 1,
             current: 2,
         };
-        sequence.answered(&Err(fenced.clone()));
+        sequence.record_answer(&Err(fenced.clone()));
         assert_eq!(
             (sequence.refusal(5), sequence.refusal(1)),
             (Some(fenced.clone()), Some(fenced))

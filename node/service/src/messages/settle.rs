@@ -107,11 +107,15 @@ fn split_by_size(ranges: Vec<Range>) -> Vec<Vec<Range>> {
 /// # Errors
 /// There are too many ranges.
 pub fn check_count(ranges: usize) -> Result<(), Refusal> {
-    at_most("ranges", ranges, SETTLE_REQUEST_RANGES_MAX)
+    check_at_most("ranges", ranges, SETTLE_REQUEST_RANGES_MAX)
 }
 
 /// Checks a count, before any work is done on the items.
-pub(crate) fn at_most(field: &'static str, found: usize, limit: usize) -> Result<(), Refusal> {
+pub(crate) fn check_at_most(
+    field: &'static str,
+    found: usize,
+    limit: usize,
+) -> Result<(), Refusal> {
     Refusal::unless_at_most(field, found, limit, "at once")
 }
 

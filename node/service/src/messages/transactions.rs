@@ -15,7 +15,7 @@ use quorate_simpoint::buggify;
 use tokio::time::Instant;
 
 use super::produce::pack_with;
-use super::settle::{Range, Reasons, at_most, to_command_range};
+use super::settle::{Range, Reasons, check_at_most, to_command_range};
 use crate::error::CommandError;
 use crate::partitions::relay::CALL_WAIT;
 use crate::shards::Shard;
@@ -127,14 +127,14 @@ impl Counts {
     /// # Errors
     /// A count exceeds its limit.
     pub fn check(&self) -> Result<(), Refusal> {
-        at_most("require", self.require, TRANSACTION_PARTS_MAX)?;
-        at_most("settle", self.settle, SETTLE_RANGES_MAX)?;
-        at_most("cancel", self.cancel, TRANSACTION_PARTS_MAX)?;
-        at_most("take_parked", self.take_parked, TRANSACTION_PARTS_MAX)?;
-        at_most("publish", self.publish, TRANSACTION_PARTS_MAX)?;
-        at_most("publish", self.messages, TRANSACTION_MESSAGES_MAX)?;
-        at_most("joins", self.joins, TRANSACTION_PARTS_MAX)?;
-        at_most("put", self.put, TRANSACTION_PARTS_MAX)
+        check_at_most("require", self.require, TRANSACTION_PARTS_MAX)?;
+        check_at_most("settle", self.settle, SETTLE_RANGES_MAX)?;
+        check_at_most("cancel", self.cancel, TRANSACTION_PARTS_MAX)?;
+        check_at_most("take_parked", self.take_parked, TRANSACTION_PARTS_MAX)?;
+        check_at_most("publish", self.publish, TRANSACTION_PARTS_MAX)?;
+        check_at_most("publish", self.messages, TRANSACTION_MESSAGES_MAX)?;
+        check_at_most("joins", self.joins, TRANSACTION_PARTS_MAX)?;
+        check_at_most("put", self.put, TRANSACTION_PARTS_MAX)
     }
 
     fn sum(&self) -> usize {
@@ -449,8 +449,8 @@ impl Service {
         )?;
         if let Some(Op::Transact(checked)) = command.op() {
             let served = context.served()?;
-            served.key_use.note(checked);
-            served.order_hazards.note(checked);
+            served.key_use.record(checked);
+            served.order_hazards.record(checked);
         }
         let concerns_runs = |it: &Transact| it.record.is_some() || !it.addresses.is_empty();
         let may_be_postponed =

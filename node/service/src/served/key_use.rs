@@ -26,12 +26,12 @@ pub(super) const ADAPT_WORKERS: &str = "With partitions, such uses fail or see a
 pub(crate) struct KeyUse(pub(super) LastUse);
 
 impl KeyUse {
-    pub(crate) fn note(&self, transaction: &Transact) {
+    pub(crate) fn record(&self, transaction: &Transact) {
         if transaction.settle.is_empty() || !depends_on_partition(transaction) {
             return;
         }
         for SettleLease { queue, .. } in &transaction.settle {
-            self.0.note(&transaction.namespace, queue);
+            self.0.record(&transaction.namespace, queue);
         }
     }
 
@@ -44,7 +44,7 @@ impl KeyUse {
         queue: &str,
         partitions: u32,
     ) -> Result<Option<Refusal>, ReadError> {
-        let noted = self.0.within(namespace, REMEMBERED_FOR);
+        let noted = self.0.used_within(namespace, REMEMBERED_FOR);
         let first = bind(namespace, 0);
         let before = read::partitions(state, &first, queue)?;
         let refuse = |problem: String| {

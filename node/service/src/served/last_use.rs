@@ -15,7 +15,7 @@ const REMEMBERED_MAX: usize = 1024;
 pub(crate) struct LastUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
 
 impl LastUse {
-    pub(crate) fn note(&self, namespace: &str, queue: &str) {
+    pub(crate) fn record(&self, namespace: &str, queue: &str) {
         let (namespace, None | Some(0)) = split(namespace) else {
             return;
         };
@@ -26,7 +26,7 @@ impl LastUse {
     }
 
     /// The namespace's queues that were used within `period`.
-    pub(super) fn within(&self, namespace: &str, period: Duration) -> Vec<String> {
+    pub(super) fn used_within(&self, namespace: &str, period: Duration) -> Vec<String> {
         let all = self.0.lock();
         let queues = all.get(split(namespace).0).into_iter().flatten();
         let recent = queues.filter(|(_, at)| at.elapsed() < period);

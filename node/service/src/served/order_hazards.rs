@@ -27,12 +27,13 @@ pub(crate) struct OrderHazards {
 }
 
 impl OrderHazards {
-    pub(crate) fn note(&self, transaction: &Transact) {
+    pub(crate) fn record(&self, transaction: &Transact) {
         let Some(lease) = transaction.settle.first() else {
             return;
         };
         if transaction.publish.iter().any(|it| it.queue == lease.queue) {
-            self.feeds_itself.note(&transaction.namespace, &lease.queue);
+            self.feeds_itself
+                .record(&transaction.namespace, &lease.queue);
         }
     }
 
@@ -45,7 +46,7 @@ impl OrderHazards {
         queue: &str,
     ) -> Result<Option<Refusal>, ReadError> {
         let has = |uses: &LastUse, period| {
-            let recent = uses.within(namespace, period);
+            let recent = uses.used_within(namespace, period);
             recent.iter().any(|it| it == queue)
         };
         let subs = read::subs(state, namespace, queue)?;

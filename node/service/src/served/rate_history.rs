@@ -130,7 +130,7 @@ impl Sample {
         }
     }
 
-    fn followed_by(&self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) -> Self {
+    fn next_sample(&self, time_ms: u64, counters: &[(Arc<Name>, Counters)]) -> Self {
         let millis = time_ms - self.time_ms;
         let weight = millis as f64 / (millis as f64 + SMOOTHING_MS);
         let next = |(name, now): &(Arc<Name>, Counters)| match self.find(name.key()) {
@@ -240,7 +240,7 @@ impl History {
         if time_ms <= self.latest.time_ms {
             return;
         }
-        self.latest = Arc::new(self.latest.followed_by(time_ms, counters));
+        self.latest = Arc::new(self.latest.next_sample(time_ms, counters));
         for (ring, span) in self.rings.iter_mut().zip([Span::Minutes, Span::Hours]) {
             let (step_ms, length_ms) = span.lengths_ms();
             let start = ring.start.get_or_insert_with(|| self.latest.clone());

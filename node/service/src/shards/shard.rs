@@ -235,7 +235,7 @@ impl Shard {
             .proposer
             .submit(command, urgency, permit)
             .await
-            .rewritten(rewrite))
+            .with_rewrite(rewrite))
     }
 
     /// Returns the refusal that a command would get, if that can be determined without a log entry.

@@ -25,7 +25,7 @@ const LEGACY_MEMORY: Duration = Duration::from_secs(24 * 3600);
 pub(crate) struct LegacyClients(Mutex<BTreeMap<String, Instant>>);
 
 impl LegacyClients {
-    pub(crate) fn note(&self, namespace: &str) {
+    pub(crate) fn record(&self, namespace: &str) {
         let mut all = self.0.lock();
         if let Some(last) = all.get_mut(namespace) {
             *last = Instant::now();
@@ -87,7 +87,7 @@ impl Service {
             }
         };
         if source == FIRST {
-            let find = |state: &StateReader<'_>| left_behind(state, &names);
+            let find = |state: &StateReader<'_>| find_stranded_partition(state, &names);
             if let (Some((first, other)), _) = self.query(context, [Need::Admin], find).await? {
                 return Err(invalid(format!(
                     "partition 0 of {first} cannot leave shard 0 before {other}; name that too"
@@ -147,7 +147,7 @@ fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), Re
 
 /// A namespace whose partition 0 would leave another partition in shard 0, and that partition. A
 /// data shard's catalogue does not list the namespaces in shard 0, so it would not find it.
-fn left_behind(
+fn find_stranded_partition(
     state: &StateReader<'_>,
     names: &BTreeSet<String>,
 ) -> Result<Option<(String, String)>, ReadError> {

@@ -221,7 +221,7 @@ impl<'a> Transfer<'a> {
         };
         self.unconfirmed = Some(import.clone());
         loop {
-            self.check_wanted()?;
+            self.check_still_copying()?;
             match self.deliver(import.clone()).await {
                 Ok(answer) if answer.refusal.is_empty() => break,
                 Ok(answer) => return Err(answer.refusal),
@@ -249,7 +249,7 @@ impl<'a> Transfer<'a> {
         self.copier.next_import(&state).map_err(|e| e.to_string())
     }
 
-    fn check_wanted(&self) -> Result<(), String> {
+    fn check_still_copying(&self) -> Result<(), String> {
         let catalogue = self.service.0.directory.catalogue();
         match catalogue.layout.split.as_ref() {
             Some(it) if it.target == self.target && it.state() == SplitState::Copying => Ok(()),

@@ -118,7 +118,7 @@ impl Directory {
         if let Some((_, host)) = last.as_ref().filter(|(until, _)| Instant::now() < *until) {
             return host.clone();
         }
-        let ask = |node| self.ask_host(id, node);
+        let ask = |node| self.ask_if_leader(id, node);
         let mut asked = others.into_iter().map(ask).collect::<FuturesUnordered<_>>();
         let mut found = None;
         while !found.as_ref().is_some_and(|host: &Host| host.leads)
@@ -141,7 +141,7 @@ impl Directory {
     pub async fn has_majority(&self, id: ShardId) -> bool {
         let catalogue = self.catalogue();
         let mut asked: FuturesUnordered<_> = hosts(&catalogue.layout, id)
-            .map(|node| self.ask_host(id, node))
+            .map(|node| self.ask_if_leader(id, node))
             .collect();
         let mut needed = asked.len() / 2 + 1;
         while needed > 0
@@ -152,7 +152,7 @@ impl Directory {
         needed == 0
     }
 
-    async fn ask_host(&self, id: ShardId, node: &NodeEntry) -> Option<Host> {
+    async fn ask_if_leader(&self, id: ShardId, node: &NodeEntry) -> Option<Host> {
         let leads = self
             .0
             .links

@@ -74,7 +74,7 @@ impl View {
             .iter()
             .any(|entry| entry.is_moving() && !all.contains_key(&entry.id));
         if !is_busy && self.start_moves(&mut layout.clone()).is_empty() {
-            for step in self.ideal().start_moves(&mut layout.clone()) {
+            for step in self.with_ideal_nodes().start_moves(&mut layout.clone()) {
                 if let Some(blocked) = self.obstacle_to(layout, &step) {
                     all.entry(step.shard).or_insert(blocked);
                 }
@@ -175,7 +175,7 @@ impl View {
     }
 
     /// The same cluster with every node up, and with unlimited disk space.
-    fn ideal(&self) -> Self {
+    fn with_ideal_nodes(&self) -> Self {
         let mut ideal = self.clone();
         for node in ideal.nodes.values_mut() {
             node.is_up = true;

@@ -53,7 +53,7 @@ impl Resource {
     }
 
     /// A node's level after it has gained `more`, relative to the limit.
-    pub(super) fn strain(&self, name: &str, more: f64) -> f64 {
+    pub(super) fn relative_load(&self, name: &str, more: f64) -> f64 {
         let level = |(used, capacity): &(f64, f64)| (used + more) / capacity;
         self.nodes.get(name).map_or(0.0, level) / self.limit
     }
@@ -61,8 +61,11 @@ impl Resource {
     /// The overloaded nodes, the worst first.
     pub(super) fn overloaded(&self) -> Vec<&str> {
         let names = self.nodes.keys().map(String::as_str);
-        let mut found = Vec::from_iter(names.filter(|name| self.strain(name, 0.0) > 1.0));
-        found.sort_by(|one, other| self.strain(other, 0.0).total_cmp(&self.strain(one, 0.0)));
+        let mut found = Vec::from_iter(names.filter(|name| self.relative_load(name, 0.0) > 1.0));
+        found.sort_by(|one, other| {
+            self.relative_load(other, 0.0)
+                .total_cmp(&self.relative_load(one, 0.0))
+        });
         found
     }
 
@@ -73,16 +76,16 @@ impl Resource {
             *changes.entry(from).or_default() -= amount;
             *changes.entry(to).or_default() += amount;
         }
-        let squared = |name, more| (self.strain(name, more) - COMFORT).max(0.0).powi(2);
+        let squared = |name, more| (self.relative_load(name, more) - COMFORT).max(0.0).powi(2);
         let cost = |(name, more)| squared(name, more) - squared(name, 0.0);
         changes.into_iter().map(cost).sum()
     }
 
     /// Whether the first shift is worth a move.
-    fn is_relief(&self, shifts: &[Shift<'_>]) -> bool {
+    fn is_worth_moving(&self, shifts: &[Shift<'_>]) -> bool {
         shifts.first().is_some_and(|(from, to, amount)| {
             *amount >= SHARE_MIN * self.used(from)
-                && self.strain(to, *amount) <= GAIN * self.strain(from, 0.0)
+                && self.relative_load(to, *amount) <= GAIN * self.relative_load(from, 0.0)
                 && self.cost(shifts) < 0.0
         })
     }
@@ -186,13 +189,13 @@ impl<'a> Loads<'a> {
     }
 
     /// The move that relieves its source the most, of data or else of traffic.
-    fn best(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
+    fn best_move(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
             let [disk, traffic, _] = self.shifts(layout.shard(step.shard)?, &step);
             let disk_cost = self.disk.cost(&disk);
             let cost = match is_for_disk {
-                true => self.disk.is_relief(&disk).then_some(disk_cost),
-                false => (disk_cost <= 0.0 && self.traffic.is_relief(&traffic))
+                true => self.disk.is_worth_moving(&disk).then_some(disk_cost),
+                false => (disk_cost <= 0.0 && self.traffic.is_worth_moving(&traffic))
                     .then(|| self.traffic.cost(&traffic)),
             };
             Some((cost?, step))
@@ -239,8 +242,8 @@ impl View {
             name: name.clone(),
             traffic: traffic.used(name) as u64,
             bytes: disk.used(name) as u64,
-            is_busy: traffic.strain(name, 0.0) > 1.0,
-            is_full: disk.strain(name, 0.0) > 1.0,
+            is_busy: traffic.relative_load(name, 0.0) > 1.0,
+            is_full: disk.relative_load(name, 0.0) > 1.0,
         };
         disk.nodes.keys().map(load).collect()
     }
@@ -263,12 +266,14 @@ impl View {
         let is_due = |name: &&str| self.overloaded.contains(*name);
         let mut full = loads.disk.overloaded().into_iter().filter(is_due);
         let mut busy = loads.traffic.overloaded().into_iter().filter(is_due);
-        full.find_map(|from| loads.best(layout, self.replica_options(layout, from), true))
+        full.find_map(|from| loads.best_move(layout, self.replica_options(layout, from), true))
             .or_else(|| {
                 busy.find_map(|from| {
                     loads
-                        .best(layout, self.leader_options(layout, from).collect(), false)
-                        .or_else(|| loads.best(layout, self.replica_options(layout, from), false))
+                        .best_move(layout, self.leader_options(layout, from).collect(), false)
+                        .or_else(|| {
+                            loads.best_move(layout, self.replica_options(layout, from), false)
+                        })
                 })
             })
     }

@@ -154,11 +154,11 @@ impl View {
     /// is not paused.
     pub fn plan(mut self, mut layout: Layout) -> Vec<Move> {
         let roles = self.clone().plan_roles(&mut layout);
-        [roles, self.settle(&mut layout)].concat()
+        [roles, self.simulate_balancing(&mut layout)].concat()
     }
 
     /// Makes the moves that balancing would make, and returns them.
-    fn settle(&mut self, layout: &mut Layout) -> Vec<Move> {
+    fn simulate_balancing(&mut self, layout: &mut Layout) -> Vec<Move> {
         let mut all = Vec::new();
         layout.is_paused = false;
         loop {

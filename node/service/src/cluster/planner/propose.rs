@@ -67,13 +67,13 @@ impl View {
             layout,
             parts: parts.into(),
         };
-        let mut best = (trial.settle(), parts.to_vec());
+        let mut best = (trial.simulate_peak_load(), parts.to_vec());
         // One split may gain nothing before the next, if several nodes are equally loaded.
         for _ in 0..SPLITS_MAX.min(shards_max.saturating_sub(trial.layout.shards.len())) {
             if trial.split().is_none() {
                 break;
             }
-            let strain = trial.settle();
+            let strain = trial.simulate_peak_load();
             if strain <= GAIN * best.0 {
                 best = (strain, trial.parts.clone());
             }
@@ -95,11 +95,14 @@ impl View {
 
 impl Trial {
     /// Balances the cluster, and returns the load of the worst node relative to its limit.
-    fn settle(&mut self) -> f64 {
+    fn simulate_peak_load(&mut self) -> f64 {
         self.view.overloaded = self.view.nodes.keys().cloned().collect();
-        self.view.settle(&mut self.layout);
+        self.view.simulate_balancing(&mut self.layout);
         let Loads { disk, traffic, .. } = Loads::new(&self.view, &self.layout);
-        let strain = |name: &String| disk.strain(name, 0.0).max(traffic.strain(name, 0.0));
+        let strain = |name: &String| {
+            disk.relative_load(name, 0.0)
+                .max(traffic.relative_load(name, 0.0))
+        };
         self.view.nodes.keys().map(strain).fold(0.0, f64::max)
     }
 
@@ -118,7 +121,7 @@ impl Trial {
             own.retain(|(id, _)| self.hosts(**id).any(|host| host == name));
             own.sort_by_key(|shard| Reverse(burden(shard)));
             own.into_iter()
-                .find_map(|(id, _)| Some((*id, self.half_of(*id, is_for_disk)?)))
+                .find_map(|(id, _)| Some((*id, self.parts_to_split_off(*id, is_for_disk)?)))
         })?;
         self.move_parts(source, &moving)
     }
@@ -129,7 +132,7 @@ impl Trial {
 
     /// The indexes of the parts that make up about half of a shard, if it can be divided. Idle
     /// parts stay.
-    fn half_of(&self, id: ShardId, is_for_disk: bool) -> Option<Vec<usize>> {
+    fn parts_to_split_off(&self, id: ShardId, is_for_disk: bool) -> Option<Vec<usize>> {
         let size = |part: &Part| {
             if is_for_disk {
                 part.bytes

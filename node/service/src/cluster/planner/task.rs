@@ -193,7 +193,7 @@ impl Planner {
         let mut has_formed = false;
         for entry in &mut layout.shards {
             if entry.cluster_id.is_empty() || planted(Bug::ShardFoundedTwice) {
-                let founded = founded_replica(
+                let founded = bootstrap_replica_report(
                     entry,
                     &reports,
                     self.directory.catalogue_with(&self.first).revision,
@@ -351,7 +351,7 @@ fn leader_of<'a>(
 
 /// The replica report of the node that bootstraps a new shard, if there is one. `revision` is the
 /// current catalogue revision.
-fn founded_replica<'a>(
+fn bootstrap_replica_report<'a>(
     entry: &ShardEntry,
     reports: &'a BTreeMap<String, LastReport>,
     revision: u64,
@@ -398,7 +398,7 @@ mod tests {
                 at: Instant::now(),
             },
         )]);
-        assert!(founded_replica(&entry, &reports, 8).is_none());
-        assert!(founded_replica(&entry, &reports, 7).is_some());
+        assert!(bootstrap_replica_report(&entry, &reports, 8).is_none());
+        assert!(bootstrap_replica_report(&entry, &reports, 7).is_some());
     }
 }

@@ -69,7 +69,7 @@ impl Served {
     /// Answers a probe for this partition's oldest unsent parcel for a queue. The response's `next`
     /// is the parcel's number. The probe's `source` field carries the held message's target
     /// partition.
-    pub(super) async fn answer_oldest(
+    pub(super) async fn answer_oldest_unsent_probe(
         &self,
         question: &Relay,
     ) -> Result<RelayResponse, CommandError> {
@@ -91,7 +91,7 @@ impl Served {
 impl Service {
     /// Truncates a relay before its first held message. If no parcel is left to send, fails with
     /// the reason for the hold.
-    pub(super) async fn hold_back(
+    pub(super) async fn truncate_at_held(
         &self,
         served: &Served,
         outbox: &Outbound,
@@ -107,7 +107,7 @@ impl Service {
                 continue;
             };
             if let Entry::Vacant(unknown) = oldest_by_source.entry(source) {
-                unknown.insert(self.ask_oldest(served, outbox, source).await);
+                unknown.insert(self.probe_oldest_unsent(served, outbox, source).await);
             }
             if oldest_by_source[&source] < number {
                 parcels.truncate(at);
@@ -120,7 +120,7 @@ impl Service {
         Ok(())
     }
 
-    async fn ask_oldest(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
+    async fn probe_oldest_unsent(&self, served: &Served, outbox: &Outbound, source: u32) -> u64 {
         let question = Relay {
             namespace: bind(&outbox.namespace, source),
             source: if outbox.cargo == Cargo::Placed {

@@ -30,7 +30,7 @@ const JOIN_WAIT: Duration = Duration::from_millis(50);
 impl Served {
     /// Waits until the partition that owns the outbox `joins` has relayed its messages in the range
     /// `numbers`. Ignores blocked outboxes, and gives up if nothing moves for [`STUCK_AFTER`].
-    pub(super) async fn await_earlier(&self, joins: &Outbound, numbers: Range<u64>) {
+    pub(super) async fn await_earlier_parcels(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
         let mut left = self.unsent(&namespace, &numbers);
@@ -105,7 +105,7 @@ impl Served {
                 } else {
                     Refusal::Postponed
                 };
-                return probe::unless_committed(&self.shard, all, refusal.into()).await;
+                return probe::fail_unless_committed(&self.shard, all, refusal.into()).await;
             }
         }
         Ok(())

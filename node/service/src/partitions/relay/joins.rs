@@ -94,7 +94,7 @@ impl Service {
             join.keeps_open = false;
         }
         let Err(error) = checked else { return Ok(()) };
-        probe::unless_committed(shard, all, error).await
+        probe::fail_unless_committed(shard, all, error).await
     }
 
     async fn find_home(
@@ -113,7 +113,7 @@ impl Service {
             return Ok(());
         }
         let first = if own > 0 {
-            self.ask_about(served, namespace, 0, join).await.ok()
+            self.probe_join(served, namespace, 0, join).await.ok()
         } else {
             None
         };
@@ -125,7 +125,7 @@ impl Service {
             let shards = self.other_shards(namespace);
             let each = shards
                 .values()
-                .map(|at| self.ask_about(served, namespace, *at, join));
+                .map(|at| self.probe_join(served, namespace, *at, join));
             let others = join_all(each).await;
             let silent = shards
                 .keys()
@@ -182,7 +182,7 @@ impl Service {
     }
 
     /// Asks a partition's shard about a join.
-    pub(super) async fn ask_about(
+    pub(super) async fn probe_join(
         &self,
         served: &Served,
         namespace: &str,

@@ -75,11 +75,11 @@ impl Served {
 impl Service {
     /// Relays an outbox whose target partition may forward the messages to further partitions.
     /// Returns once all have reached their final partitions and the outbox is empty.
-    pub(super) async fn drain_passed_on(&self, served: &Served, outbox: &Outbound) {
+    pub(super) async fn drain_multi_hop_outbox(&self, served: &Served, outbox: &Outbound) {
         tokio::select! {
             biased;
             () = self.send_new(served, outbox) => {}
-            () = self.follow_accepted(served, outbox) => {}
+            () = self.poll_and_trim_accepted(served, outbox) => {}
         }
     }
 
@@ -99,7 +99,10 @@ impl Service {
             }
             if let Some(last) = new.last().filter(|_| outbox.cargo == Cargo::Joins) {
                 served
-                    .await_earlier(outbox, served.accepted_below(outbox)..last.numbers.start)
+                    .await_earlier_parcels(
+                        outbox,
+                        served.accepted_below(outbox)..last.numbers.start,
+                    )
                     .await;
             }
             let numbers = new.iter().map(|parcel| parcel.numbers.start).collect();
@@ -121,7 +124,7 @@ impl Service {
 
     /// Asks the target about its accepted parcels page by page, and trims the parcels that have
     /// reached their final partitions. Never returns.
-    async fn follow_accepted(&self, served: &Served, outbox: &Outbound) {
+    async fn poll_and_trim_accepted(&self, served: &Served, outbox: &Outbound) {
         let mut first = 0;
         let mut end = 0;
         let mut changed_at = Instant::now();

@@ -54,7 +54,9 @@ impl Service {
         while let Some(first) = from {
             let read = read::queued(&served.shard.state().read(), &outbox.key, first);
             let (mut page, next) = read.unwrap_or_default();
-            let is_answered = self.offer(served, outbox, &mut page, &held).await;
+            let is_answered = self
+                .relay_overtaking(served, outbox, &mut page, &held)
+                .await;
             held.extend(page.into_iter().flat_map(|parcel| parcel.sequences));
             from = next.filter(|_| is_answered);
             yield_now().await;
@@ -66,7 +68,7 @@ impl Service {
     /// Relays the parcels in `page` that may overtake, and leaves the rest in `page`. `held` has
     /// the sequences of parcels still waiting in earlier pages. Returns false if the outcome of a
     /// relay is unknown.
-    async fn offer(
+    async fn relay_overtaking(
         &self,
         served: &Served,
         outbox: &Outbound,

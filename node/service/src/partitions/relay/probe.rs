@@ -116,7 +116,7 @@ impl Service {
             .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
-            Err(error) => unless_committed(&served.shard, all, error)
+            Err(error) => fail_unless_committed(&served.shard, all, error)
                 .await
                 .map(|()| Routes::default()),
         }
@@ -288,7 +288,7 @@ pub(super) async fn check_all(
 
 /// Fails with `error`, unless an earlier attempt already committed the transaction before the error
 /// arose.
-pub(super) async fn unless_committed(
+pub(super) async fn fail_unless_committed(
     shard: &Shard,
     all: &Transaction,
     error: CommandError,

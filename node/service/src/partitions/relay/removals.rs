@@ -66,7 +66,7 @@ impl Service {
         let Err(error) = probe::check_all(each).await else {
             return Ok(());
         };
-        probe::unless_committed(&context.served()?.shard, all, error).await
+        probe::fail_unless_committed(&context.served()?.shard, all, error).await
     }
 
     /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its
@@ -133,7 +133,7 @@ impl Service {
         let answers = join_all(
             shards
                 .values()
-                .map(|at| self.ask_about(served, namespace, *at, question)),
+                .map(|at| self.probe_join(served, namespace, *at, question)),
         )
         .await;
         let answers = shards

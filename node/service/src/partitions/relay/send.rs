@@ -86,7 +86,7 @@ impl Service {
     /// Relays an outbox until it is empty, then returns its key.
     async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
         match outbox.cargo.is_passed_on() {
-            true => self.drain_passed_on(served, &outbox).await,
+            true => self.drain_multi_hop_outbox(served, &outbox).await,
             false => self.drain_placed(served, &outbox).await,
         }
         served
@@ -183,7 +183,9 @@ impl Service {
             served.mark_overtaking(outbox, &mut command.parcels);
         } else if command.parcels.iter().any(|parcel| parcel.is_behind) {
             drop(turn);
-            ready = self.hold_back(served, outbox, &mut command.parcels).await;
+            ready = self
+                .truncate_at_held(served, outbox, &mut command.parcels)
+                .await;
             turn = turns.acquire().await;
         }
         let end = command.parcels.last().map_or(0, Parcel::end);

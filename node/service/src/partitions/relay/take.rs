@@ -83,7 +83,7 @@ impl Service {
                 joins::answer(&served, &command).await
             }
             Purpose::Probe if command.cargo() == Cargo::Placed => {
-                served.answer_oldest(&command).await
+                served.answer_oldest_unsent_probe(&command).await
             }
             Purpose::Probe => probe::answer(shard, &command).await,
             Purpose::Follow(taken) => {
@@ -121,7 +121,7 @@ impl Service {
         }
         if command.cargo() == Cargo::Unplaced {
             let passed_on = &served.order_hazards.passed_on;
-            passed_on.note(&command.namespace, &command.queue);
+            passed_on.record(&command.namespace, &command.queue);
         }
         let numbers: Vec<u64> = command.parcels.iter().map(|parcel| parcel.number).collect();
         let outbox = Relay {

@@ -213,7 +213,7 @@ impl Hub {
             } => (consumer, Notification::Revoked { lease, is_removed }),
             Effect::Ended { consumer } => (consumer, Notification::Ended),
             Effect::KvChanged { key, .. } | Effect::StatusChanged { id: key } => {
-                return self.watches.tell(key);
+                return self.watches.notify(key);
             }
             Effect::InTransit => return self.transit.send_replace(()),
             Effect::Moved => return self.moves.send_modify(|count| *count += 1),
@@ -236,7 +236,7 @@ impl Hub {
     }
 
     /// The sessions that have been without a stream for their session timeout.
-    pub(super) fn overdue(&self, now: Instant) -> Vec<Absent> {
+    pub(super) fn timed_out_sessions(&self, now: Instant) -> Vec<Absent> {
         let consumers = self.consumers.lock();
         let is_overdue = |session: &Session| {
             session

@@ -115,7 +115,7 @@ async fn dispatch(
         entry
             .queues
             .into_iter()
-            .for_each(|queue| hub.queue_watches.tell(queue));
+            .for_each(|queue| hub.queue_watches.notify(queue));
         for effect in entry.effects {
             hub.route_effect(effect, leading);
         }

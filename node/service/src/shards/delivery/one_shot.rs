@@ -21,7 +21,7 @@ pub(super) fn is_one_shot(session: &ConsumerInfo) -> bool {
 
 /// Whether this is a one-shot session whose client may be processing its messages. The messages are
 /// sent only after the session's credit is set to 0.
-pub(super) fn is_working(session: &ConsumerInfo) -> bool {
+pub(super) fn may_be_processing(session: &ConsumerInfo) -> bool {
     is_one_shot(session) && session.credit == 0 && session.outstanding > 0
 }
 

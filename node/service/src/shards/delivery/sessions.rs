@@ -16,7 +16,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::hub::{Absent, Hub};
-use super::one_shot::{is_one_shot, is_working};
+use super::one_shot::{is_one_shot, may_be_processing};
 use crate::shards::proposal::Proposer;
 
 /// How often to check the timers.
@@ -46,7 +46,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
         }
         // Compare terms: if leadership was lost and regained between two checks, sessions may have
         // attached elsewhere.
-        while leads_in(&leadership, term) {
+        while is_leader_in_term(&leadership, term) {
             if moves.has_changed().unwrap_or(false) {
                 moves.mark_unchanged();
                 adopt_sessions(&hub, &replica);
@@ -80,7 +80,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                 consumer,
                 generation,
                 was_here,
-            } in hub.overdue(Instant::now())
+            } in hub.timed_out_sessions(Instant::now())
             {
                 // A split leaves many of these, and each would take an entry to be refused.
                 if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
@@ -88,7 +88,7 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
                     continue;
                 }
                 let died = match find_one_shot(&replica, consumer) {
-                    Some(session) if is_working(&session) => continue,
+                    Some(session) if may_be_processing(&session) => continue,
                     Some(_) => false,
                     None => was_here,
                 };
@@ -132,7 +132,7 @@ fn find_one_shot(replica: &Replica, consumer: u64) -> Option<ConsumerInfo> {
         .filter(is_one_shot)
 }
 
-fn leads_in(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
+fn is_leader_in_term(leadership: &watch::Receiver<Leadership>, term: u64) -> bool {
     let now = leadership.borrow();
     now.mine && now.term == term
 }

@@ -40,7 +40,7 @@ fn ids(absent: Vec<Absent>) -> Vec<(u64, u64)> {
 }
 
 fn overdue_after(hub: &Hub, waited: Duration) -> Vec<(u64, u64)> {
-    ids(hub.overdue(Instant::now() + waited))
+    ids(hub.timed_out_sessions(Instant::now() + waited))
 }
 
 /// The client disconnected before its stream opened, or the response to its attach was lost.

@@ -43,7 +43,7 @@ impl Watches {
     }
 
     /// Wakes the watches of a key that has changed.
-    pub fn tell(&self, key: u64) {
+    pub fn notify(&self, key: u64) {
         if let Some((changed, _)) = self.by_key.lock().get(&key) {
             changed.notify_waiters();
         }
@@ -96,8 +96,8 @@ mod tests {
         let first = watches.add("shop", 1).unwrap();
         let second = watches.add("shop", 1).unwrap();
         let changed = first.changed();
-        watches.tell(2);
-        watches.tell(1);
+        watches.notify(2);
+        watches.notify(1);
         changed.await;
         drop(first);
         let figures = || {

@@ -159,7 +159,7 @@ impl Pending {
         }
     }
 
-    pub(super) fn rewritten(self, rewrite: Option<Rewrite>) -> Self {
+    pub(super) fn with_rewrite(self, rewrite: Option<Rewrite>) -> Self {
         Self { rewrite, ..self }
     }
 
