@@ -71,7 +71,7 @@ impl Seat {
     /// Marks the connection as busy until the result is dropped.
     pub fn busy(&self) -> Busy {
         Busy {
-            _call: self.0.call(),
+            _call: self.0.begin_call(),
         }
     }
 }

@@ -193,7 +193,7 @@ mod tests {
     #[tokio::test]
     async fn forwarded_connection_counts_towards_the_client_limit() {
         let clients = Slots::new("clients", 1);
-        let _in_use = clients.take().expect("a slot").call();
+        let _in_use = clients.take().expect("a slot").begin_call();
         assert!(!is_accepted(ME, None, &clients).await);
     }
 }

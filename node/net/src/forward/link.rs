@@ -114,7 +114,7 @@ impl Link {
         mut request: Request<Body>,
         stopping: CancellationToken,
     ) -> Forwarded {
-        let call = self.slot.call();
+        let call = self.slot.begin_call();
         // HTTP/2 requires a scheme and an authority, which the client's request may lack.
         let path = request
             .uri()

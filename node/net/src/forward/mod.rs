@@ -193,7 +193,7 @@ impl Forwarder {
             .take()
             .ok_or_else(|| std::io::Error::other("connection limit reached"))?;
         // Mark the slot as busy, or it could be evicted as idle during the handshake.
-        let _call = slot.call();
+        let _call = slot.begin_call();
         let mut io = self.0.peers.connect(leader.peer_addr.clone()).await?;
         handshake::request(&mut io, self.1, id, connection.user.as_deref()).await?;
         Link::establish(io, slot, id).await

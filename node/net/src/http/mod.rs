@@ -49,7 +49,7 @@ pub fn incoming(
         (listener, own, clients),
         |(mut listener, own, clients)| async move {
             loop {
-                let Some(io) = listen::next(&mut listener, &own).await else {
+                let Some(io) = listen::accept_or_sweep(&mut listener, &own).await else {
                     continue;
                 };
                 let slots = if !own.is_below(1) && clients.is_below(2) {

@@ -70,7 +70,7 @@ impl Port {
     /// Returns `None` if the client connection limit is reached.
     pub fn begin_call(&self, connection: &mut Connection) -> Option<Call> {
         connection.slot = self.clients.adopt(&connection.slot)?;
-        Some(connection.slot.call())
+        Some(connection.slot.begin_call())
     }
 
     /// Keeps the call open until the response is sent. A client that stops reading may be

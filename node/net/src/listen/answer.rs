@@ -69,7 +69,7 @@ impl TrackedBody {
         let permit = answer.extensions_mut().remove();
         let taker = call.as_ref().map(|call| {
             let slot = Arc::clone(call.slot());
-            send_budget.taker(move || slot.end())
+            send_budget.taker(move || slot.request_close())
         });
         let (rest, written) = Default::default();
         answer.map(|body| {

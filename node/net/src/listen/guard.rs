@@ -243,7 +243,7 @@ mod tests {
         let slots = Slots::new("tests", 1);
         let (_client, mut server) = guarded(&slots);
         server.write_all(b"abcd").await.expect("room");
-        server.slot.end();
+        server.slot.request_close();
         let written = server.write_all(b"abcd").await;
         assert_eq!(
             written.expect_err("it is over").kind(),

@@ -70,7 +70,7 @@ pub(super) async fn accept(
     greeting_bytes: usize,
 ) -> Guarded {
     loop {
-        if let Some(io) = next(listener, slots).await
+        if let Some(io) = accept_or_sweep(listener, slots).await
             && let Some(slot) = slots.take()
         {
             return Guarded::new(io, slot, greeting_bytes);
@@ -80,7 +80,10 @@ pub(super) async fn accept(
 
 /// Accepts one connection. After a timeout or an error, closes expired idle connections and returns
 /// `None`.
-pub(super) async fn next(listener: &mut Box<dyn Listener>, slots: &Slots) -> Option<BoxedIo> {
+pub(super) async fn accept_or_sweep(
+    listener: &mut Box<dyn Listener>,
+    slots: &Slots,
+) -> Option<BoxedIo> {
     // `accept` is cancel-safe, so the timeout loses no connection.
     match tokio::time::timeout(SWEEP_INTERVAL, listener.accept()).await {
         Ok(Ok(io)) => return Some(io),

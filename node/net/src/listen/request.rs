@@ -153,7 +153,7 @@ where
             .extensions()
             .get::<Connection>()
             .map(|connection| Arc::clone(&connection.slot));
-        let call = slot.as_ref().map(Slot::call);
+        let call = slot.as_ref().map(Slot::begin_call);
         let budgets = self.budgets.clone();
         let credentials = request.headers().get(http::header::AUTHORIZATION).cloned();
         let budgeted_body = |body| {
@@ -301,7 +301,7 @@ impl BudgetedBody {
                 Some(data)
             }
             None => {
-                let wait = self.slot.as_ref().map(Slot::wait);
+                let wait = self.slot.as_ref().map(Slot::try_begin_wait);
                 let is_refused = matches!(wait, Some(None));
                 self.waiting = Some(Waiting {
                     data: data.split_off(begins),

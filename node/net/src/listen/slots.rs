@@ -100,7 +100,7 @@ impl Slots {
 
     /// A slot for a new connection; `None` if all are taken by connections that are in use.
     pub fn take(&self) -> Option<Arc<Slot>> {
-        self.take_for(Arc::default())
+        self.acquire_with_signal(Arc::default())
     }
 
     /// Moves a connection here from another port's slots, and returns its new slot. Fails like
@@ -112,7 +112,7 @@ impl Slots {
         if slot.moved.get().is_none() {
             let _ = slot
                 .moved
-                .set(self.take_for(Arc::clone(&slot.close_signal))?);
+                .set(self.acquire_with_signal(Arc::clone(&slot.close_signal))?);
             slot.release();
         }
         slot.moved.get().cloned()
@@ -123,7 +123,7 @@ impl Slots {
         self.0.table.lock().open.len() < self.max() / divisor
     }
 
-    fn take_for(&self, close_signal: Arc<CloseSignal>) -> Option<Arc<Slot>> {
+    fn acquire_with_signal(&self, close_signal: Arc<CloseSignal>) -> Option<Arc<Slot>> {
         let now = Instant::now();
         let mut table = self.0.table.lock();
         if table.open.len() >= self.max() && !table.evict_idle(now) {
@@ -179,7 +179,7 @@ impl Table {
         };
         if let Some(open) = self.open.remove(&id) {
             tracing::debug!(idle = ?now.duration_since(since), "closing idle connection");
-            open.close_signal.end();
+            open.close_signal.request_close();
         }
         true
     }
@@ -202,7 +202,7 @@ impl Table {
 }
 
 impl CloseSignal {
-    fn end(&self) {
+    fn request_close(&self) {
         self.is_closing.store(true, Ordering::Release);
         self.waker.wake();
     }
@@ -215,8 +215,8 @@ impl Slot {
     }
 
     /// Signals the connection to close.
-    pub(super) fn end(&self) {
-        self.close_signal.end();
+    pub(super) fn request_close(&self) {
+        self.close_signal.request_close();
     }
 
     /// Whether the connection must close.
@@ -234,12 +234,11 @@ impl Slot {
     /// Grants one message per connection permission to wait for the budget. A waiting message's
     /// unread data fills half of the connection's flow-control window, so two waiting messages
     /// would starve the connection's other calls.
-    pub(super) fn wait(self: &Arc<Self>) -> Option<WaitGuard> {
+    pub(super) fn try_begin_wait(self: &Arc<Self>) -> Option<WaitGuard> {
         (!self.waits.swap(true, Ordering::AcqRel)).then(|| WaitGuard(Arc::clone(self)))
     }
 
-    /// Begins a call.
-    pub(crate) fn call(self: &Arc<Self>) -> Call {
+    pub(crate) fn begin_call(self: &Arc<Self>) -> Call {
         let mut table = self.pool.table.lock();
         if let Some(open) = table.open.get_mut(&self.id) {
             open.calls += 1;
@@ -307,7 +306,7 @@ mod tests {
     async fn new_connection_evicts_the_connection_that_has_been_idle_longest() {
         let slots = Slots::new("tests", 3);
         let used = slots.take().expect("a slot");
-        let call = used.call();
+        let call = used.begin_call();
         tokio::time::advance(Duration::from_secs(1)).await;
         let idle = slots.take().expect("a slot");
         tokio::time::advance(Duration::from_secs(1)).await;
@@ -323,7 +322,7 @@ mod tests {
         // The call ends now, so this connection has been idle for the shortest time.
         drop(call);
         tokio::time::advance(Duration::from_secs(1)).await;
-        let _calls = (younger.call(), fourth.call());
+        let _calls = (younger.begin_call(), fourth.begin_call());
         let fifth = slots.take().expect("that one's");
         assert!(is_closing(&used) && !is_closing(&fifth));
     }
@@ -333,7 +332,7 @@ mod tests {
         let slots = Slots::new("tests", 2);
         let one = slots.take().expect("a slot");
         let two = slots.take().expect("a slot");
-        let calls = (one.call(), two.call(), two.call());
+        let calls = (one.begin_call(), two.begin_call(), two.begin_call());
         assert!(slots.take().is_none() && slots.take().is_none());
         drop(calls.1);
         assert!(slots.take().is_none(), "it has another call");
@@ -348,7 +347,7 @@ mod tests {
         let slots = Slots::with_idle_max("tests", 9, Duration::from_secs(10));
         let idle = slots.take().expect("a slot");
         let used = slots.take().expect("a slot");
-        let call = used.call();
+        let call = used.begin_call();
         tokio::time::advance(Duration::from_secs(9)).await;
         slots.sweep();
         assert!(!is_closing(&idle));
