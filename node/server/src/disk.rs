@@ -123,7 +123,7 @@ pub(crate) async fn open_in_background(
 }
 
 /// Runs file operations on a disk thread.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     parts: &Components,
     work: impl FnOnce() -> Result<T, Error> + Send + 'static,
 ) -> Result<T, Error> {

@@ -345,7 +345,7 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
         ),
     }
     let ready = async {
-        keeper.caught_up().await;
+        keeper.await_caught_up().await;
         directory.mark_caught_up();
     };
     if first.is_none() {
@@ -395,7 +395,7 @@ async fn listen_and_serve(
         .iter()
         .map(|addr| bind(&*ports.clients, addr, "Kafka"));
     let kafka = futures::future::try_join_all(kafka).await?;
-    let place = advertised_place(config, &listeners)?;
+    let place = advertised_addresses(config, &listeners)?;
     let draining = CancellationToken::new();
     let stop = CancellationToken::new();
     let admission = Admission::new(&config.admission());
@@ -459,7 +459,7 @@ async fn listen_and_serve(
 }
 
 /// The addresses that this node advertises, given the ports that it has bound.
-fn advertised_place(config: &Config, listeners: &Listeners) -> Result<Place, StartError> {
+fn advertised_addresses(config: &Config, listeners: &Listeners) -> Result<Place, StartError> {
     let peer_port = listeners
         .peers
         .local_addr()

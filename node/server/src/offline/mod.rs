@@ -9,7 +9,7 @@ mod restore_shards;
 mod stopped;
 
 pub use convert::convert;
-pub(crate) use recover::recover_above;
+pub(crate) use recover::recover_shard_above_floor;
 pub use recover::{recover, recover_shard};
 pub(crate) use restore::restore_into;
 pub use restore::{Later, Restored, Until, restore};

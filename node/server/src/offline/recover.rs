@@ -32,12 +32,12 @@ pub async fn recover_shard(
     parts: &Components,
     shard: ShardId,
 ) -> Result<(), StartError> {
-    recover_above(config, parts, shard, 0).await
+    recover_shard_above_floor(config, parts, shard, 0).await
 }
 
 /// Like [`recover_shard`], but supersedes an earlier recovery, whose positions and tokens began at
 /// `floor`.
-pub(crate) async fn recover_above(
+pub(crate) async fn recover_shard_above_floor(
     config: &Config,
     parts: &Components,
     shard: ShardId,

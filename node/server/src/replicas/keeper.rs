@@ -141,7 +141,7 @@ impl Keeper {
 
     /// Waits until this node's replicas of active shards have caught up, except those that are
     /// still moving here.
-    pub(crate) async fn caught_up(&self) {
+    pub(crate) async fn await_caught_up(&self) {
         let name = &self.0.base.config.name;
         let is_behind = |entry: &ShardEntry| {
             entry.is_active
@@ -231,7 +231,7 @@ impl Keeper {
             root.check_exists()?;
             DataDir::open_to_restore(&path)
         };
-        let dir = disk::blocking(parts, open).await?;
+        let dir = disk::run_blocking(parts, open).await?;
         let incarnation = dir
             .identity()
             .map_or_else(|| parts.random.id(), |identity| identity.incarnation);
@@ -245,7 +245,7 @@ impl Keeper {
                     node_id,
                     joined_at,
                 })) = stop
-                    .run_until_cancelled(self.found_or_join(id, incarnation))
+                    .run_until_cancelled(self.bootstrap_or_join(id, incarnation))
                     .await
             {
                 let name = config.name.clone();
@@ -259,7 +259,7 @@ impl Keeper {
                     joined_at,
                     voted: false,
                 };
-                disk::blocking(parts, move || dir.create(identity)).await?;
+                disk::run_blocking(parts, move || dir.create(identity)).await?;
             }
             let Some(identity) = dir.identity() else {
                 return Ok(None);
@@ -276,7 +276,7 @@ impl Keeper {
             let mut running = self.0.base.start(me, files).await?;
             self.0.base.serve(&running.shard, members);
             if let Err(e) = async {
-                found_if_new(&running.shard).await?;
+                bootstrap_if_new(&running.shard).await?;
                 running.supervise(&self.0.base, &dir, inbox)
             }
             .await
@@ -295,7 +295,7 @@ impl Keeper {
 
     /// Obtains a member identity by founding or joining the shard. `None` if the catalogue no
     /// longer assigns the shard to this node.
-    async fn found_or_join(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
+    async fn bootstrap_or_join(&self, id: ShardId, incarnation: [u8; 16]) -> Option<TakenIn> {
         let Base {
             config,
             parts,
@@ -453,17 +453,19 @@ impl Keeper {
             let recorded = self.directory().last_recovery(id);
             let done = match disposal {
                 Disposal::Keep => return,
-                Disposal::Delete => disk::blocking(parts, move || shard_dirs::remove(&root, id))
-                    .await
-                    .map_err(Into::into)
-                    .map(|()| {
-                        tracing::info!(
-                            shard = id,
-                            "deleted the replica: it has moved to another node"
-                        );
-                    }),
+                Disposal::Delete => {
+                    disk::run_blocking(parts, move || shard_dirs::remove(&root, id))
+                        .await
+                        .map_err(Into::into)
+                        .map(|()| {
+                            tracing::info!(
+                                shard = id,
+                                "deleted the replica: it has moved to another node"
+                            );
+                        })
+                }
                 Disposal::SetAside => {
-                    disk::blocking(parts, move || shard_dirs::set_aside(&root, id))
+                    disk::run_blocking(parts, move || shard_dirs::set_aside(&root, id))
                         .await
                         .map_err(Into::into)
                         .map(|aside| {
@@ -474,15 +476,17 @@ impl Keeper {
                             );
                         })
                 }
-                Disposal::Recover => offline::recover_above(config, parts, id, recorded)
-                    .await
-                    .map(|()| {
-                        tracing::warn!(
-                            shard = id,
-                            "{} is now the only member, recovered from its own log",
-                            config.name
-                        );
-                    }),
+                Disposal::Recover => {
+                    offline::recover_shard_above_floor(config, parts, id, recorded)
+                        .await
+                        .map(|()| {
+                            tracing::warn!(
+                                shard = id,
+                                "{} is now the only member, recovered from its own log",
+                                config.name
+                            );
+                        })
+                }
             };
             match done {
                 Ok(()) => return,
@@ -503,7 +507,7 @@ impl Keeper {
 
 /// Makes a founder the only member of its new group, even if a crash interrupted an earlier
 /// attempt.
-async fn found_if_new(shard: &Shard) -> Result<(), StartError> {
+async fn bootstrap_if_new(shard: &Shard) -> Result<(), StartError> {
     let me = shard.replica.me().clone();
     if me.node_id != FOUNDER || shard.replica.is_initialized().await? {
         return Ok(());

@@ -99,7 +99,7 @@ impl Promotion {
         let Base { config, parts, .. } = &self.base;
         tracing::info!("this data node becomes a member of shard 0");
         let dir = self.dir.clone();
-        let identity = disk::blocking(parts, move || dir.promote(joined_at)).await?;
+        let identity = disk::run_blocking(parts, move || dir.promote(joined_at)).await?;
         let me = self.base.member(FIRST, identity);
         let files = disk::open_in_background(config, parts, &self.dir, FIRST).await?;
         let mut running = self.base.start(me.clone(), files).await?;
