@@ -90,7 +90,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let removed = [name.clone()];
             let changed = change_policies(&options.connect().await?, &removed, &[])
                 .await
-                .map_err(failed)?;
+                .map_err(problems_failure)?;
             match options.output {
                 Format::Json => print_json(&json!({ "name": name, "changed": changed })),
                 Format::Table => print_line(&format!(
@@ -102,7 +102,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn failed(problems: impl AsRef<[String]>) -> Failure {
+pub(super) fn problems_failure(problems: impl AsRef<[String]>) -> Failure {
     Failure::new(
         problems.as_ref().join("\n"),
         "correct that, then run the command again",
@@ -118,7 +118,7 @@ async fn list(options: &Options) -> Result<(), Failure> {
     };
     for policy in policies(&options.connect().await?)
         .await
-        .map_err(|why| failed([why.to_string()]))?
+        .map_err(|why| problems_failure([why.to_string()]))?
     {
         let policy = json!(policy);
         if options.output == Format::Json {
@@ -153,7 +153,7 @@ async fn import(args: Import) -> Result<(), Failure> {
         .import(&args.options.connect().await?, args.dry_run)
         .await;
     imported
-        .map_err(failed)?
+        .map_err(problems_failure)?
         .iter()
         .chain(&definitions.warnings())
         .for_each(|warning| warn(warning));

@@ -406,10 +406,10 @@ fn main() -> ExitCode {
         .copied()
         .unwrap_or(Format::Table);
     if options.as_ref().is_some_and(|options| options.wide) {
-        table::keep_columns();
+        table::keep_all_columns();
     }
     if options.is_some() && typed.given.value_source("timeout") == Some(ValueSource::CommandLine) {
-        options::keep_timeout();
+        options::disable_fail_fast();
     }
     let runtime = match runtime_for(&mut cli.subcommand) {
         Ok(runtime) => runtime,

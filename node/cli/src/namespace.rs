@@ -31,7 +31,7 @@ Examples:
     Create {
         /// Store it in data shards instead of shard 0, with this many partitions for its
         /// partitioned queues, up to 1024. It cannot move to shard 0 later.
-        #[arg(long, value_name = "N", value_parser = partition::count())]
+        #[arg(long, value_name = "N", value_parser = partition::count_parser())]
         partitions: Option<u32>,
         #[command(flatten)]
         args: Put,
@@ -67,7 +67,7 @@ Examples:
 ")]
     Update {
         /// Add partitions until it has this many, up to 1024. Its queues keep their own numbers.
-        #[arg(long, value_name = "N", value_parser = partition::count())]
+        #[arg(long, value_name = "N", value_parser = partition::count_parser())]
         partitions: Option<u32>,
         #[command(flatten)]
         args: Put,
@@ -97,7 +97,7 @@ pub(super) struct Put {
     name: String,
     /// Spread the partitions over this many shards, 1 to 64. Existing ones move if they are in
     /// fewer [default: a data shard for each new one].
-    #[arg(long, value_name = "N", value_parser = partition::shards())]
+    #[arg(long, value_name = "N", value_parser = partition::shard_count_parser())]
     shards: Option<u32>,
     /// Maximum number of queues; 0: no quota.
     #[arg(long, value_name = "N")]
@@ -139,7 +139,7 @@ impl Put {
     }
 
     /// Overrides the quotas in `now` with the options that were given.
-    fn quotas_over(&self, now: Quotas) -> Quotas {
+    fn override_quotas(&self, now: Quotas) -> Quotas {
         Quotas {
             queues: self.max_queues.unwrap_or(now.queues),
             subscriptions: self.max_subscriptions.unwrap_or(now.subscriptions),
@@ -166,7 +166,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             let shard = namespaces
-                .create_partitioned(&args.name, args.quotas_over(Quotas::default()), 1)
+                .create_partitioned(&args.name, args.override_quotas(Quotas::default()), 1)
                 .await?;
             args.set_key_quotas(&namespaces).await?;
             if shard == 1 {
@@ -195,7 +195,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         } => {
             let namespaces = args.options.connect_to(Needs::Shard(0)).await?.namespaces();
             namespaces
-                .create(&args.name, args.quotas_over(Quotas::default()))
+                .create(&args.name, args.override_quotas(Quotas::default()))
                 .await?;
             args.set_key_quotas(&namespaces).await?;
             print_result(&args.name, "created", args.options.output)
@@ -257,7 +257,11 @@ async fn update(args: &Put, partitions: Option<u32>) -> Result<(), Failure> {
         return Err(Failure::new(what, format!("add --partitions {shards}")));
     }
     namespaces
-        .update(&args.name, args.quotas_over(now.quotas), Some(now.revision))
+        .update(
+            &args.name,
+            args.override_quotas(now.quotas),
+            Some(now.revision),
+        )
         .await?;
     args.set_key_quotas(&namespaces).await?;
     if let Some(shards) = args.shards {

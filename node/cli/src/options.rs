@@ -20,7 +20,7 @@ use crate::failure::wait_notice::WaitNotice;
 static IS_TIMEOUT_GIVEN: AtomicBool = AtomicBool::new(false);
 
 /// Makes requests wait for all of `--timeout`, even for a shard without a quorum.
-pub(super) fn keep_timeout() {
+pub(super) fn disable_fail_fast() {
     IS_TIMEOUT_GIVEN.store(true, Ordering::Relaxed);
 }
 
@@ -78,7 +78,7 @@ impl Options {
     }
 
     pub(super) fn client(&self) -> Result<Client, Failure> {
-        self.client_within(Duration::MAX)
+        self.client_with_max_timeout(Duration::MAX)
     }
 
     /// A client for a short command in the namespace.
@@ -96,12 +96,12 @@ impl Options {
     }
 
     /// A client whose timeout is the shorter of `at_most` and `--timeout`.
-    pub(super) fn client_within(&self, at_most: Duration) -> Result<Client, Failure> {
+    pub(super) fn client_with_max_timeout(&self, at_most: Duration) -> Result<Client, Failure> {
         self.build(at_most, &[])
     }
 
     /// A client that also asks the nodes at these `host:port` addresses.
-    pub(super) fn client_with(&self, nodes: &[&str]) -> Result<Client, Failure> {
+    pub(super) fn client_with_extra_nodes(&self, nodes: &[&str]) -> Result<Client, Failure> {
         self.build(Duration::MAX, nodes)
     }
 
@@ -172,7 +172,7 @@ impl Options {
 
     /// Resolves the connection settings. Precedence: option, environment variable, context.
     pub(super) fn connection(&self) -> Result<Context, Failure> {
-        Ok(self.connection_over(Context::find(self.named_context().as_deref())?))
+        Ok(self.override_context(Context::find(self.named_context().as_deref())?))
     }
 
     /// The context named by `--context` or `QUORATE_CONTEXT`.
@@ -183,7 +183,7 @@ impl Options {
     }
 
     /// Overrides `context` with the options and environment variables that are set.
-    pub(super) fn connection_over(&self, context: Context) -> Context {
+    pub(super) fn override_context(&self, context: Context) -> Context {
         let file = |given: &Option<String>, name, kept: Option<String>| {
             let given = given.clone().or_else(|| env_variable(name));
             given.map(|path| path_text(Path::new(&path))).or(kept)

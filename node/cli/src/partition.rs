@@ -20,17 +20,17 @@ pub(super) const FIRST_DATA_SHARD: &str = "the cluster now has a data shard. Fro
     every shard. Older clients can use only the namespaces in shard 0";
 
 /// Parses `--partition`.
-pub(super) fn number() -> impl clap::builder::TypedValueParser<Value = u32> {
+pub(super) fn number_parser() -> impl clap::builder::TypedValueParser<Value = u32> {
     clap::value_parser!(u32).range(0..i64::from(PARTITIONS_MAX))
 }
 
 /// Parses `--partitions`.
-pub(super) fn count() -> impl clap::builder::TypedValueParser<Value = u32> {
+pub(super) fn count_parser() -> impl clap::builder::TypedValueParser<Value = u32> {
     clap::value_parser!(u32).range(1..=i64::from(PARTITIONS_MAX))
 }
 
 /// Parses `--shards`.
-pub(super) fn shards() -> impl clap::builder::TypedValueParser<Value = u32> {
+pub(super) fn shard_count_parser() -> impl clap::builder::TypedValueParser<Value = u32> {
     clap::value_parser!(u32).range(1..=i64::from(SHARDS_MAX))
 }
 
@@ -117,7 +117,7 @@ impl Part {
     }
 
     /// Converts a request's error to a failure, naming the partition if the error is transient.
-    pub(super) fn failed(&self, error: Error) -> Failure {
+    pub(super) fn to_failure(&self, error: Error) -> Failure {
         let failure = Failure::from(error);
         match self.number {
             Some(number) if failure.is_transient() => Failure {
@@ -131,7 +131,7 @@ impl Part {
 }
 
 /// Asks the partitions concurrently, and returns their answers in order.
-pub(super) async fn ask_each<T>(
+pub(super) async fn call_each<T>(
     parts: &[Part],
     ask: impl AsyncFn(&Client) -> Result<T, Error>,
 ) -> Vec<Result<T, Failure>> {
@@ -139,7 +139,7 @@ pub(super) async fn ask_each<T>(
     let calls = parts.iter().map(|part| async move {
         match crate::failure::outage::partition_failure(&part.client).zip(part.number) {
             Some((failure, number)) => Err(failure.about(&format!("partition {number}"))),
-            None => ask(&part.client).await.map_err(|why| part.failed(why)),
+            None => ask(&part.client).await.map_err(|why| part.to_failure(why)),
         }
     });
     stream::iter(calls).buffered(CALLS_MAX).collect().await
@@ -175,7 +175,7 @@ pub(super) async fn warn_if_missing(
             answer.is_err_and(|error| Failure::from(error).is_transient())
         }))
     };
-    let answers = parts.iter().zip(ask_each(&parts, is_missing).await);
+    let answers = parts.iter().zip(call_each(&parts, is_missing).await);
     let missing: Vec<u32> = answers
         .filter_map(|(part, missing)| part.number.filter(|_| missing != Ok(false)))
         .collect();
@@ -193,7 +193,7 @@ pub(super) async fn warn_if_missing(
 pub(super) struct OfQueue {
     /// Only this partition of a partitioned queue, counted from 0. Required with a position
     /// [default: all].
-    #[arg(long, value_name = "K", value_parser = number())]
+    #[arg(long, value_name = "K", value_parser = number_parser())]
     pub(super) partition: Option<u32>,
 }
 
@@ -210,7 +210,7 @@ impl OfQueue {
             .queues()
             .partitions(queue)
             .await
-            .map_err(|error| part.failed(error))
+            .map_err(|error| part.to_failure(error))
         {
             Ok(1..) => return Ok(part),
             Err(failure) if failure.reason.as_deref() == Some("PERMISSION_DENIED") => {
@@ -263,7 +263,7 @@ impl OfQueue {
 #[derive(clap::Args, Clone, Copy)]
 pub(super) struct OfNamespace {
     /// Use this partition of the namespace, counted from 0 [default: all, but 0 for a single key].
-    #[arg(long, value_name = "K", value_parser = number())]
+    #[arg(long, value_name = "K", value_parser = number_parser())]
     pub(super) partition: Option<u32>,
 }
 

@@ -15,7 +15,7 @@ use crate::failure::outage::Needs;
 use crate::monitor::watch::Watch;
 use crate::options::Options;
 use crate::output::frame::Frame;
-use crate::output::table::{table, verdict};
+use crate::output::table::{pass_fail_cell, table};
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::{LOOKUP_MAX, list_text};
 use crate::units::human_size;
@@ -260,7 +260,7 @@ pub(crate) async fn wait(
             .iter()
             .filter(|it| !it.reachable && !it.leaving);
         let down = down.map(|it| format!("{} is unreachable, which may hold up moves", it.name));
-        for line in stopped.chain(down).chain(blocked(&layout)) {
+        for line in stopped.chain(down).chain(blocked_move_lines(&layout)) {
             // Free space changes constantly, so ignore it when deduplicating warnings.
             let gist = line
                 .split(" MiB")
@@ -276,7 +276,7 @@ pub(crate) async fn wait(
 }
 
 /// A line for each shard whose move is blocked.
-pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
+pub(crate) fn blocked_move_lines(layout: &Layout) -> impl Iterator<Item = String> {
     layout.shards.iter().filter_map(|it| {
         Some(format!(
             "shard {} is blocked: {}",
@@ -287,7 +287,7 @@ pub(crate) fn blocked(layout: &Layout) -> impl Iterator<Item = String> {
 }
 
 /// A line for each shard that balancing leaves alone.
-pub(crate) fn pins(layout: &Layout) -> impl Iterator<Item = String> {
+pub(crate) fn pin_lines(layout: &Layout) -> impl Iterator<Item = String> {
     layout.shards.iter().filter_map(|it| {
         let what = match (it.pinned, &it.pinned_leader) {
             (false, None) => return None,
@@ -342,7 +342,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
                 });
         out.add_row(vec![
             shard.id.to_string().into(),
-            verdict(&state, shard.leader.is_some() && shard.tolerance >= 0),
+            pass_fail_cell(&state, shard.leader.is_some() && shard.tolerance >= 0),
             shard.leader.clone().unwrap_or_default().into(),
             shard.nodes.join(", ").into(),
             shard.tolerance.max(0).to_string().into(),
@@ -356,8 +356,8 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
         ]);
     }
     frame.table(&out)?;
-    blocked(layout).try_for_each(|line| frame.line(&line))?;
-    pins(layout).try_for_each(|line| frame.line(&line))?;
+    blocked_move_lines(layout).try_for_each(|line| frame.line(&line))?;
+    pin_lines(layout).try_for_each(|line| frame.line(&line))?;
     if let Some(running) = layout.split.as_ref().filter(|split| split.is_running()) {
         frame.line(&split::progress(running))?;
     }
@@ -401,7 +401,7 @@ fn print_nodes(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
         out.add_row(vec![
             name.clone().into(),
             if *data_node { "data node" } else { "member" }.into(),
-            verdict(&state, *reachable),
+            pass_fail_cell(&state, *reachable),
             zone.clone().unwrap_or_default().into(),
             replicas.to_string().into(),
             leaders.to_string().into(),

@@ -12,7 +12,7 @@ use super::Failure;
 
 /// The production components, except that corruption is an ordinary error instead of a fatal one:
 /// no guarantee depends on this process.
-pub(super) fn parts() -> Components {
+pub(super) fn offline_components() -> Components {
     Components {
         on_fatal: Arc::new(|_| {}),
         ..Components::system()
@@ -54,7 +54,8 @@ pub(super) async fn open(path: &Path, shard: u32) -> Result<Stopped, Failure> {
         ),
         error => Failure::new(error.to_string(), ""),
     })?;
-    let opened = Stopped::open_shard(&dir, shard, &Config::new("", path), &parts()).await;
+    let opened =
+        Stopped::open_shard(&dir, shard, &Config::new("", path), &offline_components()).await;
     opened.map_err(|error| Failure::new(error.to_string(), ""))
 }
 

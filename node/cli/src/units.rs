@@ -22,7 +22,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a lifetime, which must not be zero.
-pub(super) fn lifetime(text: &str) -> Result<Duration, String> {
+pub(super) fn parse_lifetime(text: &str) -> Result<Duration, String> {
     match duration(text)? {
         Duration::ZERO => {
             Err("the duration must be greater than 0; omit it to use the default".into())
@@ -94,7 +94,7 @@ pub(super) fn time(text: &str) -> Result<SystemTime, String> {
 }
 
 /// Parses a past time: a timestamp, or a duration ago such as `1h`.
-pub(super) fn past(text: &str) -> Result<SystemTime, String> {
+pub(super) fn parse_past_time(text: &str) -> Result<SystemTime, String> {
     match duration(text) {
         Ok(ago) => Ok(now()
             .checked_sub(ago)
@@ -113,10 +113,10 @@ pub(super) enum Last {
 }
 
 /// Parses the end of a range: a position, or a time in the past.
-pub(super) fn last(text: &str) -> Result<Last, String> {
+pub(super) fn parse_range_end(text: &str) -> Result<Last, String> {
     match text.parse() {
         Ok(position) => Ok(Last::Position(position)),
-        Err(_) => past(text).map(Last::Time).map_err(|_| {
+        Err(_) => parse_past_time(text).map(Last::Time).map_err(|_| {
             format!(
                 "{text:?} is not a position, a time such as 2026-12-24T18:00:00Z, or a duration ago \
                  such as 1h"
@@ -126,14 +126,14 @@ pub(super) fn last(text: &str) -> Result<Last, String> {
 }
 
 /// Reads where a subscription begins: `earliest`, `latest`, a position, or a time in the past.
-pub(super) fn start(text: &str) -> Result<Start, String> {
+pub(super) fn parse_start(text: &str) -> Result<Start, String> {
     match text {
         "earliest" => Ok(Start::Earliest),
         "latest" => Ok(Start::Latest),
         number if number.bytes().all(|byte| byte.is_ascii_digit()) && !number.is_empty() => {
             number.parse().map(Start::Position).map_err(|e| format!("{text:?} is not a valid position: {e}"))
         }
-        other => past(other).map(Start::Time).map_err(|_| {
+        other => parse_past_time(other).map(Start::Time).map_err(|_| {
             format!(
                 "{text:?} is not earliest, latest, a position, a time such as 2026-12-24T18:00:00Z, or a \
                  duration ago such as 1h"
@@ -218,7 +218,7 @@ pub(super) fn ms(duration: Duration) -> u64 {
 }
 
 /// Formats a duration, in whole seconds from 1 s on: 90.5 s as `1m 30s`.
-pub(super) fn age(age: Duration) -> String {
+pub(super) fn format_age(age: Duration) -> String {
     let ms = ms(age);
     let coarse = if ms >= 1000 { ms - ms % 1000 } else { ms };
     humantime::format_duration(Duration::from_millis(coarse)).to_string()
@@ -243,7 +243,11 @@ mod tests {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("7d"), Ok(Duration::from_secs(7 * 86_400)));
         assert_eq!(duration("0"), Ok(Duration::ZERO));
-        assert!(lifetime("0").is_err() && lifetime("0s").is_err() && lifetime("1ms").is_ok());
+        assert!(
+            parse_lifetime("0").is_err()
+                && parse_lifetime("0s").is_err()
+                && parse_lifetime("1ms").is_ok()
+        );
         assert!(duration("5").is_err() && duration("soon").is_err() && duration("-5s").is_err());
         assert_eq!(
             duration_range("1s..1m"),
@@ -284,13 +288,15 @@ mod tests {
 
     #[test]
     fn parses_start_positions() {
-        assert_eq!(start("earliest"), Ok(Start::Earliest));
-        assert_eq!(start("latest"), Ok(Start::Latest));
-        assert_eq!(start("17"), Ok(Start::Position(17)));
+        assert_eq!(parse_start("earliest"), Ok(Start::Earliest));
+        assert_eq!(parse_start("latest"), Ok(Start::Latest));
+        assert_eq!(parse_start("17"), Ok(Start::Position(17)));
         let noon = UNIX_EPOCH + Duration::from_secs(1_700_000_000);
-        assert_eq!(start("2023-11-14T22:13:20Z"), Ok(Start::Time(noon)));
+        assert_eq!(parse_start("2023-11-14T22:13:20Z"), Ok(Start::Time(noon)));
         assert!(
-            start("").is_err() && start("-1").is_err() && start("99999999999999999999999").is_err()
+            parse_start("").is_err()
+                && parse_start("-1").is_err()
+                && parse_start("99999999999999999999999").is_err()
         );
     }
 
@@ -298,21 +304,25 @@ mod tests {
     fn past_time_can_be_given_as_a_duration() {
         let hour = Duration::from_secs(3600);
         let before = now() - hour;
-        let ago = past("1h").unwrap();
+        let ago = parse_past_time("1h").unwrap();
         assert!(before <= ago && ago <= now() - hour, "{ago:?}");
-        assert_matches!(start("1h"), Ok(Start::Time(time)) if time >= ago);
-        assert_matches!(last("1h"), Ok(Last::Time(time)) if time >= ago);
-        assert_eq!(last("17"), Ok(Last::Position(17)));
+        assert_matches!(parse_start("1h"), Ok(Start::Time(time)) if time >= ago);
+        assert_matches!(parse_range_end("1h"), Ok(Last::Time(time)) if time >= ago);
+        assert_eq!(parse_range_end("17"), Ok(Last::Position(17)));
         assert_eq!(
-            last("2023-11-14T22:13:20Z"),
-            past("2023-11-14T22:13:20Z").map(Last::Time)
+            parse_range_end("2023-11-14T22:13:20Z"),
+            parse_past_time("2023-11-14T22:13:20Z").map(Last::Time)
         );
         assert_eq!(
-            past("10000000years"),
+            parse_past_time("10000000years"),
             Ok(UNIX_EPOCH),
             "before there was anything"
         );
-        assert!(past("soon").is_err() && last("").is_err() && last("earliest").is_err());
+        assert!(
+            parse_past_time("soon").is_err()
+                && parse_range_end("").is_err()
+                && parse_range_end("earliest").is_err()
+        );
     }
 
     #[test]
@@ -333,6 +343,6 @@ mod tests {
         assert_eq!(human_size(1 << 30), "1.0 GiB");
         assert_eq!(rfc3339(1_700_000_000_123), "2023-11-14T22:13:20.123Z");
         assert_eq!(rfc3339(u64::MAX), format!("{} ms since 1970", u64::MAX));
-        assert_eq!(age(Duration::from_millis(90_500)), "1m 30s");
+        assert_eq!(format_age(Duration::from_millis(90_500)), "1m 30s");
     }
 }

@@ -14,7 +14,7 @@ use crate::options::Options;
 use crate::output::table::table;
 use crate::output::{Format, print_json, print_table};
 use crate::partition::{namespace_text, with_partition};
-use crate::units::{ms, past, rfc3339};
+use crate::units::{ms, parse_past_time, rfc3339};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -27,7 +27,7 @@ Examples:
 pub(crate) struct Args {
     /// Only events since this time: a duration ago such as 1h, or a time such as
     /// 2026-12-24T18:00:00Z [default: all retained events]
-    #[arg(long, value_name = "TIME|1h", value_parser = past)]
+    #[arg(long, value_name = "TIME|1h", value_parser = parse_past_time)]
     since: Option<SystemTime>,
     /// Only events of this user.
     #[arg(long, value_name = "NAME")]

@@ -85,7 +85,7 @@ pub(crate) fn run(subcommand: Cmd) -> Result<(), Failure> {
                 None => all.context.get(&name).cloned().unwrap_or_default(),
             };
             all.context
-                .insert(name.clone(), options.connection_over(base));
+                .insert(name.clone(), options.override_context(base));
             all.current = Some(name.clone());
             (name, "is now the current context", options.output)
         }

@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::print_done;
-use crate::units::lifetime;
+use crate::units::parse_lifetime;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
@@ -32,7 +32,7 @@ pub(crate) struct Create {
     /// Name of the token.
     name: String,
     /// Lifetime of the token [default: until it is revoked].
-    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lifetime)]
     ttl: Option<Duration>,
     #[command(flatten)]
     to: To,

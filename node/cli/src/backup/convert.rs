@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use quorate_node::{Config, offline};
 
-use super::restore::{failed, print};
+use super::restore::{print, restore_failure};
 use crate::output::Format;
 use crate::{Failure, stopped};
 
@@ -40,10 +40,15 @@ pub(crate) struct Args {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let config = Config::new(&args.name, &args.data_dir);
-    let converted =
-        offline::convert(&config, &stopped::parts(), &args.from, args.allow_minority).await;
+    let converted = offline::convert(
+        &config,
+        &stopped::offline_components(),
+        &args.from,
+        args.allow_minority,
+    )
+    .await;
     print(
-        &converted.map_err(|error| failed(&error))?,
+        &converted.map_err(|error| restore_failure(&error))?,
         &config,
         args.output,
     )

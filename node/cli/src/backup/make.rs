@@ -65,7 +65,7 @@ pub(crate) async fn run(
         () = stop.requested() => return Err(Failure::new("the backup was interrupted", "run the backup again")),
         summary = path.write(bytes.boxed()) => summary?,
     };
-    let line = report::line(&summary, options.output);
+    let line = report::summary_line(&summary, options.output);
     if path == Place::Pipe {
         eprintln!("{line}");
         return Ok(());

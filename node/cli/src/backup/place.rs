@@ -153,7 +153,7 @@ impl Place {
     }
 
     /// The hint to show if this location is inaccessible.
-    pub(super) fn advice(&self) -> &'static str {
+    pub(super) fn access_hint(&self) -> &'static str {
         match self {
             Self::Pipe => "check the program at the other end of the pipe",
             Self::File(_) => "check the path, its permissions and its disk",
@@ -164,7 +164,10 @@ impl Place {
     }
 
     fn io_failure(&self, what: &str, error: &io::Error) -> Failure {
-        Failure::new(format!("failed to {what} {self}: {error}"), self.advice())
+        Failure::new(
+            format!("failed to {what} {self}: {error}"),
+            self.access_hint(),
+        )
     }
 }
 

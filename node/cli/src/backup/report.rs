@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::output::{Format, json_line};
 use crate::units::{human_size, rfc3339};
 
-pub(super) fn line(
+pub(super) fn summary_line(
     Summary {
         head,
         rows,

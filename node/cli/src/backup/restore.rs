@@ -60,14 +60,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let first = backup
         .try_next()
         .await
-        .map_err(|why| Failure::new(why, args.path.advice()))?;
+        .map_err(|why| Failure::new(why, args.path.access_hint()))?;
     let backup = stream::iter(first.map(Ok)).chain(backup).boxed();
     if let Some(id) = args.shard {
         let config = Config::new("", &args.data_dir);
-        let restored = offline::restore_shard(&config, &stopped::parts(), backup, id).await;
+        let restored =
+            offline::restore_shard(&config, &stopped::offline_components(), backup, id).await;
         let Restored {
             identity, time_ms, ..
-        } = restored.map_err(|e| failed(&e))?;
+        } = restored.map_err(|e| restore_failure(&e))?;
         let name = identity.name;
         let time = rfc3339(time_ms);
         return match args.output {
@@ -88,11 +89,15 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     };
     let config = Config::new(&args.name, &args.data_dir);
     let later = former.as_ref().map(|node| Later { node, until });
-    let restored = offline::restore(&config, &stopped::parts(), backup, later).await;
+    let restored = offline::restore(&config, &stopped::offline_components(), backup, later).await;
     if let Some(former) = former {
         former.close().await;
     }
-    print(&restored.map_err(|e| failed(&e))?, &config, args.output)
+    print(
+        &restored.map_err(|e| restore_failure(&e))?,
+        &config,
+        args.output,
+    )
 }
 
 pub(super) fn print(
@@ -128,7 +133,7 @@ pub(super) fn print(
     }
 }
 
-pub(super) fn failed(error: &StartError) -> Failure {
+pub(super) fn restore_failure(error: &StartError) -> Failure {
     const FREE_SPACE_HINT: &str = "free up space on the disk of --data-dir, and restore again";
     match error {
         StartError::Config(_) => Failure::usage(error.to_string(), ""),

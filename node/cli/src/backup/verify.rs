@@ -35,9 +35,12 @@ pub(super) async fn run(Args { path, output }: Args) -> Result<(), Failure> {
     while let Some(bytes) = backup
         .try_next()
         .await
-        .map_err(|why| Failure::new(why, path.advice()))?
+        .map_err(|why| Failure::new(why, path.access_hint()))?
     {
         reader.push(&bytes).map_err(bad)?;
     }
-    print_line(&report::line(&reader.finish().map_err(bad)?, output))
+    print_line(&report::summary_line(
+        &reader.finish().map_err(bad)?,
+        output,
+    ))
 }

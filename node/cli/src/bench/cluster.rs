@@ -76,7 +76,7 @@ impl Cluster {
     }
 
     /// The connection of the consumer with this index.
-    pub(super) fn consuming(&self, index: usize) -> &Client {
+    pub(super) fn consumer_client(&self, index: usize) -> &Client {
         &self.consuming[index % self.consuming.len()]
     }
 
@@ -108,7 +108,7 @@ impl Broker for Cluster {
     }
 
     async fn consumer(&self, index: usize) -> Result<Subscriber, Error> {
-        let queue = self.consuming(index).raw_queue(self.queue(index));
+        let queue = self.consumer_client(index).raw_queue(self.queue(index));
         Ok(Subscriber(
             queue.consumer().credit(self.credit).attach().await?,
             self.batch as usize,

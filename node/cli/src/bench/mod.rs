@@ -99,7 +99,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 256, value_parser = clap::value_parser!(u32).range(1..=i64::from(PRODUCER_WINDOW_MAX)))]
     window: u32,
     /// Message body size, at most 16MiB.
-    #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = body_size)]
+    #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = parse_body_size)]
     size: usize,
     /// Content of the message bodies.
     #[arg(long, value_name = "KIND", value_enum, default_value_t = Body::Random)]
@@ -117,11 +117,16 @@ pub(super) struct Args {
     /// Divide each queue into this many partitions, up to 1024. The namespace keeps the partitions
     /// and shards that this adds, so use one for benchmarks. Transactions keep their message's key
     /// and write the KV keys of its partition [default: 1].
-    #[arg(long, value_name = "P", value_parser = partition::count())]
+    #[arg(long, value_name = "P", value_parser = partition::count_parser())]
     partitions: Option<u32>,
     /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
     /// in the namespace's own shard [default: a data shard for each].
-    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = partition::shard_count_parser(),
+        requires = "partitions"
+    )]
     shards: Option<u32>,
     /// Total publish rate of all producers, in messages per second [default: no limit].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -206,7 +211,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     let report = outcome?;
     report.print(args.options.output)?;
     cleaned?;
-    report.verdict()
+    report.check_passed()
 }
 
 /// The workload to measure.
@@ -360,7 +365,7 @@ async fn clean_up(
             .map(|number| Part::new(client, Some(number)))
             .collect();
         let delete = async |client: &Client| client.kv().delete_prefix(&format!("{next}/")).await;
-        if let Some(failure) = partition::ask_each(&parts, delete)
+        if let Some(failure) = partition::call_each(&parts, delete)
             .await
             .into_iter()
             .find_map(Result::err)
@@ -396,7 +401,7 @@ async fn clean_up(
     result
 }
 
-fn body_size(text: &str) -> Result<usize, String> {
+fn parse_body_size(text: &str) -> Result<usize, String> {
     let bytes = usize::try_from(size(text)?).map_err(|_| "too large".to_owned())?;
     if (BYTES_MIN..=BODY_BYTES_MAX).contains(&bytes) {
         Ok(bytes)

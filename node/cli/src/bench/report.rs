@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Work;
 use crate::Failure;
-use crate::output::table::{Cell, table, verdict};
+use crate::output::table::{Cell, pass_fail_cell, table};
 use crate::output::{Format, print_json, print_table};
 
 /// The results of one benchmark run.
@@ -60,7 +60,7 @@ impl Report {
     }
 
     /// Fails if the run had errors or violated a delivery guarantee.
-    pub(super) fn verdict(&self) -> Result<(), Failure> {
+    pub(super) fn check_passed(&self) -> Result<(), Failure> {
         if let Some(error) = &self.error {
             return Err(Failure::new(
                 format!("{} errors; the first was: {error}", self.errors),
@@ -125,7 +125,7 @@ impl Report {
             self.errors.to_string(),
         ];
         let mut row: Vec<_> = cells.into_iter().map(Cell::from).collect();
-        row.push(verdict(
+        row.push(pass_fail_cell(
             if self.verified { "yes" } else { "NO" },
             self.verified,
         ));

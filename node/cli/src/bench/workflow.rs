@@ -117,7 +117,7 @@ impl Broker for Workflow {
             ..
         } = &self.steps;
         let own = (index..shape.keys(*workers)).step_by(*workers as usize);
-        let client = self.cluster.consuming(index);
+        let client = self.cluster.consumer_client(index);
         let clients = match self.cluster.partitions {
             0 => vec![client.clone()],
             count => (0..count).map(|number| client.partition(number)).collect(),

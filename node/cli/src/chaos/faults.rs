@@ -211,7 +211,9 @@ impl Faults {
         self.acknowledgements
             .fetch_add(is_ack.into(), Ordering::Relaxed);
         // A refusal promises that nothing was stored, which may be false for a retry.
-        let fillable = write.fillable(state).filter(|_| is_first_attempt);
+        let fillable = write
+            .queue_to_report_full(state)
+            .filter(|_| is_first_attempt);
         let occurred = [
             (Kind::KillBeforeAck, acknowledged.len()),
             (Kind::KillBeforeStep, write.steps.len()),

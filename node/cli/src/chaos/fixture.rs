@@ -43,7 +43,7 @@ pub(super) fn components() -> Components {
     }
 }
 
-pub(super) fn not_started(error: io::Error) -> Failure {
+pub(super) fn cluster_start_failure(error: io::Error) -> Failure {
     let action = "check the space in the temporary directory (TMPDIR), and the limit on open files";
     Failure::new(
         format!("failed to start the temporary cluster: {error}"),
@@ -53,10 +53,10 @@ pub(super) fn not_started(error: io::Error) -> Failure {
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let mut stop = Stop::with_hangup()?;
-    let workspace = Workspace::new().map_err(not_started)?;
+    let workspace = Workspace::new().map_err(cluster_start_failure)?;
     let nodes = Nodes::start(args.nodes.into(), components(), workspace.path().into())
         .await
-        .map_err(not_started)?;
+        .map_err(cluster_start_failure)?;
     let outcome = tokio::select! {
         biased;
         () = stop.requested() => Ok(()),
@@ -67,8 +67,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 async fn serve(nodes: &Nodes) -> Result<(), Failure> {
-    let gateway = Gateway::new("test", nodes.endpoints()).map_err(not_started)?;
-    let amqp_url = gateway.url().map_err(not_started)?;
+    let gateway = Gateway::new("test", nodes.endpoints()).map_err(cluster_start_failure)?;
+    let amqp_url = gateway.url().map_err(cluster_start_failure)?;
     print_json(
         &json!({"endpoints": nodes.endpoints(), "http_url": nodes.http_url(), "amqp_url": amqp_url}),
     )?;

@@ -157,7 +157,7 @@ struct Search {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
-    process::adopt_orphans().map_err(fixture::not_started)?;
+    process::adopt_orphans().map_err(fixture::cluster_start_failure)?;
     let mut stop = Stop::with_hangup()?;
     tokio::spawn(async move {
         stop.requested().await;

@@ -197,7 +197,7 @@ impl Write {
 
     /// A target queue that may be reported as full: any if the command also settles messages,
     /// otherwise one that rejects publishes at its limit.
-    pub(super) fn fillable(&self, state: &State) -> Option<&str> {
+    pub(super) fn queue_to_report_full(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)
                 .is_ok_and(|it| it.queue.on_full() == OnFull::Reject)

@@ -10,14 +10,14 @@ use quorate_testing::Nodes;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::faults::{Faults, Hook};
-use super::fixture::{components, not_started};
+use super::fixture::{cluster_start_failure, components};
 use super::plan::Plan;
 use super::stage::{POLL, Stage};
 use super::timeline::{Kind, Timeline};
 use super::{Args, process};
 use crate::Failure;
 use crate::stop::Stop;
-use crate::units::age;
+use crate::units::format_age;
 
 const NODES: usize = 3;
 const RESTART_DELAY: Duration = Duration::from_millis(300);
@@ -58,20 +58,20 @@ struct Run<'a> {
 }
 
 pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Trial, Failure> {
-    let workspace = process::Workspace::new().map_err(not_started)?;
+    let workspace = process::Workspace::new().map_err(cluster_start_failure)?;
     let faults = Arc::new(Faults::new(plan));
     let began = Instant::now();
     let spared = process::children();
     let logs = workspace.path();
     let scratch = workspace.path().join("user");
-    std::fs::create_dir(&scratch).map_err(not_started)?;
+    std::fs::create_dir(&scratch).map_err(cluster_start_failure)?;
     let parts = Components {
         interceptor: Some(Arc::new(Hook(Arc::clone(&faults)))),
         ..components()
     };
     let nodes = Nodes::start(NODES, parts, workspace.path().into())
         .await
-        .map_err(not_started)?;
+        .map_err(cluster_start_failure)?;
     let stage = Stage::new(
         nodes,
         &args.worker,
@@ -80,7 +80,7 @@ pub(super) async fn run(args: &Args, plan: &Plan, stop: &mut Stop) -> Result<Tri
     );
     let run = Run {
         args,
-        stage: Arc::new(stage.map_err(not_started)?),
+        stage: Arc::new(stage.map_err(cluster_start_failure)?),
         faults,
         logs,
     };
@@ -124,7 +124,8 @@ impl Run<'_> {
         let may_skip = || self.stage.check.lock().is_some() && !self.faults.is_active();
         loop {
             let wait = self.stage.nodes.await_idle(idle, may_skip).await;
-            self.faults.note(format!("the clock skips {}", age(wait)));
+            self.faults
+                .note(format!("the clock skips {}", format_age(wait)));
             if let Err(error) = self.stage.nodes.advance(wait).await {
                 return error;
             }
@@ -157,7 +158,7 @@ impl Run<'_> {
                 Err(_) => {
                     return Err(self.command_failure(
                         "setup",
-                        &format!("ran for over {}", age(self.args.timeout)),
+                        &format!("ran for over {}", format_age(self.args.timeout)),
                     ));
                 }
             }

@@ -62,7 +62,7 @@ fn describe(split: &ProposedSplit) -> String {
 }
 
 /// Names the overloaded nodes, and says what would relieve them.
-pub(super) fn findings(load: &ClusterLoad) -> Vec<String> {
+pub(super) fn overload_lines(load: &ClusterLoad) -> Vec<String> {
     let mut lines = Vec::new();
     let total: u64 = load.nodes.iter().map(|node| node.traffic).sum();
     for node in &load.nodes {

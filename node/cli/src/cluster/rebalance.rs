@@ -9,7 +9,7 @@ use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::LOOKUP_MAX;
-use crate::shard::{blocked, move_text, pins, wait};
+use crate::shard::{blocked_move_lines, move_text, pin_lines, wait};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -157,19 +157,21 @@ fn print_text(layout: &Layout, load: Option<&ClusterLoad>) -> Result<(), Failure
             move_text(from.as_deref(), to.as_deref())
         ))?;
     }
-    let findings = load.map(load::findings).unwrap_or_default();
+    let findings = load.map(load::overload_lines).unwrap_or_default();
     let is_even = findings.is_empty();
     if load.is_none() {
         warn(
             "the load could not be read, so only the numbers of replicas and leaders are compared",
         );
     }
-    let mut lines = blocked(layout).chain(pins(layout)).chain(findings);
+    let mut lines = blocked_move_lines(layout)
+        .chain(pin_lines(layout))
+        .chain(findings);
     lines.try_for_each(|line| print_line(&line))?;
     print_line(
         match (layout.paused, layout.planned.len() + moving.count()) {
             (true, _) => "balancing is paused",
-            (false, 0) if blocked(layout).next().is_some() => "balancing is blocked",
+            (false, 0) if blocked_move_lines(layout).next().is_some() => "balancing is blocked",
             (false, 0) if is_even => "the cluster is balanced",
             (false, _) => "balancing is on",
         },

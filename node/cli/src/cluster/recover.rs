@@ -6,9 +6,9 @@ use quorate_client::{Cluster, Layout, Survivor};
 use serde_json::json;
 
 use crate::Failure;
-use crate::failure::outage::{LAYOUT_TIMEOUT, unreachable};
+use crate::failure::outage::{LAYOUT_TIMEOUT, unreachable_nodes};
 use crate::options::Options;
-use crate::output::table::{table, verdict};
+use crate::output::table::{pass_fail_cell, table};
 use crate::output::{Format, print_json, print_line, print_table};
 
 const RESTART_WAIT: Duration = Duration::from_secs(2);
@@ -172,7 +172,7 @@ async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), 
             ..Failure::new(what, action)
         });
     }
-    let cluster = options.client_with(&hosts)?.cluster().shard(id);
+    let cluster = options.client_with_extra_nodes(&hosts)?.cluster().shard(id);
     Ok((cluster, layout))
 }
 
@@ -222,7 +222,7 @@ fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) 
     }
     let data_shards = || layout.shards.iter().filter(|it| id == 0 && it.id != 0);
     for shard in data_shards().filter(|it| it.tolerance < 0) {
-        let away = unreachable(shard, layout);
+        let away = unreachable_nodes(shard, layout);
         let left: Vec<&str> = shard
             .nodes
             .iter()
@@ -321,7 +321,7 @@ fn print_plan(
             one.name.clone().into(),
             one.id.to_string().into(),
             (if one.voter { "yes" } else { "no" }).into(),
-            verdict(if is_reachable { "yes" } else { "no" }, is_reachable),
+            pass_fail_cell(if is_reachable { "yes" } else { "no" }, is_reachable),
             figure(one.last.map(|last| last.0)).into(),
             figure(one.last.map(|last| last.1)).into(),
         ]);

@@ -9,7 +9,7 @@ use crate::monitor::watch::Watch;
 use crate::options::Options;
 use crate::output::Format;
 use crate::output::frame::Frame;
-use crate::output::table::{Cell, table, verdict};
+use crate::output::table::{Cell, pass_fail_cell, table};
 use crate::units::{human_size, ms};
 
 /// Exit code when a shard has no quorum, for scripts.
@@ -120,7 +120,7 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
             replica.id.to_string().into(),
             replica.shard.to_string().into(),
         ];
-        row.push(verdict(&role, replica.role != Role::Unreachable));
+        row.push(pass_fail_cell(&role, replica.role != Role::Unreachable));
         if replica.role == Role::Unreachable {
             row.extend((0..7).map(|_| "".into()));
             row.push(replica.client_addr.clone().into());
@@ -141,7 +141,10 @@ fn print(replicas: &[ReplicaStatus], frame: &mut Frame) -> Result<(), Failure> {
                 [replica.disk_free_bytes, replica.reserve_bytes]
                     .map(|bytes| human_size(bytes).into()),
             );
-            row.push(verdict(&disk_text(replica), replica.disk == DiskState::Ok));
+            row.push(pass_fail_cell(
+                &disk_text(replica),
+                replica.disk == DiskState::Ok,
+            ));
         }
         out.add_row(row);
     }
@@ -188,8 +191,8 @@ fn digest_verdict(replica: &ReplicaStatus, replicas: &[ReplicaStatus]) -> Cell {
         .filter(is_comparable);
     match others.clone().count() {
         0 => "-".into(),
-        _ if others.all(|one| one.digest == replica.digest) => verdict("same", true),
-        _ => verdict("DIFFERS", false),
+        _ if others.all(|one| one.digest == replica.digest) => pass_fail_cell("same", true),
+        _ => pass_fail_cell("DIFFERS", false),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::output::table::table;
 
 /// Prints the format versions that each member reads and writes.
 pub(super) fn print(seen: &Versions, format: Format) -> Result<(), Failure> {
-    let mut frame = Frame::once(format);
+    let mut frame = Frame::streaming(format);
     let mut out = table(&["NAME", "ID", "READS", "WRITES", "ACTIVE"]);
     for member in &seen.members {
         match format {

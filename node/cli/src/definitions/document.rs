@@ -194,7 +194,7 @@ impl Namespace {
         }
         self.policies = policies(client)
             .await
-            .map_err(|why| crate::amqp::failed([why.to_string()]))?;
+            .map_err(|why| crate::amqp::problems_failure([why.to_string()]))?;
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use quorate_terms::text;
 use serde_json::json;
 
 use super::document::Document;
-use super::plan::{Action, Spread, Step, plan, unlisted};
+use super::plan::{Action, Spread, Step, plan, unlisted_subscriptions};
 use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
@@ -52,7 +52,7 @@ pub(crate) async fn run(
     }
     let existing = Document::fetch(&client, Some(&wanted)).await?;
     let steps = plan(&existing, &wanted)?;
-    for name in unlisted(&existing, &wanted) {
+    for name in unlisted_subscriptions(&existing, &wanted) {
         warn(&format!(
             "the subscription {name} is not in the file; it keeps accumulating messages until you remove \
              it with `quorate sub delete`"
@@ -245,7 +245,7 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
         Action::SetPolicies(new) => {
             let changed =
                 quorate_amqp::declare::change_policies(&client.in_namespace(name), &[], &new).await;
-            return changed.map(drop).map_err(crate::amqp::failed);
+            return changed.map(drop).map_err(crate::amqp::problems_failure);
         }
         Action::UpdateQueue(spec) => {
             let replace = |current: QueueSpec| {

@@ -179,7 +179,7 @@ fn check_partition_count(existing: Option<&Queue>, wanted: &Queue) -> Result<(),
 
 /// Existing subscriptions that the file omits while listing others for their queue. They remain,
 /// and keep retaining messages.
-pub(super) fn unlisted(existing: &Document, wanted: &Document) -> Vec<String> {
+pub(super) fn unlisted_subscriptions(existing: &Document, wanted: &Document) -> Vec<String> {
     let mut found = Vec::new();
     for (space, namespace) in &wanted.namespaces {
         for (name, queue) in namespace
@@ -289,7 +289,7 @@ impl Plan {
     ) -> Result<(), Failure> {
         for (name, wanted) in &wanted.exchanges {
             let about = |failure: Failure| failure.about(&format!("exchange {space}/{name}"));
-            let exchange = wanted.named(name).map_err(about)?;
+            let exchange = wanted.to_client_exchange(name).map_err(about)?;
             let new = topology::Exchange::of(exchange.clone());
             let fixed = |of: &topology::Exchange| {
                 (of.r#type.clone(), of.auto_delete, of.internal, of.delays)

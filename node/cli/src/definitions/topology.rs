@@ -73,7 +73,10 @@ impl Exchange {
         }
     }
 
-    pub(super) fn named(&self, name: &str) -> Result<quorate_client::Exchange, Failure> {
+    pub(super) fn to_client_exchange(
+        &self,
+        name: &str,
+    ) -> Result<quorate_client::Exchange, Failure> {
         let kind = non_default(self.r#type.as_str()).map_or(Ok(ExchangeKind::Direct), str::parse);
         let mut new = quorate_client::Exchange::new(
             name,

@@ -15,7 +15,7 @@ use quorate_client::{Details, EndpointAnswer, Error, Reason};
 use serde_json::{Value, json};
 
 use super::output::{Format, json_line};
-use crate::output::terminal::{errors_are_coloured, masked};
+use crate::output::terminal::{is_stderr_coloured, masked};
 
 /// A failed command.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -118,7 +118,7 @@ impl Failure {
     pub(super) fn render(&self, format: Format) -> String {
         match format {
             Format::Json => format!("{}\n", json_line(&self.to_json())),
-            Format::Table => self.to_text(errors_are_coloured()),
+            Format::Table => self.to_text(is_stderr_coloured()),
         }
     }
 

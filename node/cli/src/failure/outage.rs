@@ -207,7 +207,7 @@ async fn sharded_layout(client: &Client) -> Option<Layout> {
 }
 
 /// The unreachable nodes among those assigned a replica of the shard.
-pub(crate) fn unreachable<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a str> {
+pub(crate) fn unreachable_nodes<'a>(shard: &'a ShardInfo, layout: &Layout) -> Vec<&'a str> {
     let is_up = |name: &&String| {
         layout
             .nodes
@@ -234,7 +234,7 @@ fn describe_outage(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Strin
     } else {
         "leader"
     };
-    let away = match &unreachable(shard, layout)[..] {
+    let away = match &unreachable_nodes(shard, layout)[..] {
         [] => String::new(),
         names => format!(" (unreachable: {})", names.join(", ")),
     };
@@ -243,7 +243,7 @@ fn describe_outage(shard: &ShardInfo, layout: &Layout, namespace: &str) -> Strin
 
 fn outage_hint(shard: &ShardInfo, layout: &Layout) -> String {
     let id = shard.id;
-    match &unreachable(shard, layout)[..] {
+    match &unreachable_nodes(shard, layout)[..] {
         names if names.is_empty() || shard.tolerance >= 0 => {
             format!("see `quorate shard show {id}`")
         }

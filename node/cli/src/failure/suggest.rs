@@ -37,7 +37,7 @@ pub(crate) async fn add_suggestions(
         queue
     };
     if let Some(name) = concerned.filter(|_| unknown.kind != "member")
-        && let Ok(client) = options.client_within(LOOKUP_MAX)
+        && let Ok(client) = options.client_with_max_timeout(LOOKUP_MAX)
         && let Some(partial) = restored::explain_failure(&failure, &client, name).await
     {
         return partial;
@@ -83,7 +83,7 @@ fn unknown_name<'a>(failure: &'a Failure, queue: Option<&str>) -> Option<Unknown
 
 /// Lists the existing names. Returns none on error, so that the original failure is still reported.
 async fn list_names(unknown: &Unknown<'_>, options: &Options, queue: Option<&str>) -> Vec<String> {
-    let Ok(client) = options.client_within(LIST_TIMEOUT) else {
+    let Ok(client) = options.client_with_max_timeout(LIST_TIMEOUT) else {
         return Vec::new();
     };
     match (unknown.kind, queue) {

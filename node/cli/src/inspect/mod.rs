@@ -51,7 +51,7 @@ pub(super) struct Args {
     namespace: String,
     /// Partition of the queue or key-value store; `quorate shard list` shows its shard. Required
     /// for a partitioned queue [default: 0].
-    #[arg(long, value_name = "K", value_parser = partition::number())]
+    #[arg(long, value_name = "K", value_parser = partition::number_parser())]
     partition: Option<u32>,
     /// Output format.
     #[arg(short, long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]

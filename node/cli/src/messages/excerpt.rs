@@ -5,18 +5,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use quorate_client::StoredMessage;
 
-use crate::units::{Last, last, past};
+use crate::units::{Last, parse_past_time, parse_range_end};
 
 /// A selection of stored messages. The node seeks to the start, and the client applies the other
 /// conditions to each message.
 #[derive(clap::Args)]
 pub(crate) struct Excerpt {
     /// Start at the first message published at or after this time; 1h means one hour ago.
-    #[arg(long, value_name = "TIME|1h", value_parser = past)]
+    #[arg(long, value_name = "TIME|1h", value_parser = parse_past_time)]
     pub(crate) since: Option<SystemTime>,
     /// Stop after this position, or after the last message published by this time [default: the
     /// last message].
-    #[arg(long, value_name = "POSITION|TIME|1h", value_parser = last)]
+    #[arg(long, value_name = "POSITION|TIME|1h", value_parser = parse_range_end)]
     pub(crate) to: Option<Last>,
     /// Only messages with this key. Filtering is done in the client, so on a long queue also limit
     /// the range.

@@ -13,7 +13,7 @@ use crate::output::json::{printable, put_bytes};
 use crate::output::table::{Table, table};
 use crate::output::{Format, print_bytes_line, print_json, print_line};
 use crate::partition::{OfNamespace, Part, with_partition};
-use crate::units::{duration, lifetime, rfc3339};
+use crate::units::{duration, parse_lifetime, rfc3339};
 
 /// Longest value that a table shows, in characters.
 const VALUE_CHARS: usize = 60;
@@ -91,7 +91,7 @@ pub(crate) struct Put {
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
     /// Delete the key automatically after this time [default: never].
-    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lifetime)]
     ttl: Option<Duration>,
     #[command(flatten)]
     part: OfNamespace,
@@ -203,7 +203,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     .kv()
                     .delete_prefix(&key)
                     .await
-                    .map_err(|why| part.failed(why))?;
+                    .map_err(|why| part.to_failure(why))?;
             }
             match options.output {
                 Format::Json => print_json(&json!({ "prefix": key, "deleted": deleted })),
@@ -304,7 +304,7 @@ async fn list(
         let (entries, more) = kv
             .list(prefix, &after)
             .await
-            .map_err(|why| part.failed(why))?;
+            .map_err(|why| part.to_failure(why))?;
         for entry in &entries {
             after.clone_from(&entry.key);
             if frame.format == Format::Json {

@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::json::{printable, put_bytes};
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, Part, ask_each, suffix, with_partition};
+use crate::partition::{OfQueue, Part, call_each, suffix, with_partition};
 use crate::units::{duration, rfc3339};
 
 #[derive(clap::Subcommand)]
@@ -92,7 +92,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let partition = partition_of(&status, &parts, [&queue, &sub, &id]).await;
             match options.output {
                 Format::Json => print_json(&with_partition(partition, to_json(&status)))?,
-                Format::Table => lines(&status, partition)
+                Format::Table => status_lines(&status, partition)
                     .iter()
                     .try_for_each(|line| print_line(line))?,
             }
@@ -153,7 +153,7 @@ async fn partition_of(
             .await
     };
     let identity = |of: &MessageStatus| (of.position, of.published_at_ms);
-    let mut answers = parts.iter().zip(ask_each(parts, ask).await);
+    let mut answers = parts.iter().zip(call_each(parts, ask).await);
     answers
         .find(|(_, found)| matches!(found, Ok(Some(found)) if identity(found) == identity(status)))?
         .0
@@ -193,7 +193,7 @@ fn to_json(status: &MessageStatus) -> Value {
     Value::Object(object)
 }
 
-fn lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
+fn status_lines(status: &MessageStatus, partition: Option<u32>) -> Vec<String> {
     let text = |bytes: &[u8]| printable(bytes, usize::MAX);
     let state = status
         .outcome

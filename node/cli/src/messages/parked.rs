@@ -13,7 +13,7 @@ use crate::monitor::watch::Watch;
 use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{OfQueue, Part, ask_each, suffix, with_partition};
+use crate::partition::{OfQueue, Part, call_each, suffix, with_partition};
 use crate::units::pluralize;
 
 #[derive(clap::Subcommand)]
@@ -244,7 +244,8 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                     .which
                     .partitions_to_search(args.part, &client, &args.queue)
                     .await?;
-                peek::parked(&parts, &args.queue, &args.sub, &selector, args.count, frame).await
+                peek::list_parked(&parts, &args.queue, &args.sub, &selector, args.count, frame)
+                    .await
             };
             args.watch.show(&args.options, render).await
         }
@@ -365,7 +366,7 @@ async fn unpark(args: Unpark, redrive: bool) -> Result<(), Failure> {
     let mut messages = 0;
     let mut jobs = Vec::new();
     let mut failed = None;
-    for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
+    for (part, answer) in parts.iter().zip(call_each(&parts, ask).await) {
         match answer {
             Ok(answer) => {
                 messages += answer.messages;

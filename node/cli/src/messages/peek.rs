@@ -9,7 +9,7 @@ use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::json::{message, printable};
 use crate::output::table::table;
-use crate::output::{Format, note_more, print_json, print_table};
+use crate::output::{Format, note_truncated, print_json, print_table};
 use crate::partition::{OfQueue, Part, with_partition};
 use crate::units::rfc3339;
 
@@ -65,7 +65,7 @@ enum State {
 }
 
 /// Lists parked messages.
-pub(crate) async fn parked(
+pub(crate) async fn list_parked(
     parts: &[Part],
     queue: &str,
     sub: &str,
@@ -76,7 +76,7 @@ pub(crate) async fn parked(
     let mut out = table(&["POSITION", "ATTEMPT", "PUBLISHED", "KEY", "BODY", "REASON"])
         .partitioned(parts)
         .optional_columns(&["PUBLISHED", "ATTEMPT", "KEY"]);
-    let listed = each_parked(parts, queue, sub, which, count, |part, peeked| {
+    let listed = for_each_parked(parts, queue, sub, which, count, |part, peeked| {
         if frame.format == Format::Json {
             return frame.json(&with_partition(part.number, to_json(peeked)));
         }
@@ -93,7 +93,7 @@ pub(crate) async fn parked(
         frame.table(&out)?;
     }
     if has_more {
-        note_more(count);
+        note_truncated(count);
     }
     Ok(())
 }
@@ -111,12 +111,12 @@ pub(crate) async fn count_parked(
         found += u64::from(!alone || !peeked.with_key);
         Ok(())
     };
-    each_parked(parts, queue, sub, which, u64::MAX, count).await?;
+    for_each_parked(parts, queue, sub, which, u64::MAX, count).await?;
     Ok(found)
 }
 
 /// Calls `each` for up to `count` parked messages. Returns whether there are more.
-async fn each_parked(
+async fn for_each_parked(
     parts: &[Part],
     queue: &str,
     sub: &str,
@@ -132,7 +132,7 @@ async fn each_parked(
             let page = queues
                 .parked(queue, sub, which, from)
                 .await
-                .map_err(|why| part.failed(why))?;
+                .map_err(|why| part.to_failure(why))?;
             for peeked in &page.messages {
                 if found == count {
                     return Ok(true);
@@ -181,7 +181,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                 .queues()
                 .peek(&args.queue, &what)
                 .await
-                .map_err(|why| part.failed(why))?;
+                .map_err(|why| part.to_failure(why))?;
             has_more = page.messages.len() as u64 > left;
             page.messages
                 .truncate(usize::try_from(left).unwrap_or(usize::MAX));
@@ -202,7 +202,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         print_table(&out)?;
     }
     if has_more {
-        note_more(args.count);
+        note_truncated(args.count);
     }
     Ok(())
 }

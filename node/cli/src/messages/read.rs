@@ -15,7 +15,7 @@ use crate::output::json::{message, printable};
 use crate::output::{Format, print_bytes_line, print_json, print_line, warn};
 use crate::partition::{OfQueue, Part, position_text, suffix, with_partition};
 use crate::stop::Stop;
-use crate::units::{Last, start};
+use crate::units::{Last, parse_start};
 
 /// Pause before `--follow` looks for the queue again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -45,7 +45,7 @@ pub(crate) struct Args {
         long,
         value_name = "earliest|latest|POSITION|TIME|1h",
         default_value = "earliest",
-        value_parser = start,
+        value_parser = parse_start,
         conflicts_with = "since"
     )]
     from: Start,
@@ -163,7 +163,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
             Some(Err(error)) if args.follow && error.retryable() => {
                 warn(&format!("{error}{}; retrying", suffix(part.number)));
             }
-            Some(Err(error)) => return Err(part.failed(error)),
+            Some(Err(error)) => return Err(part.to_failure(error)),
         }
     }
     Ok(())

@@ -15,7 +15,7 @@ use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::json::{message, printable};
-use crate::output::{Format, unwritable, warn};
+use crate::output::{Format, stdout_failure, warn};
 use crate::partition::{OfQueue, position_text, warn_if_missing, with_partition};
 use crate::stop::Stop;
 use crate::units::{duration, size};
@@ -225,7 +225,7 @@ impl Run<'_> {
             match written {
                 Ok(()) => self.settle(&mut batch).await,
                 Err(error) if error.kind() == ErrorKind::BrokenPipe => return Ok(End::Done),
-                Err(error) => return Err(unwritable(&error)),
+                Err(error) => return Err(stdout_failure(&error)),
             }
         }
         Ok(End::Done)

@@ -65,7 +65,7 @@ pub(crate) struct Args {
     /// Run in this partition, which leases, positions, requirements and keys refer to. Published
     /// messages stay there too, if their queue has it [default: 0, without access to a partitioned
     /// queue's messages].
-    #[arg(long, value_name = "K", value_parser = partition::number())]
+    #[arg(long, value_name = "K", value_parser = partition::number_parser())]
     partition: Option<u32>,
     #[command(flatten)]
     options: Options,

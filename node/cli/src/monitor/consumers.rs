@@ -7,9 +7,9 @@ use super::watch::Watched;
 use crate::Failure;
 use crate::output::Format;
 use crate::output::frame::Frame;
-use crate::output::table::{Cell, table, verdict};
-use crate::partition::{ask_each, with_partition};
-use crate::units::{age, human_size, ms};
+use crate::output::table::{Cell, pass_fail_cell, table};
+use crate::partition::{call_each, with_partition};
+use crate::units::{format_age, human_size, ms};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -32,7 +32,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
         let mut out = table(&["NAME", "CONNECTED", "LEASED", "CREDIT", "BYTES", "SESSION"])
             .partitioned(&parts)
             .optional_columns(&["SESSION", "BYTES"]);
-        for (part, consumers) in parts.iter().zip(ask_each(&parts, ask).await) {
+        for (part, consumers) in parts.iter().zip(call_each(&parts, ask).await) {
             for consumer in &consumers? {
                 match frame.format {
                     Format::Json => frame.json(&with_partition(part.number, to_json(consumer)))?,
@@ -57,14 +57,14 @@ fn row(consumer: &ConsumerStat) -> [Cell; 6] {
             &consumer.name
         }
         .into(),
-        verdict(
+        pass_fail_cell(
             if consumer.connected { "yes" } else { "NO" },
             consumer.connected,
         ),
         consumer.leased.to_string().into(),
         consumer.credit.to_string().into(),
         human_size(consumer.leased_bytes).into(),
-        age(consumer.session_timeout).into(),
+        format_age(consumer.session_timeout).into(),
     ]
 }
 

@@ -47,7 +47,7 @@ struct Bundle {
 }
 
 pub(crate) async fn run(Cmd::Bundle { file, options }: Cmd) -> Result<(), Failure> {
-    let bundle = Bundle::gather(&options.client_within(WAIT_TIMEOUT)?.cluster()).await?;
+    let bundle = Bundle::gather(&options.client_with_max_timeout(WAIT_TIMEOUT)?.cluster()).await?;
     let unwritten = |e| {
         Failure::new(
             format!("failed to write {}: {e}", file.display()),

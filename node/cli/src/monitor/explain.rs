@@ -9,7 +9,7 @@ use crate::Failure;
 use crate::output::Format;
 use crate::output::frame::Frame;
 use crate::output::json::{printable, put_bytes};
-use crate::partition::{Part, ask_each, list_text, with_partition};
+use crate::partition::{Part, call_each, list_text, with_partition};
 use crate::units::{pluralize, rfc3339};
 
 #[derive(clap::Args)]
@@ -45,7 +45,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
         };
         // Each distinct line, with the partitions that it applies to.
         let mut lines: Vec<(String, Vec<u32>)> = Vec::new();
-        for (part, answer) in parts.iter().zip(ask_each(&parts, ask).await) {
+        for (part, answer) in parts.iter().zip(call_each(&parts, ask).await) {
             for (line, object) in findings(answer, part, &of, parts.len() > 1)? {
                 match (
                     frame.format,
@@ -71,7 +71,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
             })
     };
     of.show(render).await?;
-    crate::queue::check::warn_about(&client, &of.queue).await;
+    crate::queue::check::print_warnings(&client, &of.queue).await;
     Ok(())
 }
 

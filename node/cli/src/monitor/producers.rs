@@ -9,8 +9,8 @@ use crate::options::Options;
 use crate::output::Format;
 use crate::output::frame::Frame;
 use crate::output::table::table;
-use crate::partition::{OfNamespace, ask_each, with_partition};
-use crate::units::{age, ms, rfc3339};
+use crate::partition::{OfNamespace, call_each, with_partition};
+use crate::units::{format_age, ms, rfc3339};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -35,7 +35,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let parts = args.part.each(&client).await?;
         let ask = async |client: &Client| client.queues().producers().await;
         let mut out = table(&["NAME", "EPOCH", "LAST", "ACKED", "USED", "TTL"]).partitioned(&parts);
-        for (part, sessions) in parts.iter().zip(ask_each(&parts, ask).await) {
+        for (part, sessions) in parts.iter().zip(call_each(&parts, ask).await) {
             for session in &sessions? {
                 match frame.format {
                     Format::Json => frame.json(&with_partition(part.number, to_json(session)))?,
@@ -59,7 +59,7 @@ fn row(session: &ProducerSession) -> [String; 6] {
         session.last_seq.to_string(),
         session.acked_seq.to_string(),
         rfc3339(session.used_at_ms),
-        age(session.ttl),
+        format_age(session.ttl),
     ]
 }
 

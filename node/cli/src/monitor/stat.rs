@@ -9,8 +9,8 @@ use crate::Failure;
 use crate::output::Format;
 use crate::output::frame::Frame;
 use crate::output::table::table;
-use crate::partition::{Part, ask_each, with_partition};
-use crate::units::{age, human_size, ms};
+use crate::partition::{Part, call_each, with_partition};
+use crate::units::{format_age, human_size, ms};
 
 const COLUMNS: [&str; 11] = [
     "LENGTH",
@@ -64,7 +64,7 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
         figures.print(frame, of.watch.is_on().then(|| rate.unwrap_or_default()))
     };
     of.show(render).await?;
-    crate::queue::check::warn_about(&client, &of.queue).await;
+    crate::queue::check::print_warnings(&client, &of.queue).await;
     Ok(())
 }
 
@@ -80,7 +80,7 @@ impl Figures {
     /// Fails if a partition does not answer, because the total would be too low.
     pub(crate) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
         let ask = async |client: &Client| client.queues().stat_details(queue, sub).await;
-        let stats = ask_each(&parts, ask)
+        let stats = call_each(&parts, ask)
             .await
             .into_iter()
             .collect::<Result<_, _>>()?;
@@ -198,7 +198,7 @@ pub(crate) fn summary_cells(stat: Option<QueueStat>) -> [String; 6] {
     let oldest = if stat.length == 0 {
         "-".into()
     } else {
-        age(stat.oldest_age)
+        format_age(stat.oldest_age)
     };
     let [length, ready, leased, parked] =
         [stat.length, stat.ready, stat.leased, stat.parked].map(|count| count.to_string());
@@ -230,7 +230,7 @@ fn row(stat: &QueueStat, has_positions: bool) -> [String; 11] {
         human_size(stat.bytes),
         position(stat.first_position),
         position(stat.last_position),
-        age(stat.oldest_age),
+        format_age(stat.oldest_age),
         stat.consumers.to_string(),
     ]
 }

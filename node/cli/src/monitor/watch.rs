@@ -11,8 +11,8 @@ use crate::Failure;
 use crate::clock::now_ms;
 use crate::options::Options;
 use crate::output::frame::Frame;
-use crate::output::terminal::coloured;
-use crate::output::{Format, unwritable};
+use crate::output::terminal::is_stdout_coloured;
+use crate::output::{Format, stdout_failure};
 use crate::partition::{OfQueue, Part};
 use crate::stop::Stop;
 use crate::units::{duration, rfc3339};
@@ -58,7 +58,7 @@ impl Watch {
     /// A client whose timeout suits the refresh interval.
     pub(crate) fn client(self, options: &Options) -> Result<Client, Failure> {
         match self.watch {
-            Some(interval) => options.client_within(interval.max(REFRESH_TIMEOUT)),
+            Some(interval) => options.client_with_max_timeout(interval.max(REFRESH_TIMEOUT)),
             None => options.client(),
         }
     }
@@ -80,7 +80,7 @@ impl Watch {
         mut render: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
         let Some(interval) = self.watch else {
-            let mut frame = Frame::once(options.output);
+            let mut frame = Frame::streaming(options.output);
             render(&mut frame).await?;
             return frame.write();
         };
@@ -88,7 +88,7 @@ impl Watch {
         let mut screen = Screen::new(options.output, interval);
         loop {
             let next = Instant::now() + interval;
-            let mut frame = Frame::whole(options.output);
+            let mut frame = Frame::buffered(options.output);
             let rendered = tokio::select! {
                 biased;
                 () = stop.requested() => return Ok(()),
@@ -171,7 +171,7 @@ impl Screen {
         Self {
             format,
             title,
-            redraws: format == Format::Table && coloured(),
+            redraws: format == Format::Table && is_stdout_coloured(),
             frames: 0,
         }
     }
@@ -207,7 +207,7 @@ impl Screen {
         match stdout.write_all(&text).and_then(|()| stdout.flush()) {
             Ok(()) => Ok(!reader_is_gone()),
             Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-            Err(error) => Err(unwritable(&error)),
+            Err(error) => Err(stdout_failure(&error)),
         }
     }
 }

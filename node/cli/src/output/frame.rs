@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::table::Table;
 use super::terminal::{columns, masked};
-use super::{Format, json_line, unwritable};
+use super::{Format, json_line, stdout_failure};
 use crate::Failure;
 
 /// Buffer size at which a streaming frame is written out.
@@ -24,7 +24,7 @@ pub(crate) struct Frame {
 
 impl Frame {
     /// A frame for a single run of a command, written in chunks.
-    pub(crate) fn once(format: Format) -> Self {
+    pub(crate) fn streaming(format: Format) -> Self {
         Self {
             format,
             buffer: Vec::new(),
@@ -33,10 +33,10 @@ impl Frame {
     }
 
     /// A frame for one refresh of a watch, buffered in full.
-    pub(crate) fn whole(format: Format) -> Self {
+    pub(crate) fn buffered(format: Format) -> Self {
         Self {
             is_streaming: false,
-            ..Self::once(format)
+            ..Self::streaming(format)
         }
     }
 
@@ -77,7 +77,9 @@ impl Frame {
         let written = stdout.write_all(&self.buffer).and_then(|()| stdout.flush());
         self.buffer.clear();
         match written {
-            Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(unwritable(&error)),
+            Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
+                Err(stdout_failure(&error))
+            }
             _ => Ok(()),
         }
     }

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use super::Failure;
 use table::Table;
-use terminal::{columns, errors_are_coloured, is_control_char, masked};
+use terminal::{columns, is_control_char, is_stderr_coloured, masked};
 
 /// The format of a command's output.
 #[derive(clap::ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub(super) enum Format {
 
 /// Prints a warning to standard error.
 pub(super) fn warn(what: &str) {
-    let (on, off) = if errors_are_coloured() {
+    let (on, off) = if is_stderr_coloured() {
         ("\x1b[1;33m", "\x1b[0m")
     } else {
         ("", "")
@@ -84,13 +84,13 @@ pub(super) fn print_bytes_line(bytes: &[u8]) -> Result<(), Failure> {
         .write_all(bytes)
         .and_then(|()| stdout.write_all(b"\n"));
     match written.and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(unwritable(&error)),
+        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => Err(stdout_failure(&error)),
         _ => Ok(()),
     }
 }
 
 /// The failure for a write error on standard output.
-pub(super) fn unwritable(error: &std::io::Error) -> Failure {
+pub(super) fn stdout_failure(error: &std::io::Error) -> Failure {
     Failure::new(
         format!("failed to write to standard output: {error}"),
         "check the disk or the program reading it",
@@ -98,7 +98,7 @@ pub(super) fn unwritable(error: &std::io::Error) -> Failure {
 }
 
 /// Notes on standard error that a list was truncated.
-pub(super) fn note_more(shown: u64) {
+pub(super) fn note_truncated(shown: u64) {
     let _ = writeln!(
         std::io::stderr().lock(),
         "note: only the first {shown} are listed; raise --count for more"

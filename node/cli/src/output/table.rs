@@ -4,14 +4,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use comfy_table::{Attribute, Color, ContentArrangement, presets};
 
-use super::terminal::{coloured, is_control_char};
+use super::terminal::{is_control_char, is_stdout_coloured};
 use crate::partition::Part;
 
 /// Whether `--wide` was given. It can be global because a process runs one command.
 static WIDE: AtomicBool = AtomicBool::new(false);
 
-/// Tables keep all columns from now on, however narrow the terminal is.
-pub(crate) fn keep_columns() {
+/// Makes tables keep all columns from now on, however narrow the terminal is.
+pub(crate) fn keep_all_columns() {
     WIDE.store(true, Ordering::Relaxed);
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn table(names: &[&'static str]) -> Table {
 }
 
 /// A cell that is green if `good`, otherwise red.
-pub(crate) fn verdict(text: &str, good: bool) -> Cell {
+pub(crate) fn pass_fail_cell(text: &str, good: bool) -> Cell {
     Cell {
         good: Some(good),
         ..text.into()
@@ -117,7 +117,7 @@ impl Table {
             }
             shown.retain(|at| self.names[*at] != *optional);
         }
-        let colours = coloured();
+        let colours = is_stdout_coloured();
         let mut table = comfy_table::Table::new();
         table
             .load_style(presets::NOTHING)

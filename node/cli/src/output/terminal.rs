@@ -5,12 +5,12 @@ use std::io::IsTerminal as _;
 
 /// Whether standard output may use colours and cursor movement: it is a terminal, and colours are
 /// not disabled.
-pub(crate) fn coloured() -> bool {
+pub(crate) fn is_stdout_coloured() -> bool {
     std::io::stdout().is_terminal() && !is_plain()
 }
 
 /// Whether standard error may use colours.
-pub(crate) fn errors_are_coloured() -> bool {
+pub(crate) fn is_stderr_coloured() -> bool {
     std::io::stderr().is_terminal() && !is_plain()
 }
 

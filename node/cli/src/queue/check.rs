@@ -5,11 +5,11 @@ use tokio::time::timeout;
 
 use super::restored;
 use crate::output::warn;
-use crate::partition::{LOOKUP_MAX, Part, ask_each, count_of, list_text};
+use crate::partition::{LOOKUP_MAX, Part, call_each, count_of, list_text};
 
 /// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is
 /// ignored.
-pub(crate) async fn warn_about(client: &Client, name: &str) {
+pub(crate) async fn print_warnings(client: &Client, name: &str) {
     warnings(client, name)
         .await
         .unwrap_or_default()
@@ -35,7 +35,7 @@ pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>,
         ]),
     };
     let mut found: Vec<(String, Vec<u32>)> = Vec::new();
-    for (number, warnings) in (0..).zip(ask_each(&parts, ask).await) {
+    for (number, warnings) in (0..).zip(call_each(&parts, ask).await) {
         let own = format!("partition {number}: ");
         for warning in warnings.unwrap_or_else(|down| {
             vec![format!(

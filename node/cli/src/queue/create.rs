@@ -36,11 +36,16 @@ pub(crate) struct Args {
     /// Divide the queue into this many partitions, up to 1024, which can be on different nodes. A
     /// message's key chooses its partition, or else its id. Limits and ids apply to each partition
     /// [default: 1, but an existing queue may have more].
-    #[arg(long, value_name = "P", value_parser = partition::count())]
+    #[arg(long, value_name = "P", value_parser = partition::count_parser())]
     partitions: Option<u32>,
     /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
     /// in the namespace's own shard [default: a data shard for each].
-    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = partition::shard_count_parser(),
+        requires = "partitions"
+    )]
     shards: Option<u32>,
     #[command(flatten)]
     queue_options: super::options::OptionFlags,
@@ -115,7 +120,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         (false, false) => None,
     };
     if new.default_subscription.forward != quorate_client::Forward::default() {
-        super::check::warn_about(&client, &args.name).await;
+        super::check::print_warnings(&client, &args.name).await;
     }
     answer.created |= is_declared;
     // Without a partition count, the cluster accepts an existing queue with any count.

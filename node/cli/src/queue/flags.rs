@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_client::{Client, QueueSpec};
 use serde_json::{Map, Value};
 
-use super::retain::{self, Rule, rule};
+use super::retain::{self, Rule, parse_rule};
 use crate::{Failure, choices, units};
 
 #[derive(clap::Args)]
@@ -36,7 +36,7 @@ pub(super) struct CreateFlags {
     /// until-done, the other rules (such as for:7d alone) also drop unread messages. To keep
     /// acknowledged messages for a week and never drop unread ones, use
     /// `--retain until-done --retain for:7d` [default: until-done].
-    #[arg(long, value_name = "RULE", value_parser = rule)]
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     retain: Vec<Rule>,
     /// Route messages whose subject matches this pattern into the queue, such as orders.*.created
     /// or orders.>; may be repeated.
@@ -71,7 +71,7 @@ pub(super) struct CreateFlags {
 
 impl CreateFlags {
     pub(super) fn spec(&self) -> Result<QueueSpec, Failure> {
-        let mut spec = QueueSpec::new().retain(retain::all(&self.retain)?);
+        let mut spec = QueueSpec::new().retain(retain::combine_rules(&self.retain)?);
         spec.routes.clone_from(&self.route);
         // generated: create-spec queue
         spec.ttl = self.ttl.filter(is_set);
@@ -115,7 +115,7 @@ pub(super) struct UpdateFlags {
     /// Without until-done, the other rules (such as for:7d alone) also drop unread messages. To
     /// keep acknowledged messages for a week and never drop unread ones, use
     /// `--retain until-done --retain for:7d`.
-    #[arg(long, value_name = "RULE", value_parser = rule)]
+    #[arg(long, value_name = "RULE", value_parser = parse_rule)]
     retain: Vec<Rule>,
     /// Route messages whose subject matches this pattern into the queue; may be repeated. Replaces
     /// all current routes.
@@ -155,7 +155,7 @@ impl UpdateFlags {
         if *self == Self::default() {
             return Ok(());
         }
-        let mut retain = retain::all(&self.retain)?;
+        let mut retain = retain::combine_rules(&self.retain)?;
         let change = |mut spec: QueueSpec| {
             // generated: update-spec queue
             spec.ttl = self.ttl.or(spec.ttl).filter(is_set);
@@ -192,7 +192,7 @@ fn is_set<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 /// The settings that `queue show` adds to those that every command prints.
-pub(super) fn further_settings(spec: &QueueSpec) -> Map<String, Value> {
+pub(super) fn extra_settings_json(spec: &QueueSpec) -> Map<String, Value> {
     let all = [
         // generated: shown queue compression..
         (

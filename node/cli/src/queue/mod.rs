@@ -108,9 +108,9 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 list(&listed, frame)
             };
             watch.show(&options, draw).await?;
-            restored::warn_if_lacking(&listed);
+            restored::warn_if_partitions_lack_queues(&listed);
             outage::warn_if_down(&client);
-            restored::warn_if_forgotten(&client, None).await;
+            restored::warn_if_partition_counts_differ(&client, None).await;
             Ok(())
         }
         Cmd::Show {
@@ -121,8 +121,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let client = watch.connect(&options).await?;
             let draw = async |frame: &mut Frame| show(&client, &name, frame).await;
             watch.show(&options, draw).await?;
-            check::warn_about(&client, &name).await;
-            restored::warn_if_forgotten(&client, Some(&name)).await;
+            check::print_warnings(&client, &name).await;
+            restored::warn_if_partition_counts_differ(&client, Some(&name)).await;
             Ok(())
         }
         Cmd::Update(args) => update::run(args).await,
@@ -212,7 +212,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
     .await;
     if frame.format == Format::Json {
         let mut object = to_json(&queue, partitions);
-        for (name, value) in flags::further_settings(&spec) {
+        for (name, value) in flags::extra_settings_json(&spec) {
             object[name] = value;
         }
         if missing.is_empty() {
@@ -226,8 +226,8 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         return frame.json(&extras.add_to(object));
     }
     print_summary(&queue, missing.is_empty(), frame)?;
-    let defaults = flags::further_settings(&quorate_client::QueueSpec::new());
-    for (name, value) in flags::further_settings(&spec) {
+    let defaults = flags::extra_settings_json(&quorate_client::QueueSpec::new());
+    for (name, value) in flags::extra_settings_json(&spec) {
         if value != defaults[&name] {
             frame.line(&format!("{name}: {}", value.to_string().trim_matches('"')))?;
         }
@@ -266,8 +266,8 @@ fn print_summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Res
     out.add_row([
         queue.name.clone(),
         OrderArg::name(settings.order).to_owned(),
-        settings::lease(&settings),
-        settings::backoff(&settings),
+        settings::lease_text(&settings),
+        settings::backoff_text(&settings),
         retain::to_text(queue.settings.retain),
         known(stat.length.to_string()),
         known(human_size(stat.bytes)),

@@ -15,7 +15,7 @@ use crate::units::duration;
 #[derive(clap::Args)]
 pub(super) struct OptionFlags {
     /// Label the queue; may be repeated.
-    #[arg(long, value_name = "NAME=VALUE", value_parser = label)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
     /// Delete the queue and its messages when its last consumer leaves.
     #[arg(long)]
@@ -28,7 +28,7 @@ pub(super) struct OptionFlags {
     dead_letter_exchange: Option<String>,
 }
 
-fn label(text: &str) -> Result<(String, String), &'static str> {
+fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('=')
         .map(|(name, value)| (name.into(), value.into()))
         .ok_or("expected NAME=VALUE")

@@ -34,7 +34,7 @@ fn repair_hint(queue: &str, partitions: Option<u32>) -> String {
 }
 
 /// Warns about the listed queues that a partition lacks.
-pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
+pub(super) fn warn_if_partitions_lack_queues(queues: &[QueueDetails]) {
     for QueueDetails {
         queue,
         partitions,
@@ -60,7 +60,7 @@ pub(super) fn warn_if_lacking(queues: &[QueueDetails]) {
 
 /// Warns about queues that have more partitions according to another shard than according to
 /// partition 0. `only` limits the check to one queue.
-pub(super) async fn warn_if_forgotten(client: &Client, only: Option<&str>) {
+pub(super) async fn warn_if_partition_counts_differ(client: &Client, only: Option<&str>) {
     for (what, action) in partition_count_warnings(client, only).await {
         warn(&format!("{what}. {CAUSE}: {action}"));
     }

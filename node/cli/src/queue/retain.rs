@@ -19,7 +19,7 @@ pub(super) enum Rule {
 }
 
 /// Reads `until-done`, `for:7d`, `size:10GiB`, `count:1000000`, `latest-per-key`.
-pub(super) fn rule(text: &str) -> Result<Rule, String> {
+pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     let bad = || {
         format!(
             "{text:?} is not one of until-done, for:7d, size:10GiB, count:1000000, latest-per-key"
@@ -42,7 +42,7 @@ pub(super) fn rule(text: &str) -> Result<Rule, String> {
 }
 
 /// Combines the rules. Repeating a kind of rule is an error.
-pub(super) fn all(rules: &[Rule]) -> Result<Retain, Failure> {
+pub(super) fn combine_rules(rules: &[Rule]) -> Result<Retain, Failure> {
     let mut retain = Retain::default();
     for rule in rules {
         let again = match *rule {
@@ -96,8 +96,9 @@ mod tests {
     #[test]
     fn parses_and_formats_retention_rules() {
         let all = |texts: &[&str]| {
-            let rules: Result<Vec<Rule>, String> = texts.iter().map(|text| rule(text)).collect();
-            super::all(&rules?).map_err(|_| "twice".to_owned())
+            let rules: Result<Vec<Rule>, String> =
+                texts.iter().map(|text| parse_rule(text)).collect();
+            super::combine_rules(&rules?).map_err(|_| "twice".to_owned())
         };
         let retain = all(&[
             "until-done",
@@ -127,7 +128,7 @@ mod tests {
             "until-done:1",
             "never",
         ] {
-            assert!(rule(bad).is_err(), "{bad}");
+            assert!(parse_rule(bad).is_err(), "{bad}");
         }
     }
 }

@@ -34,7 +34,7 @@ pub(crate) struct Args {
     settings: UpdateFlags,
     /// Partition the queue, in order and up to 1024 ways. Raising the number later requires
     /// --remap-keys, and it can never be lowered.
-    #[arg(long, value_name = "P", value_parser = partition::count())]
+    #[arg(long, value_name = "P", value_parser = partition::count_parser())]
     partitions: Option<u32>,
     /// Accept that keys move to other partitions, while their stored messages, ids and local KV
     /// keys stay.
@@ -46,7 +46,12 @@ pub(crate) struct Args {
     release: bool,
     /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them
     /// in the namespace's own shard [default: a data shard for each].
-    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = partition::shard_count_parser(),
+        requires = "partitions"
+    )]
     shards: Option<u32>,
     #[command(flatten)]
     default_subscription: SubFlags,
@@ -77,7 +82,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if remaps {
         warn(REMAPPING);
     }
-    super::check::warn_about(&client, &args.name).await;
+    super::check::print_warnings(&client, &args.name).await;
     match args.options.output {
         Format::Json => print_json(&json!({ "name": args.name, "updated": true })),
         Format::Table => print_line(&format!("updated {}", args.name)),

@@ -69,7 +69,7 @@ fn log_to_stderr(format: Format) {
     let lines = tracing_subscriber::fmt::layer()
         .with_writer(std::io::stderr)
         .log_internal_errors(false)
-        .with_ansi(crate::output::terminal::errors_are_coloured())
+        .with_ansi(crate::output::terminal::is_stderr_coloured())
         .with_target(false);
     let registry = tracing_subscriber::registry().with(levels);
     match format {
@@ -86,7 +86,7 @@ fn require_file(file: &Path) -> Result<(), Error> {
 }
 
 /// Parses an interval or a timeout.
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     const RANGE: std::ops::RangeInclusive<Duration> =
         Duration::from_millis(1)..=Duration::from_secs(12 * 60 * 60);
     Some(crate::units::duration(text)?)

@@ -7,7 +7,7 @@ use quorate_relay::outbox;
 use quorate_relay::postgres::Server;
 use serde_json::json;
 
-use super::{Service, interval};
+use super::{Service, parse_interval};
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
@@ -51,7 +51,12 @@ Examples:
         #[command(flatten)]
         database: Database,
         /// Longest time between two reads of the table, if no notification arrives.
-        #[arg(long, value_name = "DURATION", default_value = "250ms", value_parser = interval)]
+        #[arg(
+            long,
+            value_name = "DURATION",
+            default_value = "250ms",
+            value_parser = parse_interval
+        )]
         poll: Duration,
         /// Only poll. Use it behind a pooler in transaction mode, which cannot pass notifications.
         #[arg(long)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_relay::Error;
 use quorate_relay::push::{self, Endpoint, Secrets};
 
-use super::{Service, interval};
+use super::{Service, parse_interval};
 use crate::Failure;
 use crate::options::Options;
 
@@ -51,7 +51,7 @@ pub(crate) struct Args {
     #[arg(long, value_name = "N", default_value_t = 16, value_parser = clap::value_parser!(u16).range(1..=4096))]
     concurrency: u16,
     /// Timeout for each request to the endpoint, including its response.
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_interval)]
     request_timeout: Duration,
     #[command(flatten)]
     service: Service,

@@ -14,7 +14,7 @@ use quorate_storage::DataDir;
 use super::amqp::Amqp;
 use super::log::{self, Log};
 use super::secured::Secured;
-use super::serve::{fit_descriptors, not_started};
+use super::serve::{cap_connections_to_file_limit, start_failure};
 use crate::output::terminal::quoted;
 use crate::output::{note, print_line, warn};
 use crate::stop::Stop;
@@ -67,7 +67,7 @@ pub struct Args {
     /// IP address for clients of every protocol, such as 0.0.0.0 in a container. An address beyond
     /// loopback needs --secure or --insecure. Certificates cover localhost and this address, so
     /// with --secure give the one that clients use
-    #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = ip)]
+    #[arg(long, value_name = "IP", default_value_t = LOOPBACK, value_parser = parse_ip)]
     listen: IpAddr,
     /// Allow --listen beyond loopback without TLS. Until there are users, anyone who connects has
     /// full access
@@ -87,7 +87,7 @@ pub struct Args {
     kafka: Option<u16>,
 }
 
-fn ip(text: &str) -> Result<IpAddr, &'static str> {
+fn parse_ip(text: &str) -> Result<IpAddr, &'static str> {
     let problem = "expected an IP address such as 0.0.0.0 or ::1; --port-base sets the ports";
     if text == "localhost" {
         Ok(LOOPBACK)
@@ -184,7 +184,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         levels: log::levels(LOG).map_err(invalid_log_levels)?,
         is_json: false,
     };
-    log::to_stderr(log);
+    log::init_stderr_logging(log);
     let mut parts = Components {
         http_api: Some(quorate_http::routes),
         commit: build_info::COMMIT,
@@ -196,7 +196,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let mut configs = configs(&args, &ports, &dir);
     configs
         .iter_mut()
-        .for_each(|config| fit_descriptors(config, args.nodes.into()));
+        .for_each(|config| cap_connections_to_file_limit(config, args.nodes.into()));
     add_gateways(&args, &mut configs);
     let secured = args
         .secure
@@ -397,7 +397,7 @@ fn dev_start_failure(e: &StartError) -> Failure {
             "choose other ports with --port-base, or stop the process that uses them, such as another \
              `quorate dev`",
         ),
-        e => not_started(e),
+        e => start_failure(e),
     }
 }
 

@@ -121,13 +121,13 @@ pub(super) fn is_json(text: &str) -> Result<bool, Invalid> {
 }
 
 /// Logs to standard error, and keeps the latest lines for debug bundles.
-pub(super) fn to_stderr(log: Log) -> Levels {
+pub(super) fn init_stderr_logging(log: Log) -> Levels {
     let (levels, handle) = reload::Layer::new(log.levels);
     let lines = fmt::layer().with_writer(std::io::stderr);
     let lines = match log.is_json {
         true => lines.json().flatten_event(true).boxed(),
         false => lines
-            .with_ansi(crate::output::terminal::errors_are_coloured())
+            .with_ansi(crate::output::terminal::is_stderr_coloured())
             .boxed(),
     };
     // Below `info`, libraries log what they send, including credentials.

@@ -61,9 +61,9 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
         .transpose()
         .map_err(|e| invalid_settings(e.into()))?
         .map(Arc::new);
-    let levels = log::to_stderr(settings.log().map_err(invalid_settings)?);
+    let levels = log::init_stderr_logging(settings.log().map_err(invalid_settings)?);
     warn_of_dev_directory(&config);
-    fit_descriptors(&mut config, 1);
+    cap_connections_to_file_limit(&mut config, 1);
     amqp.connections_max = amqp
         .connections_max
         .min(config.client_connections_max.div_ceil(2));
@@ -98,7 +98,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let recent = Arc::new(Recent {
         settings: settings.print(),
     });
-    let _watchdog = systemd::watchdog();
+    let _watchdog = systemd::spawn_watchdog();
     let ended = loop {
         let ended = serve(&config, &parts, &amqp, &kafka, recent.clone(), &stop).await?;
         if ended.as_ref().is_err_and(|why| should_rejoin(why, &config)) {
@@ -168,7 +168,9 @@ async fn serve(
     let node = tokio::select! {
         biased;
         () = stop.requested() => return Ok(Ok(())),
-        started = Node::start(config.clone(), parts.clone()) => started.map_err(|e| not_started(&e))?,
+        started = Node::start(config.clone(), parts.clone()) => {
+            started.map_err(|e| start_failure(&e))?
+        }
     };
     node.service().runs_in(recent);
     let amqp = Amqp::start(&node, &config.name, amqp);
@@ -178,7 +180,7 @@ async fn serve(
         config.name,
         node.client_addr()
     ))?;
-    systemd::ready();
+    systemd::notify_ready();
     let ended = tokio::select! {
         biased;
         () = stop.requested() => Ok(()),
@@ -193,7 +195,7 @@ async fn serve(
     tracing::info!("stopping");
     amqp.stop().await;
     if ended.is_ok() {
-        systemd::stopping();
+        systemd::notify_stopping();
         node.drain().await;
     }
     node.shutdown().await;
@@ -213,13 +215,13 @@ async fn retry_while_in_use<T>(
             {
                 tokio::time::sleep(RELEASE_TIMEOUT / 100).await;
             }
-            done => return done.map_err(|e| not_started(&e)),
+            done => return done.map_err(|e| start_failure(&e)),
         }
     }
 }
 
 /// Caps a node's client connections by the open file limit, which `nodes` nodes share.
-pub(super) fn fit_descriptors(config: &mut Config, nodes: u64) {
+pub(super) fn cap_connections_to_file_limit(config: &mut Config, nodes: u64) {
     let wanted = config.client_connections_max;
     let all = descriptors::raise();
     config.client_connections_max = descriptors::for_clients(wanted, all, nodes);
@@ -312,7 +314,7 @@ fn fatal_failure(config: &Config, why: &Fatal) -> Failure {
 }
 
 /// Maps a start error to a failure. Errors with several possible remedies carry their own hint.
-pub(super) fn not_started(e: &StartError) -> Failure {
+pub(super) fn start_failure(e: &StartError) -> Failure {
     match e {
         StartError::Config(_) | StartError::NoCluster => Failure::usage(e.to_string(), ""),
         StartError::Restore(why) if why.starts_with("failed to read") => Failure::new(

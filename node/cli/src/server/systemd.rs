@@ -5,17 +5,17 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Reports that the node is a member and is serving. This needs no quorum, so nodes can be
 /// restarted one after the other.
-pub(super) fn ready() {
+pub(super) fn notify_ready() {
     notify(NotifyState::Ready);
 }
 
-pub(super) fn stopping() {
+pub(super) fn notify_stopping() {
     notify(NotifyState::Stopping);
 }
 
 /// Sends watchdog pings, if systemd expects them. Like `/livez`, they show that the runtime is
 /// responsive.
-pub(super) fn watchdog() -> Option<AbortOnDropHandle<()>> {
+pub(super) fn spawn_watchdog() -> Option<AbortOnDropHandle<()>> {
     let interval = sd_notify::watchdog_enabled()? / 3;
     Some(AbortOnDropHandle::new(tokio::spawn(async move {
         loop {

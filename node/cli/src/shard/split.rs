@@ -67,7 +67,7 @@ async fn partitions_of(client: &Client, names: &[String]) -> Result<BTreeSet<Str
 }
 
 /// The shard that has these partitions and no others. A split would leave it empty forever.
-fn own_shard<'l>(layout: &'l Layout, names: &BTreeSet<String>) -> Option<&'l ShardInfo> {
+fn dedicated_shard<'l>(layout: &'l Layout, names: &BTreeSet<String>) -> Option<&'l ShardInfo> {
     let mut shards = layout.shards.iter();
     shards.find(|shard| BTreeSet::from_iter(&shard.namespaces).into_iter().eq(names))
 }
@@ -104,7 +104,7 @@ async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
         running.target
     } else {
         let names = partitions_of(client, &args.names).await?;
-        if let Some(shard) = own_shard(&cluster.layout().await?, &names) {
+        if let Some(shard) = dedicated_shard(&cluster.layout().await?, &names) {
             return print_unchanged(shard, args);
         }
         let names = Vec::from_iter(names);
@@ -112,7 +112,7 @@ async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
     };
     let failure = await_end(cluster, target).await?;
     match (args.options.output, failure) {
-        (_, Some(reason)) if !args.cancel => Err(failed(&reason)),
+        (_, Some(reason)) if !args.cancel => Err(split_failure(&reason)),
         (Format::Json, failure) => {
             print_json(&json!({ "shard": target, "moved": failure.is_none() }))
         }
@@ -163,7 +163,7 @@ pub(crate) async fn split_and_wait(
 ) -> Result<u32, Failure> {
     let target = cluster.split_shard(names, &[], force).await?;
     match await_end(cluster, target).await? {
-        Some(reason) => Err(failed(&reason)),
+        Some(reason) => Err(split_failure(&reason)),
         None => Ok(target),
     }
 }
@@ -185,7 +185,7 @@ fn next_to_move(placed: &[u32], shards: usize) -> Option<Vec<usize>> {
     Some(moving.take(SPLIT_NAMESPACES_MAX).collect())
 }
 
-fn failed(reason: &str) -> Failure {
+fn split_failure(reason: &str) -> Failure {
     Failure::new(
         format!("a split has failed, and its namespaces have not moved: {reason}"),
         "check `quorate shard list`, then run the command again",

@@ -8,7 +8,7 @@ use crate::choices::OrderArg;
 use crate::failure::differs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::units::start;
+use crate::units::parse_start;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -29,7 +29,12 @@ pub(crate) struct Args {
     name: String,
     /// Start at the oldest stored message, after the newest, at a position, at a time, or a
     /// duration ago.
-    #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", default_value = "earliest", value_parser = start)]
+    #[arg(
+        long,
+        value_name = "earliest|latest|POSITION|TIME|1h",
+        default_value = "earliest",
+        value_parser = parse_start
+    )]
     from: Start,
     /// Delivery order.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
@@ -44,7 +49,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let settings = args.flags.settings(args.order)?;
     args.flags.limits.check(settings.order)?;
     let client = args.options.connect().await?;
-    if args.flags.limits.limit_deliveries()
+    if args.flags.limits.has_delivery_limits()
         && crate::partition::count_of(&client, &args.queue).await? > 0
     {
         args.flags.limits.check_partitioned()?;
@@ -72,7 +77,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .apply(&client, &args.queue, &args.name)
         .await?;
     if answer.settings.forward != quorate_client::Forward::default() {
-        crate::queue::check::warn_about(&client, &args.queue).await;
+        crate::queue::check::print_warnings(&client, &args.queue).await;
     }
     match args.options.output {
         Format::Json => {

@@ -13,7 +13,7 @@ pub(super) struct Rule {
     to: Option<String>,
 }
 
-pub(super) fn rule(text: &str) -> Result<Rule, String> {
+pub(super) fn parse_rule(text: &str) -> Result<Rule, String> {
     let form = || format!("a rule must have the form {}=QUEUE", EVENTS.join(","));
     let (events, to) = text.split_once('=').ok_or_else(form)?;
     let number = |event: &str| {
@@ -81,7 +81,7 @@ mod tests {
     fn new_dead_letter_rule_replaces_only_the_rule_for_the_same_event() {
         let to = |queue: &str| Some(queue.to_owned());
         let given = ["exhausted,parked=dead", "expired=late", "parked="]
-            .map(|text| rule(text).expect("a rule"));
+            .map(|text| parse_rule(text).expect("a rule"));
         let before = Forward {
             parked: to("old"),
             dropped: to("kept"),
@@ -109,7 +109,10 @@ mod tests {
             ("lost=dead", "\"lost\""),
             ("=dead", "\"\""),
         ] {
-            assert!(rule(text).expect_err("it is none").contains(says), "{text}");
+            assert!(
+                parse_rule(text).expect_err("it is none").contains(says),
+                "{text}"
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct LimitFlags {
     keep_status: Option<Duration>,
     /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d; 0: no limit
     /// [default: 0].
-    #[arg(long, value_name = "N[/PERIOD]", value_parser = rate)]
+    #[arg(long, value_name = "N[/PERIOD]", value_parser = parse_rate)]
     rate: Option<(u32, Duration)>,
     /// Deliveries that --rate allows at once after an idle time [default: those of 100ms, at least
     /// 1].
@@ -31,7 +31,7 @@ pub(crate) struct LimitFlags {
     limit_per: Option<String>,
 }
 
-fn rate(text: &str) -> Result<(u32, Duration), String> {
+fn parse_rate(text: &str) -> Result<(u32, Duration), String> {
     let (count, period) = text.split_once('/').unwrap_or((text, "1s"));
     let period = duration(period)
         .or_else(|_| duration(&format!("1{period}")))
@@ -62,14 +62,14 @@ impl LimitFlags {
     }
 
     /// Whether these options limit deliveries across all consumers.
-    pub(crate) fn limit_deliveries(&self) -> bool {
+    pub(crate) fn has_delivery_limits(&self) -> bool {
         self.rate.is_some_and(|(rate, _)| rate > 0)
             || self.max_concurrency.is_some_and(|limit| limit > 0)
     }
 
     /// Like [`Self::check`], for a partitioned queue.
     pub(crate) fn check_partitioned(&self) -> Result<(), Failure> {
-        if !self.limit_deliveries() {
+        if !self.has_delivery_limits() {
             return Ok(());
         }
         Err(Failure::usage(
@@ -156,12 +156,12 @@ mod tests {
     fn rate_limit_without_a_period_is_parsed_as_per_second() {
         let per = |count, seconds| Ok((count, Duration::from_secs(seconds)));
         assert_eq!(
-            ["50", "100/m", "3/10s", "0/1h"].map(rate),
+            ["50", "100/m", "3/10s", "0/1h"].map(parse_rate),
             [per(50, 1), per(100, 60), per(3, 10), per(0, 0)]
         );
         assert!(
             ["", "1.5", "5/0", "5/week s"]
-                .map(rate)
+                .map(parse_rate)
                 .iter()
                 .all(Result::is_err)
         );

@@ -139,7 +139,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
                 )
             };
             watch.show(&options, render).await?;
-            crate::queue::check::warn_about(&client, &queue).await;
+            crate::queue::check::print_warnings(&client, &queue).await;
             Ok(())
         }
         Cmd::Update(args) => update::run(args).await,

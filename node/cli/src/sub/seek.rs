@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
 use crate::partition::{OfQueue, suffix, with_partition};
-use crate::units::start;
+use crate::units::parse_start;
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -25,7 +25,7 @@ pub(crate) struct Args {
     name: String,
     /// Continue at the oldest stored message, after the newest, at a position, at a time, or a
     /// duration ago.
-    #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", value_parser = start)]
+    #[arg(long, value_name = "earliest|latest|POSITION|TIME|1h", value_parser = parse_start)]
     to: Start,
     #[command(flatten)]
     part: OfQueue,
@@ -55,7 +55,7 @@ pub(super) async fn run(
             .subscriptions(&queue)
             .seek(&name, to)
             .await
-            .map_err(|why| part.failed(why))?;
+            .map_err(|why| part.to_failure(why))?;
         match options.output {
             Format::Json => print_json(&with_partition(
                 part.number,

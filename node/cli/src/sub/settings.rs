@@ -52,7 +52,7 @@ pub(crate) struct SubFlags {
     /// Publish a copy to another queue when a message is exhausted, parked by a consumer, expired
     /// or dropped, such as exhausted,parked=dead. An empty queue name removes the rule. May be
     /// repeated [default: none].
-    #[arg(long, value_name = "EVENT,...=QUEUE", value_parser = forward::rule)]
+    #[arg(long, value_name = "EVENT,...=QUEUE", value_parser = forward::parse_rule)]
     forward: Vec<Rule>,
     /// Acknowledge messages before sending them, for at-most-once delivery [default: false].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
@@ -210,11 +210,11 @@ pub(crate) fn filter_text(filter: &Filter) -> String {
         .join(" ")
 }
 
-pub(crate) fn lease(settings: &SubscriptionSettings) -> String {
+pub(crate) fn lease_text(settings: &SubscriptionSettings) -> String {
     humantime::format_duration(settings.lease.unwrap_or_default()).to_string()
 }
 
-pub(crate) fn backoff(settings: &SubscriptionSettings) -> String {
+pub(crate) fn backoff_text(settings: &SubscriptionSettings) -> String {
     let (first, last) = settings.backoff.unwrap_or_default();
     format!(
         "{}..{}",

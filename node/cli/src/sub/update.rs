@@ -36,7 +36,7 @@ pub(crate) struct Args {
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
     let revision = update_sub(&client, &args.queue, &args.name, &args.flags).await?;
-    crate::queue::check::warn_about(&client, &args.queue).await;
+    crate::queue::check::print_warnings(&client, &args.queue).await;
     match args.options.output {
         Format::Json => {
             print_json(&json!({ "queue": args.queue, "name": args.name, "revision": revision }))

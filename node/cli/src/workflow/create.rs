@@ -47,11 +47,16 @@ pub(crate) struct Args {
     journal_bytes: Option<u64>,
     /// Spread the runs over this many partitions, by key or else by id. It cannot be changed later
     /// [default: 1].
-    #[arg(long, value_name = "P", value_parser = partition::count())]
+    #[arg(long, value_name = "P", value_parser = partition::count_parser())]
     partitions: Option<u32>,
     /// Use at most this many shards, if the namespace needs more partitions [default: a data shard
     /// for each].
-    #[arg(long, value_name = "N", value_parser = partition::shards(), requires = "partitions")]
+    #[arg(
+        long,
+        value_name = "N",
+        value_parser = partition::shard_count_parser(),
+        requires = "partitions"
+    )]
     shards: Option<u32>,
     #[command(flatten)]
     options: Options,

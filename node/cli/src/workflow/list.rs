@@ -12,7 +12,7 @@ use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::json::printable;
 use crate::output::table::table;
-use crate::output::{Format, note_more, warn};
+use crate::output::{Format, note_truncated, warn};
 use crate::units::rfc3339;
 
 /// The longest key and status that a table shows, in characters.
@@ -158,7 +158,7 @@ async fn print_runs(
             }
         }
         if after.is_some() {
-            note_more(args.count);
+            note_truncated(args.count);
         }
     }
     match frame.format {

@@ -14,7 +14,7 @@ use crate::output::Format;
 use crate::output::frame::Frame;
 use crate::output::json::{printable, put_bytes};
 use crate::output::table::table;
-use crate::units::{age, ms, rfc3339};
+use crate::units::{format_age, ms, rfc3339};
 
 /// The longest value that the table shows, in characters.
 const VALUE_CHARS: usize = 60;
@@ -185,7 +185,7 @@ fn summary(entry: &TimelineEntry) -> String {
         entry.error.clone(),
         entry
             .duration
-            .map(|duration| format!("wait {}", age(duration))),
+            .map(|duration| format!("wait {}", format_age(duration))),
         entry.is_unread.then(|| "unread".into()),
     ];
     Vec::from_iter(parts.into_iter().flatten()).join(" ")

@@ -22,7 +22,7 @@ use crate::output::terminal::is_plain;
 use crate::output::warn;
 use crate::partition::{self, OfQueue};
 use crate::stop::Stop;
-use crate::units::{duration, header, lifetime, time};
+use crate::units::{duration, header, parse_lifetime, time};
 use input::{Form, Input, Line};
 use report::Report;
 
@@ -57,14 +57,14 @@ pub(crate) struct Args {
     #[arg(long, conflicts_with = "key_field")]
     key: Option<String>,
     /// Take the key from this field of the JSON body.
-    #[arg(long, value_name = "/JSON/POINTER", value_parser = pointer)]
+    #[arg(long, value_name = "/JSON/POINTER", value_parser = parse_json_pointer)]
     key_field: Option<String>,
     /// Deduplication id, at most 256 bytes. While the message is in the queue, another with the
     /// same id is not stored.
     #[arg(long, conflicts_with = "id_field")]
     id: Option<String>,
     /// Take the id from this field of the JSON body.
-    #[arg(long, value_name = "/JSON/POINTER", value_parser = pointer)]
+    #[arg(long, value_name = "/JSON/POINTER", value_parser = parse_json_pointer)]
     id_field: Option<String>,
     /// Message header; may be repeated.
     #[arg(long, value_name = "K=V", value_parser = header)]
@@ -80,14 +80,14 @@ pub(crate) struct Args {
     at: Option<SystemTime>,
     /// Expire the message this long after it becomes due, unless a consumer holds it at that time
     /// [default: the queue's TTL].
-    #[arg(long, value_name = "DURATION", value_parser = lifetime)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_lifetime)]
     ttl: Option<Duration>,
     /// Priority, from 0 to 127 (highest). Requires a queue with priorities enabled.
     #[arg(long, value_name = "0-127", default_value_t = 0, value_parser = clap::value_parser!(u8).range(0..=127))]
     priority: u8,
     /// Store the messages in this partition, counted from 0 [default: chosen by the key, or else
     /// the id].
-    #[arg(long, value_name = "K", value_parser = partition::number())]
+    #[arg(long, value_name = "K", value_parser = partition::number_parser())]
     partition: Option<u32>,
     /// Maximum number of unconfirmed messages in flight.
     #[arg(long, value_name = "N", default_value_t = 1024)]
@@ -204,11 +204,12 @@ impl Run<'_> {
                         // Lines enter at partition 0, and the number of partitions may rise
                         // meanwhile.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
-                        self.report.sent_to(producer.partitions(), self.args.partition.or(chosen));
+                        self.report
+                            .record_target(producer.partitions(), self.args.partition.or(chosen));
                         self.pending.push_back((number, pending));
                     }
                     Err(error) => {
-                        self.report.not_sent(number, error);
+                        self.report.record_failure(number, error);
                         return Ok(());
                     }
                 },
@@ -224,7 +225,7 @@ impl Run<'_> {
         };
         let number = *number;
         let first = poll_fn(|cx| Pin::new(&mut *pending).poll_unpin(cx)).await;
-        self.report.stored_in(pending.partition());
+        self.report.record_stored_partition(pending.partition());
         self.pending.pop_front();
         self.record_result(number, first);
         while let Some((number, pending)) = self.pending.front_mut() {
@@ -246,8 +247,8 @@ impl Run<'_> {
 
     fn record_result(&mut self, number: u64, result: Result<quorate_client::Receipt, Error>) {
         match result {
-            Ok(receipt) => self.report.stored(number, receipt),
-            Err(error) => self.report.sent_and_failed(number, error),
+            Ok(receipt) => self.report.record_receipt(number, receipt),
+            Err(error) => self.report.record_failure_after_send(number, error),
         }
         self.bar.set_position(self.report.published);
     }
@@ -285,10 +286,10 @@ impl Run<'_> {
                 )
             })?;
             if let Some(pointer) = &args.key_field {
-                meta.key = field(&value, pointer, line.number)?.into();
+                meta.key = extract_field(&value, pointer, line.number)?.into();
             }
             if let Some(pointer) = &args.id_field {
-                meta.id = field(&value, pointer, line.number)?;
+                meta.id = extract_field(&value, pointer, line.number)?;
             }
         }
         Ok(Message {
@@ -298,7 +299,7 @@ impl Run<'_> {
     }
 }
 
-fn field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, Failure> {
+fn extract_field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, Failure> {
     match value.pointer(pointer) {
         Some(serde_json::Value::String(text)) => Ok(text.clone()),
         // Rounding could map different numbers to the same text.
@@ -332,7 +333,7 @@ fn new_progress_bar(lines: bool) -> ProgressBar {
     }
 }
 
-fn pointer(text: &str) -> Result<String, String> {
+fn parse_json_pointer(text: &str) -> Result<String, String> {
     if text.starts_with('/') {
         Ok(text.into())
     } else {
@@ -348,13 +349,19 @@ mod tests {
     fn fields_are_selected_by_json_pointer() {
         let long = serde_json::from_str(r#"[18446744073709551615, 18446744073709551617, 0.1]"#)
             .expect("JSON");
-        assert_eq!(field(&long, "/0", 1), Ok("18446744073709551615".into()));
-        assert!(field(&long, "/1", 1).is_err() && field(&long, "/2", 1).is_err());
+        assert_eq!(
+            extract_field(&long, "/0", 1),
+            Ok("18446744073709551615".into())
+        );
+        assert!(extract_field(&long, "/1", 1).is_err() && extract_field(&long, "/2", 1).is_err());
         let value = serde_json::json!({"a": {"b": "x"}, "n": 7, "o": {}});
-        assert_eq!(field(&value, "/a/b", 1), Ok("x".into()));
-        assert_eq!(field(&value, "/n", 1), Ok("7".into()));
-        assert!(field(&value, "/o", 1).is_err() && field(&value, "/missing", 1).is_err());
-        assert!(pointer("a").is_err() && header("=x").is_err() && header("x").is_err());
+        assert_eq!(extract_field(&value, "/a/b", 1), Ok("x".into()));
+        assert_eq!(extract_field(&value, "/n", 1), Ok("7".into()));
+        assert!(
+            extract_field(&value, "/o", 1).is_err()
+                && extract_field(&value, "/missing", 1).is_err()
+        );
+        assert!(parse_json_pointer("a").is_err() && header("=x").is_err() && header("x").is_err());
         assert_eq!(header("a=b=c"), Ok(("a".into(), "b=c".into())));
     }
 }

@@ -9,7 +9,7 @@ use quorate_terms::limits::BODY_BYTES_MAX;
 use serde_json::{Map, Value};
 
 use crate::output::json::{bytes, read_headers};
-use crate::units::{duration, lifetime, time};
+use crate::units::{duration, parse_lifetime, time};
 
 /// Output fields that describe a stored message's position or state. They are ignored when
 /// publishing.
@@ -77,8 +77,9 @@ pub(super) fn message(line: &[u8], given: Meta) -> Result<Message<Bytes>, String
                     Some(time(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
             }
             "ttl" => {
-                meta.ttl =
-                    Some(lifetime(text()?).map_err(|problem| format!("{name:?}: {problem}"))?)
+                meta.ttl = Some(
+                    parse_lifetime(text()?).map_err(|problem| format!("{name:?}: {problem}"))?,
+                )
             }
             "priority" => {
                 let priority = value

@@ -51,7 +51,7 @@ impl Report {
     }
 
     /// Records which partition a message was sent to. `partitions` is the queue's partition count.
-    pub(super) fn sent_to(&mut self, partitions: u32, partition: Option<u32>) {
+    pub(super) fn record_target(&mut self, partitions: u32, partition: Option<u32>) {
         self.target = match (self.target, partition) {
             _ if partitions == 0 => Target::Unpartitioned,
             (Target::Unpartitioned, Some(number)) => Target::Partition(number),
@@ -62,7 +62,7 @@ impl Report {
 
     /// Records the partition that stored a single message. Without a key, the message may have been
     /// redirected from a full partition.
-    pub(super) fn stored_in(&mut self, partition: Option<u32>) {
+    pub(super) fn record_stored_partition(&mut self, partition: Option<u32>) {
         if let (Target::Partition(_), Some(number)) =
             (self.target, partition.filter(|_| self.whole))
         {
@@ -70,7 +70,7 @@ impl Report {
         }
     }
 
-    pub(super) fn stored(&mut self, line: u64, receipt: Receipt) {
+    pub(super) fn record_receipt(&mut self, line: u64, receipt: Receipt) {
         self.has_relayed |= receipt.position == 0;
         self.published += 1;
         self.duplicates += u64::from(receipt.duplicate);
@@ -85,15 +85,15 @@ impl Report {
         }
     }
 
-    pub(super) fn sent_and_failed(&mut self, line: u64, error: Error) {
+    pub(super) fn record_failure_after_send(&mut self, line: u64, error: Error) {
         if self.unknown_from.is_none() && matches!(error, Error::Unknown { .. }) {
             self.unknown_from = Some(line);
             self.is_in_transit = error.reason() == Some(&Reason::InTransit);
         }
-        self.not_sent(line, error);
+        self.record_failure(line, error);
     }
 
-    pub(super) fn not_sent(&mut self, line: u64, error: Error) {
+    pub(super) fn record_failure(&mut self, line: u64, error: Error) {
         // Results arrive in line order, but a later line may have failed to send first. Keep the
         // earliest failure.
         if self.failed.as_ref().is_none_or(|(first, _)| line < *first) {
@@ -191,7 +191,7 @@ mod tests {
     #[test]
     fn publish_error_reports_which_input_lines_were_confirmed_and_which_are_in_doubt() {
         let mut report = Report::default();
-        report.stored(
+        report.record_receipt(
             1,
             Receipt {
                 position: 7,
@@ -202,21 +202,21 @@ mod tests {
             waited: Duration::from_secs(30),
             answers: Vec::new(),
         };
-        report.not_sent(9, no_leader.clone());
-        report.stored(
+        report.record_failure(9, no_leader.clone());
+        report.record_receipt(
             2,
             Receipt {
                 position: 8,
                 duplicate: true,
             },
         );
-        report.sent_and_failed(
+        report.record_failure_after_send(
             3,
             Error::Unknown {
                 cause: Box::new(no_leader.clone()),
             },
         );
-        report.not_sent(4, no_leader);
+        report.record_failure(4, no_leader);
         let failure = report.end(Ok(()), Format::Table).unwrap_err();
         assert_eq!(failure.code, 4);
         assert!(failure.what.starts_with("line 3: "), "{}", failure.what);
