@@ -3,7 +3,7 @@
 use amq_protocol::protocol::{AMQPClass, channel, connection};
 use quorate_client::{Error, Reason};
 
-use crate::wire::table::short;
+use crate::wire::table::short_string;
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Exception>;
 
@@ -100,7 +100,7 @@ impl Exception {
     /// The method that closes a channel, or with channel 0 the connection.
     pub(crate) fn close(&self, channel: u16) -> AMQPClass {
         let reply_code = self.code.0;
-        let reply_text = short(&self.to_string());
+        let reply_text = short_string(&self.to_string());
         let (class_id, method_id) = self.cause.unwrap_or_default();
         match channel {
             0 => AMQPClass::Connection(connection::AMQPMethod::Close(connection::Close {

@@ -95,7 +95,8 @@ impl Channel {
         let mut tick = Box::pin(tokio::time::sleep(self.consumers.tick_interval()));
         loop {
             progress.mark_unchanged();
-            self.consumers.acknowledge_written(shared.outbox.written());
+            self.consumers
+                .acknowledge_written(shared.outbox.written_bytes());
             let is_full =
                 shared.outbox.backlog() > OUTBOX_BYTES_MAX && !shared.closing.is_cancelled();
             let can_deliver = self.consumers.can_deliver();
@@ -139,7 +140,7 @@ impl Channel {
             Request::Publish(message, ticket) => {
                 let message = Outgoing {
                     message,
-                    replies: self.consumers.replies(),
+                    replies: self.consumers.reply_queue(),
                     share,
                     ticket: Some(ticket),
                 };
@@ -213,7 +214,7 @@ impl Channel {
                     REPLY_TO if !consume.no_ack => {
                         return Err(PRECONDITION_FAILED.with("reply consumer cannot acknowledge"));
                     }
-                    REPLY_TO if self.consumers.replies().is_some() => {
+                    REPLY_TO if self.consumers.reply_queue().is_some() => {
                         return Err(PRECONDITION_FAILED.with("reply consumer already set"));
                     }
                     REPLY_TO => self.topology.declare_replies().await?,

@@ -120,7 +120,7 @@ impl Dispatcher {
         };
         let permit = tokio::select! {
             biased;
-            permit = self.shared.memory.publishes(bytes).acquire(bytes) => permit,
+            permit = self.shared.memory.publish_budget(bytes).acquire(bytes) => permit,
             () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
             // Connections that each hold part of the budget could otherwise deadlock.
             end = self.wait_until_overdue() => return Err(end),

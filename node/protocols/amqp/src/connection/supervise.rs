@@ -75,7 +75,7 @@ pub(super) async fn wait_until_revoked(
 
 /// Returns when the client has read nothing for a while, and other consumers wait for memory.
 pub(super) async fn wait_until_stalled(shared: &ConnectionState) -> Exception {
-    let progress = || (shared.outbox.written(), shared.outbox.backlog() > 0);
+    let progress = || (shared.outbox.written_bytes(), shared.outbox.backlog() > 0);
     loop {
         let before = progress();
         sleep(STALL_TIMEOUT).await;

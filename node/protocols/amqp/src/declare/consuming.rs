@@ -79,7 +79,7 @@ impl Consuming {
     }
 
     /// The outcome for a requeue that counts as a failed attempt.
-    pub(crate) fn retry(&self) -> Outcome {
+    pub(crate) fn retry_outcome(&self) -> Outcome {
         if self.has_backoff {
             Outcome::retry()
         } else {
@@ -88,7 +88,7 @@ impl Consuming {
     }
 
     /// Whether a reject drops a message that no dead-letter exchange takes, instead of parking it.
-    pub(crate) fn discards(&self) -> bool {
+    pub(crate) fn discards_rejects(&self) -> bool {
         self.on_reject.unwrap_or(self.is_amqp_queue) && !self.queue_parks
     }
 

@@ -36,7 +36,7 @@ pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound
     } else {
         &meta.subject
     };
-    let short = |bytes| table::short(&String::from_utf8_lossy(bytes));
+    let short = |bytes| table::short_string(&String::from_utf8_lossy(bytes));
     let routing_key = short(
         meta.header(ROUTING_KEY_HEADER)
             .unwrap_or(fallback.as_bytes()),

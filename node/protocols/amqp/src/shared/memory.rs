@@ -40,7 +40,7 @@ impl Memory {
     }
 
     /// The budget for a publish of this size.
-    pub(crate) fn publishes(&self, bytes: usize) -> &Share {
+    pub(crate) fn publish_budget(&self, bytes: usize) -> &Share {
         if bytes <= SMALL_BYTES_MAX {
             &self.small
         } else {

@@ -56,7 +56,7 @@ impl Outbox {
             .map_or(Duration::MAX, |tuning| tuning.heartbeat)
     }
 
-    /// Appends bytes. Returns the value that [`Self::written`] reaches once they are sent.
+    /// Appends bytes. Returns the value that [`Self::written_bytes`] reaches once they are sent.
     pub(crate) fn add(&self, put: impl FnOnce(&mut Vec<u8>)) -> u64 {
         let mut waiting = self.waiting.lock();
         if self.is_closed.load(Ordering::Relaxed) {
@@ -88,10 +88,10 @@ impl Outbox {
         })
     }
 
-    /// Holds `charge` until [`Self::written`] reaches `out_at`.
+    /// Holds `charge` until [`Self::written_bytes`] reaches `out_at`.
     pub(crate) fn hold(&self, charge: Box<dyn Send + Sync>, out_at: u64) {
         let mut charges = self.charges.lock();
-        if self.written() < out_at {
+        if self.written_bytes() < out_at {
             charges.push((out_at, charge));
         }
     }
@@ -100,18 +100,18 @@ impl Outbox {
     pub(crate) fn backlog(&self) -> u64 {
         self.added
             .load(Ordering::Relaxed)
-            .saturating_sub(self.written())
+            .saturating_sub(self.written_bytes())
     }
 
     /// Total bytes that the writer has taken. The client may receive them before they count as
     /// written.
-    pub(crate) fn taken(&self) -> u64 {
+    pub(crate) fn taken_bytes(&self) -> u64 {
         let waiting = self.waiting.lock();
         self.added.load(Ordering::Relaxed) - waiting.len() as u64
     }
 
     /// Total bytes written to the socket.
-    pub(crate) fn written(&self) -> u64 {
+    pub(crate) fn written_bytes(&self) -> u64 {
         self.written.load(Ordering::Acquire)
     }
 

@@ -28,7 +28,7 @@ fn has_valid_names(table: &FieldTable) -> bool {
 }
 
 /// Converts any text to an encodable short string.
-pub(crate) fn short(text: &str) -> ShortString {
+pub(crate) fn short_string(text: &str) -> ShortString {
     ShortString::truncated(text.replace('\0', "\u{fffd}"))
 }
 
@@ -44,7 +44,7 @@ pub fn of<'a>(entries: impl IntoIterator<Item = (&'a str, AMQPValue)>) -> FieldT
     let mut table = FieldTable::default();
     entries
         .into_iter()
-        .for_each(|(name, value)| _ = table.insert(short(name), value));
+        .for_each(|(name, value)| _ = table.insert(short_string(name), value));
     table
 }
 

@@ -77,7 +77,7 @@ impl Consumers {
             .raw_queue(queue)
             .consumer()
             .credit(credit);
-        let discards = vhost.has_current_format() && rules.discards();
+        let discards = vhost.has_current_format() && rules.discards_rejects();
         let builder = if discards {
             builder.discard_parked()
         } else {
@@ -175,7 +175,7 @@ impl Consumers {
         // Unless the whole connection is closing, the client receives the buffered frames before
         // the channel's close.
         let written = if self.shared.closing.is_cancelled() {
-            self.shared.outbox.taken()
+            self.shared.outbox.taken_bytes()
         } else {
             u64::MAX - 1
         };
@@ -194,9 +194,12 @@ impl Consumers {
             match self.sources.get(&held.source).filter(|source| {
                 source.rules.counts_requeues && (seen.insert(held.source) || source.rules.is_quorum)
             }) {
-                Some(source) => held
-                    .delivery
-                    .settle_later(source.rules.retry().because("its channel was closed")),
+                Some(source) => held.delivery.settle_later(
+                    source
+                        .rules
+                        .retry_outcome()
+                        .because("its channel was closed"),
+                ),
                 None => held.delivery.leave(),
             }
         }

@@ -286,7 +286,7 @@ impl Source {
             .and_then(|it| it.now_or_never())
         {
             self.rules.refresh(&queue);
-            self.discards = shared.vhost.has_current_format() && self.rules.discards();
+            self.discards = shared.vhost.has_current_format() && self.rules.discards_rejects();
             self.session.set_discard_parked(self.discards);
         }
         if answer.is_none() && self.held > 0 && now - *asked >= REFRESH_INTERVAL {

@@ -118,7 +118,7 @@ impl Consumers {
     }
 
     /// The queue for direct reply-to.
-    pub(super) fn replies(&self) -> Option<Arc<str>> {
+    pub(super) fn reply_queue(&self) -> Option<Arc<str>> {
         self.sources
             .get(&self.replies?)
             .map(|source| Arc::clone(&source.queue))

@@ -64,7 +64,9 @@ impl Consumers {
             None => return held.delivery.leave(),
             Some(Settlement::Ack) => Outcome::Ack,
             Some(Settlement::Reject) => Outcome::park(REJECTED),
-            Some(Settlement::Requeue) if source.rules.counts_requeues => source.rules.retry(),
+            Some(Settlement::Requeue) if source.rules.counts_requeues => {
+                source.rules.retry_outcome()
+            }
             Some(Settlement::Requeue) => Outcome::release(),
         };
         source.is_dirty = true;
@@ -83,7 +85,7 @@ impl Consumers {
 
     /// Waits until the next request sees the effect of all settles so far.
     pub(crate) async fn await_settles(&mut self) {
-        self.acknowledge_written(self.shared.outbox.written());
+        self.acknowledge_written(self.shared.outbox.written_bytes());
         self.end_finished_sessions(false);
         for source in self.sources.values_mut() {
             if std::mem::take(&mut source.is_dirty) {
