@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
 use crate::extract::Caller;
-use crate::partitions::{Outcome, declared, summaries};
+use crate::partitions::{Outcome, declared_queue, summaries};
 use crate::problem::{Problem, Result};
 use crate::route::Node;
 
@@ -240,7 +240,7 @@ async fn show_queue(caller: Caller, path: RawPathParams) -> Result<Response> {
     let [vhost, name] = ["vhost", "name"].map(|key| path_parameter(&path, key).unwrap_or_default());
     let context = vhost_context(&caller, vhost).await?;
     let service = caller.service();
-    let declared = declared(&caller, &context, name).await?;
+    let declared = declared_queue(&caller, &context, name).await?;
     let stats = match Outcome::of(service.stat(&context, name, String::new()).await)? {
         Outcome::Done((stat, _)) => {
             Stats::new(&stat, service.current_rates(&context).of(name, "default"))

@@ -13,7 +13,7 @@ use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
 use utoipa::{PartialSchema, ToSchema};
 
 use super::message::json_body;
-use crate::partitions::cross_partition;
+use crate::partitions::cross_partition_error;
 use crate::problem::{Problem, Result};
 
 /// Identifies a lease: `QUEUE/SUBSCRIPTION[@PARTITION]:POSITION:TOKEN`.
@@ -29,11 +29,12 @@ pub struct Lease {
 impl Lease {
     /// Rejects a lease from another partition, since positions and tokens are unique only within
     /// one.
-    pub fn check_in(&self, partition: u32) -> Result<()> {
+    pub fn check_partition(&self, partition: u32) -> Result<()> {
         if self.partition.unwrap_or(0) == partition {
             return Ok(());
         }
-        let problem = cross_partition(format!("the lease {self} is not of partition {partition}"));
+        let problem =
+            cross_partition_error(format!("the lease {self} is not of partition {partition}"));
         Err(problem.action("send a request for each partition"))
     }
 

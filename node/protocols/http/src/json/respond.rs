@@ -18,14 +18,14 @@ pub fn large_json(
     context: &Context,
     value: &impl Serialize,
 ) -> Result<Response> {
-    large(service, context, "application/json", to_json(value)?)
+    large_response(service, context, "application/json", to_json(value)?)
 }
 
 pub fn to_json(value: &impl Serialize) -> Result<Bytes> {
     Ok(serde_json::to_vec(value).map_err(Problem::internal)?.into())
 }
 
-pub fn large(
+pub fn large_response(
     service: &Service,
     context: &Context,
     content_type: &'static str,

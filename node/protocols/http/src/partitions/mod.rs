@@ -79,7 +79,7 @@ impl Caller {
 
     /// Builds a question that forwards the caller's own request to other leaders, with `body` as
     /// its body.
-    pub fn same_question<T, A>(
+    pub fn forwarding_question<T, A>(
         &self,
         body: Bytes,
         answer: impl Fn(Caller) -> A + Send + Sync + 'static,
@@ -137,7 +137,7 @@ impl Partial {
 }
 
 /// A queue's options, which are the same in all of its partitions.
-pub async fn declared(caller: &Caller, context: &Context, queue: &str) -> Result<Declared> {
+pub async fn declared_queue(caller: &Caller, context: &Context, queue: &str) -> Result<Declared> {
     let service = caller.service();
     if let Outcome::Done((found, _)) = Outcome::of(service.declared_queue(context, queue).await)? {
         return Ok(found);
@@ -148,6 +148,6 @@ pub async fn declared(caller: &Caller, context: &Context, queue: &str) -> Result
     Ok(service.declared_queue(&first, queue).await?.0)
 }
 
-pub fn cross_partition(message: impl Into<String>) -> Problem {
+pub fn cross_partition_error(message: impl Into<String>) -> Problem {
     Problem::new(Reason::CrossPartition, message)
 }

@@ -46,7 +46,7 @@ pub async fn partitions(caller: &Caller, workflow: &str) -> Result<u32> {
 }
 
 /// The partition that has the run, if the request must go there.
-pub async fn home(caller: &Caller, run: &RunName) -> Result<Option<u32>> {
+pub async fn find_partition(caller: &Caller, run: &RunName) -> Result<Option<u32>> {
     let count @ 1.. = partitions(caller, &run.workflow).await? else {
         return Ok(None);
     };
@@ -79,7 +79,7 @@ pub struct Repeat {
 }
 
 /// Answers the caller's request in the given partition, or on this node if none is given.
-pub async fn answer_in<A>(
+pub async fn respond_in_partition<A>(
     caller: Caller,
     partition: Option<u32>,
     repeat: Repeat,

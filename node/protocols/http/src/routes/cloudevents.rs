@@ -25,7 +25,7 @@ use crate::json::bounded;
 use crate::json::headers::HEADERS_PARSED_MAX;
 use crate::json::message::json_body;
 use crate::json::values::from_base64;
-use crate::partitions::declared;
+use crate::partitions::declared_queue;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -86,7 +86,7 @@ async fn publish_events(
         "application/cloudevents-batch+json" => {
             let Batched(events) = parse_borrowed(&body.bytes)?;
             if events.is_empty() {
-                declared(&caller, &caller.context, &queue).await?;
+                declared_queue(&caller, &caller.context, &queue).await?;
                 return caller.json_response(&Published::Batch {
                     receipts: Vec::new(),
                 });

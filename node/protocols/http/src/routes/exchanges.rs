@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::extract::{After, Caller, Path, Query};
 use crate::json::values::unless_default;
-use crate::partitions::declared;
+use crate::partitions::declared_queue;
 use crate::problem::Result;
 use crate::route::{Route, routes};
 
@@ -158,7 +158,9 @@ async fn list_bindings(caller: Caller, Path(exchange): Path<String>) -> Result<R
 #[cfg_attr(test, utoipa::path(get, path = "/v1/queues/{queue}/options", tag = "queues",
     responses((status = OK, description = "The options.", body = QueueOptions))))]
 async fn get_queue_options(caller: Caller, Path(queue): Path<String>) -> Result<Response> {
-    let options = declared(&caller, &caller.context, &queue).await?.options;
+    let options = declared_queue(&caller, &caller.context, &queue)
+        .await?
+        .options;
     let (dead_letter_exchange, key) = options
         .dead_letter
         .map(|to| (to.exchange, to.routing_key))

@@ -262,7 +262,7 @@ async fn explain(caller: Caller, Path(source): Source) -> Result<Response> {
         Outcome::Done(explanation) => return caller.json_response(&explanation),
         Outcome::Partitioned(partitions) => partitions,
     };
-    let question = caller.same_question(Bytes::new(), answer);
+    let question = caller.forwarding_question(Bytes::new(), answer);
     let question = question.map(|explanation| explanation.obstacles);
     let findings = question.explain_all(partitions, merge_kind).await?;
     let to_json = |finding: Finding<Obstacle>| Obstacle {

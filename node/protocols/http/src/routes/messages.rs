@@ -343,7 +343,7 @@ async fn download_body(
     // Never the publisher's content type, which could make a browser run the body.
     Ok((
         [(CONTENT_DISPOSITION, "attachment")],
-        respond::large(
+        respond::large_response(
             caller.service(),
             &caller.context,
             "application/octet-stream",

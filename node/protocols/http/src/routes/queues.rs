@@ -97,7 +97,11 @@ pub async fn sum_partitions(
     let forward =
         move |request: LeaderRequest, ()| request.route(Method::GET, path.clone()).parsed();
     let to_part = |queue: &Queue| QueuePart {
-        subscriptions: queue.subscriptions.iter().map(Subscription::part).collect(),
+        subscriptions: queue
+            .subscriptions
+            .iter()
+            .map(Subscription::named_stats)
+            .collect(),
         warnings: queue.warnings.clone(),
     };
     let (first, sum) = caller
@@ -250,7 +254,7 @@ async fn delete_queue(caller: Caller, Path(name): Path<String>) -> Result<Status
 async fn purge_queue(caller: Caller, Path(name): Path<String>) -> Result<StatusCode> {
     let answer = move |caller| purge(caller, name.clone());
     if let Outcome::Partitioned(partitions) = Outcome::of(answer(caller.clone()).await)? {
-        let question = caller.same_question(Bytes::new(), answer);
+        let question = caller.forwarding_question(Bytes::new(), answer);
         question.change_all(partitions).await?;
     }
     Ok(StatusCode::NO_CONTENT)

@@ -332,7 +332,7 @@ async fn settle_locally(
     let ranges = all.iter().map(Settlement::range).collect::<Result<_>>()?;
     if let Some(partition) = caller.partition() {
         all.iter()
-            .try_for_each(|one| one.lease.check_in(partition))?;
+            .try_for_each(|one| one.lease.check_partition(partition))?;
     }
     let results = caller
         .service()

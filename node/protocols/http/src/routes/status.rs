@@ -119,7 +119,7 @@ async fn message_status(
         }
     };
     let service = caller.service();
-    respond::large(service, &caller.context, "application/json", found.json)
+    respond::large_response(service, &caller.context, "application/json", found.json)
 }
 
 #[derive(Clone)]
@@ -203,7 +203,7 @@ async fn cancel_by_id(
 ) -> Result<StatusCode> {
     let cancel = move |caller| cancel(caller, queue.clone(), id.clone());
     if let Outcome::Partitioned(partitions) = Outcome::of(cancel(caller.clone()).await)? {
-        let question = caller.same_question(Bytes::new(), cancel);
+        let question = caller.forwarding_question(Bytes::new(), cancel);
         question.change_any(partitions).await?;
     }
     Ok(StatusCode::NO_CONTENT)

@@ -79,7 +79,7 @@ struct PartitionStats {
 
 impl Subscription {
     /// The subscription's name, and its part of a sum over partitions.
-    pub fn part(&self) -> (String, stats::Stats) {
+    pub fn named_stats(&self) -> (String, stats::Stats) {
         let stats = stats::Stats {
             expired: self.expired,
             discarded: self.discarded,
@@ -369,7 +369,7 @@ async fn seek(
     match Outcome::of(sought)? {
         Outcome::Done(sought) => Ok(Json(sought)),
         Outcome::Partitioned(partitions) => {
-            let question = caller.same_question(respond::to_json(&given)?, answer);
+            let question = caller.forwarding_question(respond::to_json(&given)?, answer);
             question.map(drop).change_all(partitions).await?;
             Ok(Json(Sought { position: None }))
         }

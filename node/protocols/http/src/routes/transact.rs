@@ -24,7 +24,7 @@ use crate::json::bounded;
 use crate::json::lease::{Lease, Settlement};
 use crate::json::message::{NewMessage, encode};
 use crate::json::values::decode_bytes;
-use crate::partitions::cross_partition;
+use crate::partitions::cross_partition_error;
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -263,7 +263,7 @@ impl TransactRequest {
         else {
             return Ok(None);
         };
-        leases.try_for_each(|lease| lease.check_in(partition))?;
+        leases.try_for_each(|lease| lease.check_partition(partition))?;
         if named.is_some() {
             return Ok(None);
         }
@@ -274,7 +274,7 @@ impl TransactRequest {
             "its leases are of partition {partition}, so its keys, preconditions and cancels would apply to \
              that partition alone"
         );
-        Err(cross_partition(message)
+        Err(cross_partition_error(message)
             .action("add ?partition= with the leases' partition if that is intended"))
     }
 

@@ -28,7 +28,7 @@ use crate::json::message::{encode, json_body};
 use crate::json::runs::{Listed, Run, RunState, RunTimeline, Runs};
 use crate::json::settings::QueueSettings;
 use crate::partitions::Partial;
-use crate::partitions::runs::{Repeat, RunName, answer_in, home, partitions};
+use crate::partitions::runs::{Repeat, RunName, find_partition, partitions, respond_in_partition};
 use crate::problem::{Problem, Result};
 use crate::route::{Route, routes};
 
@@ -218,7 +218,7 @@ async fn start_run(
         body: body.bytes.clone(),
         ..Repeat::default()
     };
-    answer_in(caller, partition, repeat, move |caller| {
+    respond_in_partition(caller, partition, repeat, move |caller| {
         send(caller, run.clone(), message.clone(), None)
     })
     .await
@@ -272,7 +272,7 @@ async fn send_to_run(
     address: Address,
     repeat: Repeat,
 ) -> Result<Response> {
-    let partition = home(&caller, &run).await?;
+    let partition = find_partition(&caller, &run).await?;
     let address = Address {
         kind: kind.into(),
         run: run.id.clone(),
@@ -284,7 +284,7 @@ async fn send_to_run(
         ..Message::default()
     };
     let answer = move |caller| send(caller, run.clone(), message.clone(), Some(address.clone()));
-    answer_in(caller, partition, repeat, answer).await
+    respond_in_partition(caller, partition, repeat, answer).await
 }
 
 #[derive(Deserialize)]
@@ -312,7 +312,7 @@ async fn show_run(
     Query(given): Query<ShowQuery>,
 ) -> Result<Response> {
     let run = KeyQuery { key: given.key }.into_run_name(workflow, id);
-    let partition = home(&caller, &run).await?;
+    let partition = find_partition(&caller, &run).await?;
     let query = RunQuery {
         workflow: run.workflow,
         id: run.id,
@@ -331,7 +331,7 @@ async fn show_run(
             caller.json_response(&RunTimeline::of(found, caller.partition()))
         }
     };
-    answer_in(
+    respond_in_partition(
         caller,
         partition,
         Repeat {
