@@ -28,7 +28,7 @@ pub(crate) struct StateLocation {
 }
 
 /// Hashes a name of any length for use in a key.
-pub(crate) fn hashed(name: &str) -> String {
+pub(crate) fn hash_name(name: &str) -> String {
     format!("{:032x}", XxHash3_128::oneshot(name.as_bytes()))
 }
 
@@ -62,7 +62,7 @@ pub(crate) async fn scan(
 
 /// Calls `each` for every state under a prefix. One that changes while its parts are read may be
 /// skipped.
-pub(crate) async fn states<T: prost::Message + Default>(
+pub(crate) async fn for_each_state<T: prost::Message + Default>(
     service: &Service,
     context: &Context,
     prefix: &str,
@@ -106,7 +106,7 @@ pub(crate) async fn states<T: prost::Message + Default>(
 }
 
 /// Returns the string field that a state starts with, if this entry is its first part.
-pub(crate) fn first_text(entry: &KvEntry) -> Option<&str> {
+pub(crate) fn leading_string_field(entry: &KvEntry) -> Option<&str> {
     // Skip the number of parts and the field's tag.
     let mut rest = entry.value.get(2..).filter(|_| entry.key.ends_with("00"))?;
     let length = prost::decode_length_delimiter(&mut rest).ok()?;
@@ -120,7 +120,7 @@ pub(crate) async fn load<T: prost::Message + Default>(
     kind: &str,
     name: &str,
 ) -> Result<(StateLocation, T, u64), Fault> {
-    let own = format!("{}{}/", prefix(kind), hashed(name));
+    let own = format!("{}{}/", prefix(kind), hash_name(name));
     let mut found = (
         StateLocation {
             prefix: own.clone(),
@@ -128,7 +128,7 @@ pub(crate) async fn load<T: prost::Message + Default>(
         },
         T::default(),
     );
-    let data_loss_epoch = states(service, context, &own, |place, state| {
+    let data_loss_epoch = for_each_state(service, context, &own, |place, state| {
         found = (place, state)
     })
     .await?;
@@ -137,7 +137,7 @@ pub(crate) async fn load<T: prost::Message + Default>(
 
 impl StateLocation {
     /// A write condition that the state has not changed.
-    pub(crate) fn unchanged(&self) -> (String, u64) {
+    pub(crate) fn unchanged_condition(&self) -> (String, u64) {
         (format!("{}00", self.prefix), self.version)
     }
 
@@ -176,7 +176,7 @@ impl StateLocation {
                     },
                 }
             }));
-        write.requires.push(self.unchanged());
+        write.requires.push(self.unchanged_condition());
         write.needs_space = self.version == 0;
         let version = service.write_ledger(context, write).await?;
         self.version = if count == 0 { 0 } else { version };

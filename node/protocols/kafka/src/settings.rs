@@ -102,7 +102,7 @@ pub(crate) const GROUP: Table = &[
 ];
 
 /// Kafka's code for the source of a topic's setting.
-pub(crate) fn source(is_set: bool) -> i8 {
+pub(crate) fn config_source_code(is_set: bool) -> i8 {
     if is_set { 1 } else { 5 }
 }
 
@@ -139,7 +139,7 @@ impl<'a> Configs<'a> {
         )
     }
 
-    fn given(self, name: &str) -> Option<&'a str> {
+    fn explicit_value(self, name: &str) -> Option<&'a str> {
         self.given
             .iter()
             .rfind(|it| it.name == name)
@@ -147,7 +147,7 @@ impl<'a> Configs<'a> {
     }
 
     pub(crate) fn text(self, name: &str) -> &'a str {
-        self.given(name)
+        self.explicit_value(name)
             .or_else(|| self.table.iter().find(|it| it.0 == name).map(|it| it.1))
             .unwrap_or_default()
     }
@@ -171,7 +171,7 @@ impl<'a> Configs<'a> {
     }
 
     pub(crate) fn has_append_times(self) -> bool {
-        self.given("message.timestamp.type") == Some("LogAppendTime")
+        self.explicit_value("message.timestamp.type") == Some("LogAppendTime")
     }
 
     /// Each setting's name and value, and whether it was set explicitly.
@@ -179,8 +179,8 @@ impl<'a> Configs<'a> {
         self.table.iter().map(move |(name, default, _)| {
             (
                 *name,
-                self.given(name).unwrap_or(default),
-                self.given(name).is_some(),
+                self.explicit_value(name).unwrap_or(default),
+                self.explicit_value(name).is_some(),
             )
         })
     }
@@ -257,7 +257,7 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
             .filter(|_| configs.has_policy("delete"))
             .map_or(0, |it| it.max(1))
     };
-    let lag_ms = match configs.given("min.compaction.lag.ms") {
+    let lag_ms = match configs.explicit_value("min.compaction.lag.ms") {
         Some(_) => natural("min.compaction.lag.ms"),
         None => natural("min.compaction.lag.ms").min(natural("max.compaction.lag.ms")),
     };

@@ -71,7 +71,7 @@ impl Caller {
         self.closes.store(true, Ordering::Relaxed);
     }
 
-    pub(crate) fn closes(&self) -> bool {
+    pub(crate) fn should_close(&self) -> bool {
         self.closes.load(Ordering::Relaxed)
     }
 
@@ -85,7 +85,7 @@ impl Caller {
 
     /// Admits a request to the namespace's home shard, which may not have applied all entries yet.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
-        self.spend(ADMISSION_STEPS).await?;
+        self.charge_steps(ADMISSION_STEPS).await?;
         Ok(self
             .service()
             .admit(&self.login.credentials, self.login.namespace.clone())
@@ -169,7 +169,7 @@ impl Partitions<'_> {
         topic: &str,
         partition: i32,
     ) -> Result<(Context, LogInfo), Fault> {
-        self.caller.spend(1).await?;
+        self.caller.charge_steps(1).await?;
         let service = self.caller.service();
         let Login {
             namespace,

@@ -58,7 +58,7 @@ fn request_too_large() -> Fault {
 
 impl Caller {
     /// Charges work to the request, and periodically yields to other tasks.
-    pub(crate) async fn spend(&self, steps: usize) -> Result<(), Fault> {
+    pub(crate) async fn charge_steps(&self, steps: usize) -> Result<(), Fault> {
         if steps < LONG_STEPS {
             consume_budget().await
         } else {
@@ -78,8 +78,8 @@ impl Caller {
 
     /// Charges the request for changing one object. As in Kafka, a request may not change the same
     /// thing twice.
-    pub(crate) async fn spend_on_change(&self, kind: i8, name: &str) -> Result<(), Fault> {
-        self.spend(1).await?;
+    pub(crate) async fn charge_change(&self, kind: i8, name: &str) -> Result<(), Fault> {
+        self.charge_steps(1).await?;
         if !self
             .usage
             .lock()
@@ -91,7 +91,7 @@ impl Caller {
                 "the request names it twice",
             ));
         }
-        self.spend(CHANGE_STEPS).await
+        self.charge_steps(CHANGE_STEPS).await
     }
 
     /// Reserves memory for the response. Never waits, because the request already holds other
@@ -146,11 +146,8 @@ impl Caller {
 
     /// Charges steps and memory for topics, given with their partition counts. Each partition may
     /// repeat the topic's name.
-    pub(crate) async fn spend_on_partitions(
-        &self,
-        topics: Vec<(&str, usize)>,
-    ) -> Result<(), Fault> {
-        self.spend(topics.iter().map(|(_, count)| count.max(&1)).sum())
+    pub(crate) async fn charge_partitions(&self, topics: Vec<(&str, usize)>) -> Result<(), Fault> {
+        self.charge_steps(topics.iter().map(|(_, count)| count.max(&1)).sum())
             .await?;
         self.reserve(
             topics

@@ -70,8 +70,8 @@ requests! {
     SyncGroup SyncGroupRequest 0..=5 Here groups::requests::sync;
     Heartbeat HeartbeatRequest 0..=4 Here groups::requests::heartbeat;
     LeaveGroup LeaveGroupRequest 0..=5 Here groups::requests::leave;
-    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest 0..=1 Here groups::heartbeats::consumer;
-    ShareGroupHeartbeat ShareGroupHeartbeatRequest 1..=1 Here groups::heartbeats::share;
+    ConsumerGroupHeartbeat ConsumerGroupHeartbeatRequest 0..=1 Here groups::heartbeats::handle_consumer;
+    ShareGroupHeartbeat ShareGroupHeartbeatRequest 1..=1 Here groups::heartbeats::handle_share;
     OffsetCommit OffsetCommitRequest 0..=9 Here groups::offsets::commit;
     OffsetFetch OffsetFetchRequest 0..=9 Here groups::offsets::fetch;
     OffsetDelete OffsetDeleteRequest 0..=0 Here groups::offsets::delete;
@@ -191,7 +191,7 @@ pub(crate) async fn handle(
     }
     let response = run(caller, head, body)?
         .await
-        .filter(|_| !caller.closes())?;
+        .filter(|_| !caller.should_close())?;
     charge_response(caller, response.frame)
 }
 

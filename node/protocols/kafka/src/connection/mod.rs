@@ -128,7 +128,7 @@ impl Connection {
             biased;
             () = self.responses.closed() => return None,
             length = from.read_i32() => usize::try_from(length.ok()?).ok()?,
-            Some(()) = stalls::overdue(&mut self.announcement) => {
+            Some(()) = stalls::wait_until_overdue(&mut self.announcement) => {
                 tracing::debug!("closing a Kafka connection: the offsets of its transaction did not arrive");
                 return None;
             }

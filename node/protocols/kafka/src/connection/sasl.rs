@@ -52,7 +52,7 @@ pub(super) struct Authentication {
     is_raw: bool,
 }
 
-pub(super) fn failed(message: &str) -> Fault {
+pub(super) fn authentication_fault(message: &str) -> Fault {
     Fault::new(Code::SaslAuthenticationFailed, message)
 }
 
@@ -173,7 +173,7 @@ impl Authentication {
         token: &[u8],
     ) -> Result<(Bytes, i64), Fault> {
         let step = std::mem::replace(&mut self.step, Step::Failed);
-        let malformed = || failed("malformed SASL message");
+        let malformed = || authentication_fault("malformed SASL message");
         let token = str::from_utf8(token).map_err(|_| malformed())?;
         let (namespace, credentials, answer) = match step {
             Step::None | Step::Failed => {
@@ -213,7 +213,7 @@ impl Authentication {
         let caller = Caller::new(Arc::clone(&caller.gateway), Arc::new(login), Arc::default());
         let refused = |it: Fault| {
             if it.code == Code::TopicAuthorizationFailed {
-                failed(&it.message)
+                authentication_fault(&it.message)
             } else {
                 it
             }
@@ -238,7 +238,7 @@ impl Authentication {
             .as_ref()
             .is_some_and(|it| it.0 != user || self.login.namespace != caller.login.namespace)
         {
-            return Err(failed(
+            return Err(authentication_fault(
                 "reauthentication cannot change the user or the namespace",
             ));
         }

@@ -23,7 +23,7 @@ use quorate_service::{Context, FIRST, Service, Target};
 use ring::{digest, hmac};
 use subtle::ConstantTimeEq as _;
 
-use super::sasl::{Claim, failed, split_name};
+use super::sasl::{Claim, authentication_fault, split_name};
 use crate::caller::Caller;
 use crate::fault::{ErrorFields as _, Fault};
 use crate::wire::text;
@@ -121,7 +121,7 @@ impl Exchange {
     }
 
     pub(super) fn finish(self, last: &str) -> Result<Claim, Fault> {
-        let wrong = || failed("invalid credentials");
+        let wrong = || authentication_fault("invalid credentials");
         let Scram {
             bits,
             stored_key,
@@ -177,7 +177,7 @@ async fn check_change(
     new: Option<&ScramCredentialUpsertion>,
 ) -> Result<(), Fault> {
     caller
-        .spend_on_change(if new.is_some() { mechanism } else { !mechanism }, user)
+        .charge_change(if new.is_some() { mechanism } else { !mechanism }, user)
         .await?;
     if !(1..=2).contains(&mechanism) {
         return Err(Code::UnsupportedSaslMechanism.into());

@@ -49,7 +49,7 @@ pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGro
     let find = async {
         let context = caller.admit_caught_up().await?;
         let mut names = BTreeSet::new();
-        ledger::states(
+        ledger::for_each_state(
             service,
             &context,
             &ledger::prefix(KIND),
@@ -358,7 +358,7 @@ pub(crate) async fn configs(
 ) -> Result<Vec<LogConfig>, Fault> {
     permit(context, VIEW_PERMISSIONS, name)?;
     let (group, _) = read_group(caller, context, name).await?;
-    caller.spend(group.encoded_len() >> 10).await?;
+    caller.charge_steps(group.encoded_len() >> 10).await?;
     Ok(group.configs)
 }
 

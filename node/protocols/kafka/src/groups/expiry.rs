@@ -37,7 +37,7 @@ pub(crate) async fn expiry_loop(gateway: Arc<GatewayState>) {
 async fn expire_all(gateway: &Arc<GatewayState>, namespace: String) -> Result<(), Fault> {
     let context = gateway.service.admit_node(namespace)?;
     let mut all = Vec::new();
-    ledger::states(
+    ledger::for_each_state(
         &gateway.service,
         &context,
         &ledger::prefix(KIND),

@@ -59,7 +59,7 @@ fn sorted_topic_names(topics: Option<Vec<TopicName>>) -> Option<Vec<String>> {
     })
 }
 
-pub(crate) async fn consumer(
+pub(crate) async fn handle_consumer(
     caller: &Caller,
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
@@ -116,7 +116,7 @@ pub(crate) async fn consumer(
     })
 }
 
-pub(crate) async fn share(
+pub(crate) async fn handle_share(
     caller: &Caller,
     request: ShareGroupHeartbeatRequest,
 ) -> ShareGroupHeartbeatResponse {

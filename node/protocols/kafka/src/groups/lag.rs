@@ -63,7 +63,7 @@ pub(crate) async fn offsets(
         let offset = bounds
             .zip(lost_at_ms)
             .map_or(commit.offset, |(end, time_ms)| {
-                restored::corrected(&commit, end, time_ms)
+                restored::corrected_offset(&commit, end, time_ms)
             });
         let Offset {
             group,

@@ -37,7 +37,7 @@ pub(super) async fn topics(
 ) -> Result<Vec<Topic>, Fault> {
     let mut found = Vec::new();
     for name in names {
-        caller.spend(1).await?;
+        caller.charge_steps(1).await?;
         permit(context, Permission::Consume, name)?;
         match is_name(name)
             .then(|| caller.service().log(context, name))
@@ -90,7 +90,7 @@ impl Matches {
                 }
                 _ => {
                     let pattern = pattern.to_owned();
-                    on_thread(caller, move || compile(&pattern, &SIZES)).await??
+                    run_blocking(caller, move || compile(&pattern, &SIZES)).await??
                 }
             };
         if !is_known {
@@ -106,11 +106,11 @@ impl Matches {
                 // A clone has its own cache, which is large and is freed with the thread.
                 let regex = regex.clone();
                 let name = name.clone();
-                on_thread(caller, move || regex.is_match(&name)).await?
+                run_blocking(caller, move || regex.is_match(&name)).await?
             };
             self.by_name.insert(hash(name), is_match);
             let spent = caller
-                .spend(steps * name.len().div_ceil(NAME_BYTES_PER_STEP))
+                .charge_steps(steps * name.len().div_ceil(NAME_BYTES_PER_STEP))
                 .await;
             spent.or(Err(Code::CoordinatorLoadInProgress))?;
         }
@@ -119,7 +119,7 @@ impl Matches {
 }
 
 /// Runs work for a large pattern on a separate thread, since it cannot yield.
-async fn on_thread<T: Send + 'static>(
+async fn run_blocking<T: Send + 'static>(
     caller: &Caller,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Fault> {

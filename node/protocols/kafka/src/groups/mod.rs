@@ -83,7 +83,7 @@ async fn with_group<T>(
     let mut held = load(gateway, context, name, guard.take()).await?;
     let done = work(&mut held.live);
     save(gateway, context, &mut held).await?;
-    let fence = guard.insert(held).place.unchanged();
+    let fence = guard.insert(held).place.unchanged_condition();
     slot.changed.notify_one();
     done.map(|done| (done, fence))
 }

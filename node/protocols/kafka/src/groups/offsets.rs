@@ -32,7 +32,7 @@ use tokio::task::coop::consume_budget;
 use super::{Fence, USE_PERMISSIONS, VIEW_PERMISSIONS, admit, permit, restored, with_group};
 use crate::caller::{self, Caller};
 use crate::fault::{ErrorFields as _, Fault};
-use crate::ledger::{self, hashed};
+use crate::ledger::{self, hash_name};
 use crate::limits::{ITEM_BYTES, OFFSET_METADATA_BYTES_MAX};
 use crate::state::group::{Committer, Kind, LiveGroup};
 use crate::state::topics::is_name;
@@ -102,7 +102,7 @@ impl Offset {
 
     /// The offset's ledger key under a prefix.
     fn key(&self, prefix: &str) -> String {
-        format!("{prefix}{}/{}", hashed(&self.topic), self.partition)
+        format!("{prefix}{}/{}", hash_name(&self.topic), self.partition)
     }
 
     /// Whether the topic is still the one that the offset was committed for. False if the caller
@@ -124,7 +124,7 @@ impl Offset {
 }
 
 pub(super) fn committed_prefix(group: &str) -> String {
-    format!("{KAFKA_OFFSET_PREFIX}{}/", hashed(group))
+    format!("{KAFKA_OFFSET_PREFIX}{}/", hash_name(group))
 }
 
 /// The prefix of a group's offsets in the transactions of one producer, or of all.
@@ -132,7 +132,7 @@ fn pending_prefix(group: &str, producer: Option<i64>) -> String {
     format!(
         "{}{}/{}",
         ledger::prefix("pending"),
-        hashed(group),
+        hash_name(group),
         producer.map(|it| format!("{it}/")).unwrap_or_default()
     )
 }
@@ -340,7 +340,7 @@ async fn store_request(caller: &Caller, request: &OffsetCommitRequest) -> Result
             .iter()
             .map(|it| (it.name.as_str(), it.partitions.len())),
     );
-    caller.spend_on_partitions(counts).await?;
+    caller.charge_partitions(counts).await?;
     let mut offsets = Vec::new();
     for topic in &request.topics {
         offsets.extend(topic.partitions.iter().map(|it| {
@@ -400,7 +400,7 @@ async fn find_offsets(
             .flatten()
             .map(|(topic, each)| (*topic, each.len())),
     );
-    caller.spend_on_partitions(counts).await?;
+    caller.charge_partitions(counts).await?;
     // Read pending offsets first, so that one committed meanwhile is seen in at least one of the
     // two places.
     let unstable = if needs_stable {
@@ -570,7 +570,7 @@ pub(crate) async fn delete(caller: &Caller, request: OffsetDeleteRequest) -> Off
                 .iter()
                 .map(|it| (it.name.as_str(), it.partitions.len())),
         );
-        caller.spend_on_partitions(counts).await?;
+        caller.charge_partitions(counts).await?;
         let (in_use, fence) =
             with_group(&caller.gateway, &context, group, subscribed_topics).await?;
         let mut topics = Vec::new();

@@ -68,7 +68,7 @@ pub(super) async fn correct_all(
             Some(end) if commit.offset < 0 && was_reading(end) => {
                 commit.offset = end.start.cast_signed()
             }
-            Some(end) => commit.offset = corrected(commit, end, lost_at_ms),
+            Some(end) => commit.offset = corrected_offset(commit, end, lost_at_ms),
             // Do not delay a group that is new to the topic: a late start would skip records of
             // healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
@@ -84,7 +84,7 @@ pub(super) async fn correct_all(
 }
 
 /// Returns the offset at which a group should continue.
-pub(super) fn corrected(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
+pub(super) fn corrected_offset(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
     let start = partition.start.cast_signed();
     let is_outdated = match commit.offset {
         _ if !may_predate_loss(commit, lost_at_ms) => false,

@@ -164,7 +164,7 @@ async fn search(
     };
     while offset < log.bounds.end {
         tokio::task::yield_now().await;
-        caller.spend(1).await?;
+        caller.charge_steps(1).await?;
         let wanted = Wanted {
             offset,
             bytes_max: PAGE_BYTES,

@@ -37,7 +37,7 @@ async fn partition_sizes(
     let context = caller.admit_anywhere().await?;
     let mut wanted = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in request.topics.iter().flatten() {
-        caller.spend(topic.partitions.len() / 16).await?;
+        caller.charge_steps(topic.partitions.len() / 16).await?;
         wanted
             .entry(&topic.topic)
             .or_default()
@@ -51,7 +51,7 @@ async fn partition_sizes(
             None if request.topics.is_none() => Vec::from_iter(0..topic.partitions as i32),
             None => continue,
         };
-        caller.spend(indexes.len()).await?;
+        caller.charge_steps(indexes.len()).await?;
         caller.reserve(indexes.len() * ITEM_BYTES)?;
         let describe = |partition_index| {
             let bytes = caller

@@ -47,7 +47,7 @@ pub(crate) fn subscription(group: &str) -> String {
     if is_allowed {
         group.into()
     } else {
-        format!("share-{}", ledger::hashed(group))
+        format!("share-{}", ledger::hash_name(group))
     }
 }
 

@@ -108,7 +108,7 @@ async fn create(
     deadline: Instant,
     widening: &Mutex<()>,
 ) -> Result<CreatableTopicResult, Fault> {
-    caller.spend_on_change(0, &topic.name).await?;
+    caller.charge_change(0, &topic.name).await?;
     let service = caller.service();
     let context = caller.admit_caught_up().await?;
     let name = topic.name.as_str();
@@ -149,7 +149,7 @@ async fn create(
     let settings = settings::resolve(given.collect(), replicas as usize)?;
     caller.reserve(settings::TOPIC.len() * ITEM_BYTES)?;
     let listed = |(name, value, is_set): (&str, &str, bool)| {
-        let config_source = settings::source(is_set);
+        let config_source = settings::config_source_code(is_set);
         build!(CreatableTopicConfigs {
             name: text(name),
             value: Some(text(value)),
@@ -253,7 +253,7 @@ async fn raise_partition_count(
     only_validates: bool,
     deadline: Instant,
 ) -> Result<(), Fault> {
-    caller.spend_on_change(0, &topic.name).await?;
+    caller.charge_change(0, &topic.name).await?;
     let service = caller.service();
     let context = caller.admit_caught_up().await?;
     let partitions = check_partition_count(topic.count)?;
@@ -319,7 +319,7 @@ pub(crate) async fn delete_topics(
             {
                 return Err(Code::UnknownTopicId.into());
             }
-            caller.spend_on_change(0, found).await?;
+            caller.charge_change(0, found).await?;
             permit(&context, Permission::Manage, found)?;
             if service.log(&context, found).is_ok() {
                 caller.gateway.withheld.add(

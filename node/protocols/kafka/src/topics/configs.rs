@@ -61,7 +61,7 @@ fn config_entries(
             if is_set {
                 source
             } else {
-                settings::source(false)
+                settings::config_source_code(false)
             },
             known.2.type_code(),
             read_only,
@@ -127,7 +127,7 @@ pub(crate) async fn describe(
     let mut results = Vec::new();
     for one in request.resources {
         let find = async {
-            caller.spend(1).await?;
+            caller.charge_steps(1).await?;
             let context = home.clone()?;
             let name = one.resource_name.as_str();
             let asked = one
@@ -139,9 +139,12 @@ pub(crate) async fn describe(
             match one.resource_type {
                 TOPIC if !topics::is_name(name) => Err(Code::InvalidTopicException.into()),
                 TOPIC => Ok(match caller.service().log(&context, name)?.settings {
-                    Some(own) => {
-                        config_entries(settings::TOPIC, &own.configs, settings::source(true), false)
-                    }
+                    Some(own) => config_entries(
+                        settings::TOPIC,
+                        &own.configs,
+                        settings::config_source_code(true),
+                        false,
+                    ),
                     None => config_entries(
                         settings::TOPIC,
                         &[LogConfig {
@@ -178,7 +181,7 @@ pub(crate) async fn describe(
         if caller.version == 0 {
             // In version 0, this field instead says whether the value is the default.
             configs.iter_mut().for_each(|it| {
-                it.config_source = (it.config_source == settings::source(false)).into()
+                it.config_source = (it.config_source == settings::config_source_code(false)).into()
             });
         }
         let resource_type = one.resource_type;
@@ -269,8 +272,8 @@ async fn change_configs(
         apply_changes(table, if replaces { &[] } else { before }, changes)
     };
     let alter = async {
-        caller.spend_on_change(kind, name).await?;
-        caller.spend(changes.len()).await?;
+        caller.charge_change(kind, name).await?;
+        caller.charge_steps(changes.len()).await?;
         let service = caller.service();
         let context = caller.admit_caught_up().await?;
         if kind == GROUP {

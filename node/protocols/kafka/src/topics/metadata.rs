@@ -209,7 +209,7 @@ async fn look_up_topics(
         if is_current
             && creates
             && created.len() < CREATED_MAX
-            && caller.spend(CREATION_STEPS).await.is_ok()
+            && caller.charge_steps(CREATION_STEPS).await.is_ok()
         {
             match cluster::create(caller, &name)
                 .await

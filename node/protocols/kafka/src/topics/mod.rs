@@ -100,7 +100,9 @@ pub(crate) async fn names_in_replicas(
     let mut found = known_names(caller, ids.iter().map(|it| it.0));
     let mut searched = BTreeSet::new();
     for (id, partition) in ids {
-        if found.contains_key(&id) || !searched.insert(partition) || caller.spend(1).await.is_err()
+        if found.contains_key(&id)
+            || !searched.insert(partition)
+            || caller.charge_steps(1).await.is_err()
         {
             continue;
         }
@@ -111,7 +113,7 @@ pub(crate) async fn names_in_replicas(
             .await
             .unwrap_or_default();
         // If this exceeds the request's budget, the next step fails.
-        drop(caller.spend(topics.len() / 4).await);
+        drop(caller.charge_steps(topics.len() / 4).await);
         let mut known = caller.gateway.topics.0.lock();
         for topic in topics {
             found.insert(topic.id(), topic.name.clone());

@@ -11,7 +11,7 @@ use crate::ledger;
 use crate::state::topics::{REFUSED_MS, WithholdReason};
 
 fn refusal_key(topic: &str) -> String {
-    REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hashed(topic)
+    REFUSED_TOPIC_PREFIX.to_owned() + &ledger::hash_name(topic)
 }
 
 async fn write(caller: &Caller, context: &Context, put: Put) -> bool {

@@ -99,7 +99,7 @@ pub(crate) async fn list(
         let context = caller.admit_caught_up().await?;
         let states = BTreeSet::from_iter(request.state_filters.iter().map(|it| it.as_str()));
         let producers = BTreeSet::from_iter(request.producer_id_filters.iter().map(|it| it.0));
-        ledger::states(
+        ledger::for_each_state(
             service,
             &context,
             &ledger::prefix(KIND),
@@ -152,7 +152,7 @@ async fn producers(
         .appenders(context, topic, PRODUCERS_MAX)
         .await?;
     caller
-        .spend(all.as_ref().map_or(PRODUCERS_MAX, Vec::len) / 4)
+        .charge_steps(all.as_ref().map_or(PRODUCERS_MAX, Vec::len) / 4)
         .await?;
     all.ok_or_else(|| Fault::new(Code::InvalidRequest, "the partition has too many producers"))
 }
@@ -228,15 +228,12 @@ pub(crate) async fn abort(
                     let producer = producer.ok_or(Code::InvalidRequest)?;
                     crate::caller::permit(&context, Permission::Manage, &topic.name)?;
                     caller
-                        .spend_on_change(
-                            0,
-                            &format!("{producer}/{partition_index}/{}", *topic.name),
-                        )
+                        .charge_change(0, &format!("{producer}/{partition_index}/{}", *topic.name))
                         .await?;
                     let all = producers(caller, &context, &topic.name).await?;
                     let own = all.iter().filter(|it| it.producer == producer);
                     let open = Vec::from_iter(own.filter_map(|it| {
-                        orphans::report(&context, &topic.name, it, Marker::Abort)
+                        orphans::open_transaction_mark(&context, &topic.name, it, Marker::Abort)
                     }));
                     if open
                         .iter()

@@ -43,7 +43,7 @@ async fn scan_shard(gateway: &GatewayState, shard: u32) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = ledger::prefix(KIND);
     for namespace in service.ledger_namespaces(shard, &prefix).await? {
-        ledger::states(
+        ledger::for_each_state(
             service,
             &service.admit_node(namespace.clone())?,
             &prefix,

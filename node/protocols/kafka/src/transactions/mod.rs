@@ -267,7 +267,7 @@ impl Transaction {
                     group,
                     self.state.producer,
                     commits,
-                    self.place.unchanged(),
+                    self.place.unchanged_condition(),
                 )
                 .await?;
             }

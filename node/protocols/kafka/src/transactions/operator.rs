@@ -49,7 +49,7 @@ pub(crate) async fn list(
         oldest.insert((Reverse(open.age_ms), open));
         has_more |= oldest.len() > LISTED_MAX && oldest.pop_last().is_some();
     };
-    ledger::states(&gateway.service, &context, &ledger::prefix(KIND), note)
+    ledger::for_each_state(&gateway.service, &context, &ledger::prefix(KIND), note)
         .await
         .or(Err(Unavailable::NoQuorum))?;
     Ok((oldest.into_iter().map(|(_, open)| open).collect(), has_more))

@@ -31,7 +31,7 @@ const PRODUCERS_MAX: usize = 1 << 20;
 
 /// Builds the report of a producer's open transaction. Pass `Marker::Abort` to end it even if it is
 /// still in use.
-pub(super) fn report(
+pub(super) fn open_transaction_mark(
     context: &Context,
     topic: &str,
     appender: &AppenderInfo,
@@ -96,7 +96,12 @@ async fn scan_namespace(gateway: &Arc<GatewayState>, partitions: &[String]) -> R
                 .await?
                 .unwrap_or_default()
             {
-                open.extend(report(&context, &log.name, &appender, Marker::Begin));
+                open.extend(open_transaction_mark(
+                    &context,
+                    &log.name,
+                    &appender,
+                    Marker::Begin,
+                ));
                 if open.len() == REPORTS_PER_CALL {
                     cluster::resolve(gateway, namespace, std::mem::take(&mut open)).await?;
                 }
@@ -174,7 +179,8 @@ async fn ids_by_owner(
 ) -> Result<BTreeMap<u64, String>, Fault> {
     let mut ids = BTreeMap::new();
     ledger::scan(&gateway.service, context, &ledger::prefix(KIND), |entry| {
-        let found = ledger::first_text(&entry).map(|id| (owner(context, Some(id)), id.to_owned()));
+        let found = ledger::leading_string_field(&entry)
+            .map(|id| (owner(context, Some(id)), id.to_owned()));
         ids.extend(found.filter(|(hash, _)| owners.contains(hash)));
     })
     .await?;

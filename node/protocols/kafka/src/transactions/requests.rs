@@ -251,7 +251,7 @@ pub(crate) async fn add_partitions(
                 .iter()
                 .map(|it| (it.name.as_str(), it.partitions.len())),
         );
-        caller.spend_on_partitions(counts).await?;
+        caller.charge_partitions(counts).await?;
         for topic in topics {
             for index in &topic.partitions {
                 tokio::task::coop::consume_budget().await;
@@ -354,7 +354,7 @@ async fn store_offsets(
             .iter()
             .map(|it| (it.name.as_str(), it.partitions.len())),
     );
-    caller.spend_on_partitions(counts).await?;
+    caller.charge_partitions(counts).await?;
     let mut all = Vec::new();
     for topic in &request.topics {
         all.extend(topic.partitions.iter().map(|it| {
@@ -380,7 +380,7 @@ async fn store_offsets(
         group,
         by,
         all,
-        Some((own.state.producer, own.place.unchanged())),
+        Some((own.state.producer, own.place.unchanged_condition())),
     )
     .await
 }

@@ -25,7 +25,7 @@ pub(super) fn cancel(caller: &Caller, id: &str) {
 }
 
 /// Returns `Some` if the offsets do not arrive in time. It is cancel safe.
-pub(crate) async fn overdue(announcement: &mut Option<Announcement>) -> Option<()> {
+pub(crate) async fn wait_until_overdue(announcement: &mut Option<Announcement>) -> Option<()> {
     sleep_until(announcement.as_ref()?.deadline).await;
     announcement.take()?.remove().then_some(())
 }
