@@ -89,7 +89,7 @@ pub(crate) async fn subscription(
 }
 
 /// Applies the options of a create call. Fails if the subscription already has different ones.
-pub(crate) async fn options_on_create(
+pub(crate) async fn apply_options_on_create(
     subs: &Subscriptions,
     name: &str,
     wanted: &SubscriptionOptions,
@@ -147,7 +147,7 @@ pub(crate) async fn options_on_create(
 
 /// Applies the compression of a create call. Fails if the queue already has a different,
 /// non-default one.
-pub(crate) async fn compression_on_create(
+pub(crate) async fn apply_compression_on_create(
     client: &Client,
     name: &str,
     wanted: Compression,

@@ -95,9 +95,10 @@ pub(super) async fn run(
             let mut spec = settings.apply_to(spec.partitions(partitions).shards(shards));
             let later = defer_compression(&queues, &queue, &mut spec).await;
             let created = queues.create_from(&queue, &spec).await?.created;
-            update::options_on_create(&subs, "default", &options, Reason::QueueExists).await?;
+            update::apply_options_on_create(&subs, "default", &options, Reason::QueueExists)
+                .await?;
             if let Some(compression) = later {
-                update::compression_on_create(&state.client, &queue, compression).await?;
+                update::apply_compression_on_create(&state.client, &queue, compression).await?;
             }
             created.into()
         }
@@ -118,7 +119,8 @@ pub(super) async fn run(
             let settings = settings.settings(&data)?;
             options.validate(settings.order)?;
             let created = subs.create(&sub, &settings, start.into()).await?.created;
-            update::options_on_create(&subs, &sub, &options, Reason::SubscriptionExists).await?;
+            update::apply_options_on_create(&subs, &sub, &options, Reason::SubscriptionExists)
+                .await?;
             created.into()
         }
         Action::DeleteSubscription => subs.delete(&sub).await?.into(),

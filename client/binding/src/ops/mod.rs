@@ -117,7 +117,7 @@ pub(crate) fn start(
         "worker.take" => now(worker::take(&state, parse(json)?)),
         "worker.wait" => worker::wait(state, parse(json)?).boxed(),
         "worker.finish" => now(worker::finish(&state, parse(json)?, &data)),
-        "worker.ended" => now(Ok(worker::ended(&state, parse(json)?))),
+        "worker.ended" => now(Ok(worker::on_cancelled_handler_end(&state, parse(json)?))),
         "worker.stop" => now(Ok(worker::stop(&state, parse(json)?))),
         "workflow" => workflow::run(state, parse(json)?, data).boxed(),
         "run" => now(execution::request(&state, parse(json)?, &data)),

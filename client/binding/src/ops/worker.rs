@@ -336,7 +336,7 @@ pub(super) fn finish(
         .ok()
         .filter(|open| open.jobs.lock().running.contains_key(&number))
     else {
-        return Ok(ended(state, (id, number)));
+        return Ok(on_cancelled_handler_end(state, (id, number)));
     };
     let handled = match finished {
         Finished::Settle(how) => Handled::Settle(how.into()),
@@ -360,11 +360,11 @@ pub(super) fn finish(
     if let Some((_, finish)) = open.jobs.lock().running.remove(&number) {
         let _ = finish.send(handled); // it may just have been cancelled
     }
-    Ok(ended(state, (id, number)))
+    Ok(on_cancelled_handler_end(state, (id, number)))
 }
 
-/// A cancelled handler has ended, so the next message of its key may start.
-pub(super) fn ended(state: &State, call: (u64, u64)) -> Reply {
+/// Lets the next message of the cancelled handler's key start.
+pub(super) fn on_cancelled_handler_end(state: &State, call: (u64, u64)) -> Reply {
     let (id, number) = call;
     if let Ok(open) = state.workers.get(id) {
         open.jobs.lock().ending.remove(&number);
