@@ -53,7 +53,7 @@ pub async fn init(server: &Server) -> Result<bool, Error> {
     let connection = Connection::open(server).await?;
     let is_missing = connection.query(EXISTS, &[]).await?.len() < 4;
     if is_missing {
-        connection.script(&format!("{LOCK}{SCHEMA}")).await?;
+        connection.execute_batch(&format!("{LOCK}{SCHEMA}")).await?;
     }
     Ok(is_missing)
 }
@@ -196,7 +196,7 @@ impl Relay<'_> {
 
     async fn relay_rows(&mut self, control: &Connection, lease: &Lease) -> Result<(), Error> {
         if self.settings.listens {
-            control.script("LISTEN quorate_outbox").await?;
+            control.execute_batch("LISTEN quorate_outbox").await?;
         }
         let table = Table {
             connection: Connection::open(self.server).await?,

@@ -144,7 +144,7 @@ impl Table<'_> {
             (&versions as _, Type::TEXT_ARRAY),
         ];
         // Not pipelined: if BEGIN failed, the deletion would commit on its own.
-        self.connection.script(BEGIN).await?;
+        self.connection.execute_batch(BEGIN).await?;
         let deleted = self
             .delete_unlocked(&serials, "xmin::text = ANY($2)", &parameters)
             .await?;
@@ -178,7 +178,7 @@ impl Table<'_> {
         } else {
             "ROLLBACK"
         };
-        self.connection.script(statement).await
+        self.connection.execute_batch(statement).await
     }
 
     /// Deletes published rows, or notes those that are locked. That is safe without the lease.

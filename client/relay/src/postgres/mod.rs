@@ -77,7 +77,7 @@ impl Connection {
     }
 
     /// Runs several statements in one transaction.
-    pub(crate) async fn script(&self, statements: &str) -> Result<(), Error> {
+    pub(crate) async fn execute_batch(&self, statements: &str) -> Result<(), Error> {
         self.with_statement_timeout(self.client.batch_execute(statements))
             .await
     }

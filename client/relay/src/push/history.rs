@@ -175,7 +175,7 @@ impl History {
     }
 
     /// Blames a message, unless so many have failed that the endpoint is the likely cause.
-    pub(super) fn blame(&mut self, id: &str) -> bool {
+    pub(super) fn try_blame_message(&mut self, id: &str) -> bool {
         if self.blamed.iter().any(|(other, _)| other == id) {
             return true;
         }
@@ -201,7 +201,7 @@ mod tests {
     async fn five_messages_in_a_row_are_blamed_and_then_one_a_minute() {
         let mut history = History::default();
         let mut blamed = |ids: &str| {
-            ids.matches(|id: char| history.blame(&id.to_string()))
+            ids.matches(|id: char| history.try_blame_message(&id.to_string()))
                 .count()
         };
         assert_eq!(blamed("abcdefga"), 6);
@@ -214,11 +214,15 @@ mod tests {
         let mut history = History::default();
         let early = Instant::now();
         tokio::time::advance(OVERDUE).await;
-        assert!(["a", "b", "c", "d", "e"].iter().all(|id| history.blame(id)));
+        assert!(
+            ["a", "b", "c", "d", "e"]
+                .iter()
+                .all(|id| history.try_blame_message(id))
+        );
         history.record_success(early);
-        assert!(!history.blame("f"));
+        assert!(!history.try_blame_message("f"));
         history.record_success(Instant::now());
-        assert!(history.blame("f"));
+        assert!(history.try_blame_message("f"));
     }
 
     #[tokio::test(start_paused = true)]

@@ -90,7 +90,7 @@ impl Pusher {
             reply => {
                 self.count_request("postponed");
                 // The first refusal of a message says little about an endpoint that answers.
-                let is_brief = !is_repeat && Box::pin(self.serves_probe_despite(&reply)).await;
+                let is_brief = !is_repeat && Box::pin(self.is_busy_but_serves_probe(&reply)).await;
                 if is_brief {
                     self.pause.lock().reset();
                 }
@@ -111,7 +111,7 @@ impl Pusher {
     }
 
     /// Whether the refusal has no `Retry-After` and the endpoint still serves a `HEAD` request.
-    async fn serves_probe_despite(&self, reply: &Reply) -> bool {
+    async fn is_busy_but_serves_probe(&self, reply: &Reply) -> bool {
         let is_served =
             |status: StatusCode| !matches!(status.as_u16(), 429 | 502..=504 | 520..=530);
         matches!(reply, Reply::Busy(_, None))
@@ -186,7 +186,7 @@ impl Pusher {
             endpoint, secrets, ..
         } = &self.settings;
         let is_singled_out = || self.history.lock().others_succeeded_since(before);
-        let blame = || self.history.lock().blame(id);
+        let blame = || self.history.lock().try_blame_message(id);
         let sent = Instant::now();
         let is_outage = |status, probed| self.history.lock().is_outage(status, probed, sent);
         let was_alive = before.is_suspect && endpoint.is_alive().await;
