@@ -45,25 +45,25 @@ impl Caller {
     }
 
     /// The namespace without any partition; empty means `default`.
-    pub(crate) fn base(&self) -> &str {
+    pub(crate) fn base_namespace(&self) -> &str {
         self.namespace
             .split_once('@')
             .map_or(&self.namespace, |(name, _)| name)
     }
 
     /// The partition that this caller is bound to, if any.
-    pub(crate) fn bound(&self) -> Option<u32> {
+    pub(crate) fn bound_partition(&self) -> Option<u32> {
         split(&self.namespace).1
     }
 
     /// A caller for one partition of the namespace.
     pub(crate) fn partition(&self, partition: u32) -> Self {
-        self.in_namespace(&bind(self.base(), partition))
+        self.in_namespace(&bind(self.base_namespace(), partition))
     }
 
     /// A caller for the namespace as a whole.
     pub(crate) fn unbound(&self) -> Self {
-        self.in_namespace(self.base())
+        self.in_namespace(self.base_namespace())
     }
 
     /// A caller for a shard as a whole. Shard 0 has the users, namespaces and members.
@@ -81,7 +81,7 @@ impl Caller {
 
     /// Sends a write to the leader. If an unanswered attempt may have been applied, the error
     /// reports an unknown outcome.
-    pub(crate) async fn change<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+    pub(crate) async fn write<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
         let answer = self
             .call_leader(self.deadline(), Call::of(&request))
             .await
@@ -89,15 +89,18 @@ impl Caller {
         decode(answer).map_err(Error::unknown)
     }
 
-    /// [`Caller::change`] for a request that takes the server seconds.
-    pub(crate) async fn change_slowly<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
+    /// [`Caller::write`] for a request that takes the server seconds.
+    pub(crate) async fn write_with_long_timeout<Q: Unary>(
+        &self,
+        request: Q,
+    ) -> Result<Q::Answer, Error> {
         let answer = self
-            .at_leader_with_timeout(self.deadline(), ATTEMPT_MAX, Call::of(&request))
+            .call_leader_with_timeout(self.deadline(), ATTEMPT_MAX, Call::of(&request))
             .await;
         decode(answer.map_err(Failed::into_write_error)?).map_err(Error::unknown)
     }
 
-    /// [`Caller::change`] for a request that registers `credentials`. If the response is lost, it
+    /// [`Caller::write`] for a request that registers `credentials`. If the response is lost, it
     /// checks whether they work. A retry cannot tell, because creating the first user locks out the
     /// unauthenticated creator.
     pub(crate) async fn register<Q: Unary>(
@@ -105,7 +108,7 @@ impl Caller {
         request: Q,
         credentials: Option<CredentialSource>,
     ) -> Result<(), Error> {
-        let Err(error) = self.change(request).await else {
+        let Err(error) = self.write(request).await else {
             return Ok(());
         };
         let is_proof = match credentials {
@@ -133,11 +136,11 @@ impl Caller {
 
     /// Sends a read to the leader.
     pub(crate) async fn read<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        self.read_by(self.deadline(), request).await
+        self.read_with_deadline(self.deadline(), request).await
     }
 
     /// Sends a read to the leader, with an explicit deadline.
-    pub(crate) async fn read_by<Q: Unary>(
+    pub(crate) async fn read_with_deadline<Q: Unary>(
         &self,
         deadline: Instant,
         request: Q,
@@ -185,10 +188,10 @@ impl Caller {
     // Boxed here and below, so that the call is compiled once and does not enlarge every future
     // that awaits it.
     fn call_leader(&self, deadline: Instant, call: Call) -> BoxFuture<'_, Result<Bytes, Failed>> {
-        self.at_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
+        self.call_leader_with_timeout(deadline, ATTEMPT_FIRST, call)
     }
 
-    fn at_leader_with_timeout(
+    fn call_leader_with_timeout(
         &self,
         deadline: Instant,
         attempt_timeout: Duration,
@@ -197,7 +200,7 @@ impl Caller {
         Box::pin(async move {
             Ok(self
                 .router
-                .call_linked(deadline, attempt_timeout, |channel, _| call.send(channel))
+                .call_with_link(deadline, attempt_timeout, |channel, _| call.send(channel))
                 .await?
                 .value)
         })

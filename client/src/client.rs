@@ -189,7 +189,7 @@ impl Client {
 
     /// The partition that this client is bound to, if any.
     pub fn bound_partition(&self) -> Option<u32> {
-        self.core.calls.bound()
+        self.core.calls.bound_partition()
     }
 
     /// Returns a client for the whole namespace.
@@ -240,7 +240,7 @@ impl Client {
 
     /// The namespace of this client's requests, without any partition.
     pub fn namespace(&self) -> String {
-        Some(self.core.calls.base())
+        Some(self.core.calls.base_namespace())
             .filter(|name| !name.is_empty())
             .unwrap_or("default")
             .into()

@@ -76,7 +76,7 @@ impl Cluster {
             from: from.to_owned(),
             to: to.to_owned(),
         };
-        self.calls.at_shard(0).change(request).await.map(drop)
+        self.calls.at_shard(0).write(request).await.map(drop)
     }
 
     /// Starts moving namespaces, or partitions such as `shop@3`, from their shard to a new one, and
@@ -101,7 +101,12 @@ impl Cluster {
             nodes: nodes.to_vec(),
             force,
         };
-        Ok(self.calls.at_shard(0).change_slowly(request).await?.shard)
+        Ok(self
+            .calls
+            .at_shard(0)
+            .write_with_long_timeout(request)
+            .await?
+            .shard)
     }
 
     /// Aborts the split under way, unless its namespaces have already moved.
@@ -183,7 +188,7 @@ impl Cluster {
     pub async fn refound_shard(&self, shard: u32, name: &str) -> Result<(), Error> {
         self.calls
             .at_shard(0)
-            .change_slowly(v1::RefoundShardRequest {
+            .write_with_long_timeout(v1::RefoundShardRequest {
                 shard,
                 name: name.to_owned(),
             })
@@ -232,7 +237,7 @@ impl Cluster {
         };
         // A request that names the outgoing leader is idempotent, so it is safe to retry.
         let done = match request.instead_of.is_empty() {
-            true => self.calls.change(request).await?,
+            true => self.calls.write(request).await?,
             false => self.calls.read(request).await?,
         };
         Ok(done.name)
@@ -277,7 +282,7 @@ impl Cluster {
         let request = v1::RemoveMemberRequest {
             name: name.to_owned(),
         };
-        self.calls.at_shard(0).change(request).await.map(drop)
+        self.calls.at_shard(0).write(request).await.map(drop)
     }
 
     /// Lists each member's reachability and log position, to choose one for
@@ -484,6 +489,11 @@ impl Cluster {
         let request = v1::RaiseVersionRequest {
             to: to.unwrap_or(0),
         };
-        Ok(self.calls.at_shard(0).change_slowly(request).await?.active)
+        Ok(self
+            .calls
+            .at_shard(0)
+            .write_with_long_timeout(request)
+            .await?
+            .active)
     }
 }

@@ -343,7 +343,7 @@ impl Run {
 
     /// Reads from the checkpoint to the current end of the queue.
     fn reader(&mut self, copying: &Copying, source: Caller) -> Log {
-        self.partition = source.bound().unwrap_or(0);
+        self.partition = source.bound_partition().unwrap_or(0);
         self.batch = Vec::new();
         self.batch_bytes = 0;
         let start = match *self.progress.position_mut(self.partition) {

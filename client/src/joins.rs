@@ -157,7 +157,9 @@ impl Transaction {
         let mut message = message.into();
         if message.meta.key.is_empty() && message.meta.partition().is_none() {
             // Pin the message to this partition, or its id would route it to another one.
-            message.meta.set_partition(self.core.calls.bound());
+            message
+                .meta
+                .set_partition(self.core.calls.bound_partition());
         }
         // A message that was passed on may carry an earlier event.
         message.meta.headers.retain(|(name, _)| name != EVENT);
@@ -234,7 +236,7 @@ impl Transaction {
     }
 
     fn with_join(mut self, kind: JoinKind, key: String, join: Result<v1::Join, Error>) -> Self {
-        let join = self.encoded(join).map(|join| v1::Join {
+        let join = self.ok_or_defer_error(join).map(|join| v1::Join {
             kind: kind.into(),
             key,
             ..join

@@ -169,7 +169,7 @@ impl Kv {
                 };
                 let namespace = self.calls.namespace();
                 let put = batch.iter().map(delete).collect();
-                self.calls.change(v1::TransactRequest {
+                self.calls.write(v1::TransactRequest {
                     namespace,
                     put,
                     ..Default::default()
@@ -240,7 +240,7 @@ impl Kv {
             let deadline = self.calls.deadline() + left.min(WAIT_MAX);
             let found = self
                 .calls
-                .read_by(deadline, request)
+                .read_with_deadline(deadline, request)
                 .await?
                 .entry
                 .map(entry_from_wire);

@@ -13,7 +13,7 @@ use crate::answers::{MessageFailure, MessageState, PeekedMessage};
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::kv::WAIT_MAX;
-use crate::partitioned::{each, retry_until_defined};
+use crate::partitioned::{partition_callers, retry_until_defined};
 
 /// The status of the latest message with a given id, in one subscription. A finished message has a
 /// status only for [`SubscriptionOptions::keep_status`](crate::SubscriptionOptions::keep_status).
@@ -195,7 +195,7 @@ async fn search_partitions(
     at_most: Duration,
 ) -> Result<Option<MessageStatus>, Error> {
     let read = |calls| read_one(calls, queue, subscription, id, Duration::ZERO);
-    let reads = each(calls, partitions).map(|calls| retry_until_defined(calls, read));
+    let reads = partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, read));
     match merge::latest(try_join_all(reads).await?, |status| status.published_at_ms) {
         Some((partition, _)) if !at_most.is_zero() => {
             Box::pin(read_one(
@@ -228,8 +228,11 @@ async fn read_one(
             id: id.into(),
             wait_ms: wait.as_millis() as u64,
         };
-        let found =
-            MessageStatus::from_wire(calls.read_by(calls.deadline() + wait, request).await?);
+        let found = MessageStatus::from_wire(
+            calls
+                .read_with_deadline(calls.deadline() + wait, request)
+                .await?,
+        );
         let state = found
             .as_ref()
             .map_or(MessageState::Done, |status| status.state);

@@ -145,7 +145,7 @@ impl Namespaces {
             quotas: Some(to_wire(quotas)),
             partitions: 0,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Creates a namespace outside shard 0, and returns its shard. The cluster may form a new shard
@@ -187,7 +187,7 @@ impl Namespaces {
             quotas,
             partitions: 1,
         };
-        let shard = self.calls.change_slowly(request).await?.shard;
+        let shard = self.calls.write_with_long_timeout(request).await?.shard;
         if partitions > 1 {
             self.add_partitions(name, partitions, 0).await?;
         }
@@ -225,7 +225,12 @@ impl Namespaces {
                 partitions,
                 shards,
             };
-            match self.calls.change_slowly(request).await?.partitions {
+            match self
+                .calls
+                .write_with_long_timeout(request)
+                .await?
+                .partitions
+            {
                 now if now >= partitions => return Ok(()),
                 now if now > reached => (reached, deadline) = (now, self.calls.deadline()),
                 _ if Instant::now() < deadline => {
@@ -294,7 +299,7 @@ impl Namespaces {
             quotas: Some(to_wire(quotas)),
             revision,
         };
-        Ok(self.calls.change(request).await?.revision)
+        Ok(self.calls.write(request).await?.revision)
     }
 
     /// Returns a namespace's keys and its quotas on them.
@@ -333,7 +338,7 @@ impl Namespaces {
             ..old
         });
         self.calls
-            .change(v1::UpdateNamespaceRequest {
+            .write(v1::UpdateNamespaceRequest {
                 name,
                 quotas,
                 revision,
@@ -380,7 +385,7 @@ impl Namespaces {
         let request = v1::DeleteNamespaceRequest {
             name: name.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Lists the namespaces in which the authenticated user has a permission, sorted by name.

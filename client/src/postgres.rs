@@ -191,7 +191,7 @@ async fn insert(
         ),
         (&run as _, Type::TEXT),
         (&event as _, Type::TEXT),
-        (&core.calls.base() as _, Type::TEXT),
+        (&core.calls.base_namespace() as _, Type::TEXT),
     ];
     transaction.execute_typed(INSERT, &parameters).await?;
     Ok(())

@@ -95,7 +95,10 @@ impl<T, C: Codec<T>> Queue<T, C> {
         if partitions == 0 {
             return Ok(Vec::new());
         }
-        let bound = core.calls.bound().filter(|bound| *bound < partitions);
+        let bound = core
+            .calls
+            .bound_partition()
+            .filter(|bound| *bound < partitions);
         if let Some(partition) = destination(meta, partitions).or(bound) {
             return Ok(vec![partition]);
         }
@@ -156,7 +159,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
             match transaction.commit().await {
                 Err(error) if error.is_backpressure() && may_resend => full = Some(error),
                 Ok(done)
-                    if core.calls.bound().is_none()
+                    if core.calls.bound_partition().is_none()
                         && done.receipts().any(|it| it.position == 0) =>
                 {
                     // The queue has just been partitioned, and the request is relayed.

@@ -92,13 +92,13 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.call_linked(deadline, ATTEMPT_FIRST, |channel, _| attempt(channel))
+        self.call_with_link(deadline, ATTEMPT_FIRST, |channel, _| attempt(channel))
             .await
     }
 
     /// [`Router::call`] for attempts that keep a stream open on their channel, or that need a
     /// custom timeout for the first attempt.
-    pub(crate) async fn call_linked<T, F, Fut>(
+    pub(crate) async fn call_with_link<T, F, Fut>(
         &self,
         deadline: Instant,
         attempt_timeout: Duration,
@@ -172,9 +172,15 @@ impl Router {
         self.current().call_each(attempt_timeout, attempt).await
     }
 
-    /// See [`ShardRouter::lost`].
-    pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
-        self.router_for(leader.lane).lost(leader, now_at, answer);
+    /// See [`ShardRouter::record_stream_end`].
+    pub(crate) fn record_stream_end(
+        &self,
+        leader: &Leader,
+        now_at: Option<Address>,
+        answer: String,
+    ) {
+        self.router_for(leader.lane)
+            .record_stream_end(leader, now_at, answer);
     }
 
     /// See [`ShardRouter::leader_changed`].
@@ -189,9 +195,9 @@ impl Router {
             .await;
     }
 
-    /// See [`ShardRouter::no_leader`].
-    pub(crate) fn no_leader(&self, started: Instant) -> Error {
-        self.current().no_leader(started)
+    /// See [`ShardRouter::no_leader_error`].
+    pub(crate) fn no_leader_error(&self, started: Instant) -> Error {
+        self.current().no_leader_error(started)
     }
 
     /// Starts the member refresh. Call it only after a success, or a wrong password would be

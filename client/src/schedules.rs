@@ -132,7 +132,7 @@ impl Schedules {
         };
         schedule_from_wire(
             self.calls
-                .change(request)
+                .write(request)
                 .await?
                 .schedule
                 .unwrap_or_default(),
@@ -150,7 +150,7 @@ impl Schedules {
             namespace: self.calls.namespace(),
             name: name.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Lists the schedules on whose queue the authenticated user has a permission, sorted by name.

@@ -37,7 +37,7 @@ pub(crate) fn classify(status: &Status) -> Verdict {
 }
 
 /// The error of a request that is committed, while its messages have not reached their partition.
-pub(crate) fn in_transit(status: &Status) -> Option<Error> {
+pub(crate) fn in_transit_error(status: &Status) -> Option<Error> {
     refusal_of(status)
         .filter(|refusal| refusal.reason == Reason::InTransit)
         .map(Error::Refused)

@@ -7,7 +7,7 @@ use quorate_proto::v1;
 use crate::answers::{ConsumerStat, CreatedSubscription, Obstacle, SubscriptionInfo, Unparked};
 use crate::calls::Caller;
 use crate::error::Error;
-use crate::partitioned::{change_all, read_all};
+use crate::partitioned::{read_all, write_all};
 use crate::select::{Selector, Start};
 use crate::settings::{SubscriptionOptions, SubscriptionSettings};
 
@@ -57,7 +57,7 @@ impl Subscriptions {
             start: Some(start.to_wire()),
         };
         Ok(CreatedSubscription::from_wire(
-            self.calls.change(request).await?,
+            self.calls.write(request).await?,
         ))
     }
 
@@ -110,7 +110,7 @@ impl Subscriptions {
             settings: Some(settings.to_wire()?),
             revision,
         };
-        Ok(self.calls.change(request).await?.revision)
+        Ok(self.calls.write(request).await?.revision)
     }
 
     /// Returns the options of every subscription, by its name, with the defaults filled in.
@@ -157,7 +157,7 @@ impl Subscriptions {
             name: name.to_owned(),
             options: Some(options.to_wire()),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Deletes a subscription and its progress.
@@ -171,7 +171,7 @@ impl Subscriptions {
             queue: self.queue.clone(),
             name: name.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Pauses delivery until [`Subscriptions::resume`]. Existing leases remain valid.
@@ -198,7 +198,7 @@ impl Subscriptions {
             name: name.to_owned(),
             paused,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Moves a subscription to a new start and revokes its leases. Earlier messages count as done;
@@ -220,11 +220,11 @@ impl Subscriptions {
         if matches!(to, Start::Position(_)) {
             return Ok(self
                 .calls
-                .change(request(self.calls.namespace(), 1))
+                .write(request(self.calls.namespace(), 1))
                 .await?
                 .position);
         }
-        let sought = change_all(&self.calls, request).await?;
+        let sought = write_all(&self.calls, request).await?;
         Ok(if let [only] = &sought[..] {
             only.position
         } else {
@@ -318,12 +318,10 @@ impl Subscriptions {
         };
         if which.has_positions() {
             return Ok(Unparked::from_wire(
-                self.calls
-                    .change(request(self.calls.namespace(), 1))
-                    .await?,
+                self.calls.write(request(self.calls.namespace(), 1)).await?,
             ));
         }
-        let all = change_all(&self.calls, request)
+        let all = write_all(&self.calls, request)
             .await?
             .into_iter()
             .map(Unparked::from_wire);

@@ -304,7 +304,7 @@ impl Users {
     }
 
     async fn update(&self, request: v1::UpdateUserRequest) -> Result<(), Error> {
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Deletes a user and closes the user's streams.
@@ -316,7 +316,7 @@ impl Users {
         let request = v1::DeleteUserRequest {
             name: user.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Lists all users, sorted by name.
@@ -380,7 +380,7 @@ impl Users {
             user: user.to_owned(),
             name: name.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Returns the authenticated user and the authentication method; `None` if no users exist.

@@ -170,7 +170,7 @@ impl ShardInfo {
     }
 }
 
-fn some(name: String) -> Option<String> {
+fn non_empty(name: String) -> Option<String> {
     Some(name).filter(|name| !name.is_empty())
 }
 
@@ -178,8 +178,8 @@ impl PlannedMove {
     pub(super) fn from_wire(wire: v1::PlannedMove) -> Self {
         Self {
             shard: wire.shard,
-            from: some(wire.from),
-            to: some(wire.to),
+            from: non_empty(wire.from),
+            to: non_empty(wire.to),
             leadership: wire.leadership,
         }
     }
@@ -197,7 +197,7 @@ impl Layout {
                     }| NodeInfo {
             name,
             client_addr,
-            zone: some(zone),
+            zone: non_empty(zone),
             data_node,
             leaving,
             reachable,
@@ -207,16 +207,16 @@ impl Layout {
             id: it.id,
             active: it.active,
             nodes: it.nodes,
-            leader: some(it.leader),
+            leader: non_empty(it.leader),
             namespaces: it.namespaces,
-            from: some(it.from),
-            to: some(it.to),
+            from: non_empty(it.from),
+            to: non_empty(it.to),
             lag_entries: it.lag_entries,
             state_bytes: it.state_bytes,
             tolerance: it.tolerance,
-            blocked: some(it.blocked),
+            blocked: non_empty(it.blocked),
             pinned: it.pinned,
-            pinned_leader: some(it.pinned_leader),
+            pinned_leader: non_empty(it.pinned_leader),
         };
         Self {
             nodes: wire.nodes.into_iter().map(node).collect(),

@@ -146,11 +146,11 @@ impl Actor {
                     Err(error) => return self.end(&error, true).await,
                 },
             };
-            self.shared.attached(&stream.attached, stream.asked);
+            self.shared.on_attached(&stream.attached, stream.asked);
             self.todo.settles.rewind();
             self.todo.detach_sent = false;
             let end = self.drive(stream).await;
-            self.shared.lost();
+            self.shared.on_stream_lost();
             if planted(Bug::StopAfterLeaderLoss) && matches!(end, End::Reconnect { .. }) {
                 return std::future::pending().await;
             }
@@ -340,7 +340,7 @@ impl Actor {
         match response {
             // A stream that ends without `detached` does not confirm a detach.
             Ok(_) => {
-                router.lost(&stream.leader, None, "closed the stream".into());
+                router.record_stream_end(&stream.leader, None, "closed the stream".into());
                 End::Reconnect { pause: true }
             }
             Err(status) => match classify(status) {
@@ -358,11 +358,11 @@ impl Actor {
                 },
                 Verdict::Redirect { leader, answer } => {
                     let pause = leader.is_none();
-                    router.lost(&stream.leader, leader, answer);
+                    router.record_stream_end(&stream.leader, leader, answer);
                     End::Reconnect { pause }
                 }
                 Verdict::Retry { answer, busy, .. } => {
-                    router.lost(&stream.leader, None, answer);
+                    router.record_stream_end(&stream.leader, None, answer);
                     End::Reconnect { pause: busy }
                 }
             },
@@ -383,7 +383,7 @@ impl Actor {
                     biased;
                     result = &mut attaching => break result,
                     _ = tick.tick(), if !self.todo.is_idle() => {
-                        let late = || self.opener.router.no_leader(started);
+                        let late = || self.opener.router.no_leader_error(started);
                         self.todo.expire(&late, &self.shared);
                         if self.todo.detach_is_late() {
                             return Err(late());

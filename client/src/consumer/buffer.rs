@@ -223,7 +223,7 @@ impl State {
         self.lost_count += 1;
         self.dropped.push((position, token));
         if self.is_ordered() && !self.is_keyless(&waiting.key) {
-            self.drop_behind(position, &waiting.key);
+            self.drop_key_messages_from(position, &waiting.key);
             self.returned
                 .insert(token, Returned::new(position, waiting.key));
         }
@@ -269,7 +269,7 @@ impl State {
         }
     }
 
-    fn drop_behind(&mut self, position: u64, key: &Bytes) {
+    fn drop_key_messages_from(&mut self, position: u64, key: &Bytes) {
         let before = self.ready.len();
         self.ready
             .retain(|other| other.delivery.position < position || other.key != *key);
@@ -301,7 +301,7 @@ impl State {
         }
         self.next_expiry = next;
         for (token, position, key, late) in over {
-            self.drop_behind(position, &key);
+            self.drop_key_messages_from(position, &key);
             self.overdue.insert(
                 token,
                 Overdue {

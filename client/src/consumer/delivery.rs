@@ -164,7 +164,7 @@ impl<T> Delivery<T> {
     /// the lease has expired, was lost or was settled. With auto-ack there is no lease, and this is
     /// [`Duration::MAX`].
     pub fn lease_left(&self) -> Duration {
-        self.lease.left()
+        self.lease.time_left()
     }
 
     /// The trace context that the publisher attached, if any.
@@ -297,7 +297,9 @@ impl<T> Delivery<T> {
     pub async fn while_held<R>(&self, work: impl Future<Output = R>) -> Result<R, Error> {
         tokio::select! {
             biased;
-            () = self.lease.expired() => Err(Error::StaleLease { position: self.position }),
+            () = self.lease.wait_until_expired() => {
+                Err(Error::StaleLease { position: self.position })
+            }
             result = work => Ok(result),
             () = self.lease.keep_alive() => Err(Error::StaleLease { position: self.position }),
         }
@@ -306,7 +308,7 @@ impl<T> Delivery<T> {
     /// Resolves when the lease is lost without being settled: the server revoked it, its session
     /// ended, or it expired by the local clock ([`Delivery::lease_left`]).
     pub async fn revoked(&self) {
-        self.lease.lost().await;
+        self.lease.wait_until_lost().await;
     }
 
     /// Converts the body and keeps everything else.
@@ -348,7 +350,8 @@ impl<T> Delivery<T> {
 
     /// The duration to extend the lease by, chosen never to shorten it; `None` without a lease.
     pub(crate) fn renewal(&self) -> Option<Duration> {
-        Some(self.lease.left().max(self.lease.length())).filter(|length| *length != Duration::MAX)
+        Some(self.lease.time_left().max(self.lease.lease_duration()))
+            .filter(|length| *length != Duration::MAX)
     }
 
     /// Hands the settling of this delivery to a transaction.

@@ -504,7 +504,7 @@ impl State {
     fn is_connected(&self) -> bool {
         self.sessions
             .iter()
-            .any(|session| session.common.shared.connected())
+            .any(|session| session.common.shared.is_connected())
     }
 
     fn send_credits(&mut self) {

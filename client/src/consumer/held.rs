@@ -83,15 +83,15 @@ pub(crate) struct PendingAck {
 }
 
 impl PendingAck {
-    pub(crate) fn committed(&self) {
-        self.shared.committed(self.token);
+    pub(crate) fn mark_committed(&self) {
+        self.shared.mark_committed(self.token);
     }
 
     pub(crate) fn is_committed(&self) -> bool {
         self.shared.is_committed(self.token)
     }
 
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same_lease(&self, other: &Self) -> bool {
         self.token == other.token && Arc::ptr_eq(&self.shared, &other.shared)
     }
 
@@ -104,7 +104,7 @@ impl PendingAck {
     }
 
     /// Notifies the lease's consumer of the new partition count, if it consumes from `queue`.
-    pub(crate) fn raised(&self, queue: &str, partitions: u32) {
+    pub(crate) fn report_partition_count(&self, queue: &str, partitions: u32) {
         if self.shared.place.queue == queue {
             self.shared.signal.report_partition_count(partitions);
         }
@@ -250,7 +250,7 @@ impl Held {
         self.request_settle(SettleAction::extend(Some(by.unwrap_or(self.common.lease))))
     }
 
-    pub(super) fn length(&self) -> Duration {
+    pub(super) fn lease_duration(&self) -> Duration {
         self.common.lease
     }
 
@@ -260,29 +260,29 @@ impl Held {
     }
 
     /// Remaining lease time.
-    pub(super) fn left(&self) -> Duration {
+    pub(super) fn time_left(&self) -> Duration {
         match self.common.shared.auto_ack() {
             true => Duration::MAX, // already acknowledged
-            false => self.common.shared.left(self.token),
+            false => self.common.shared.lease_time_left(self.token),
         }
     }
 
     /// Resolves when the lease is revoked or expires; never for an auto-acked message.
-    pub(super) async fn lost(&self) {
+    pub(super) async fn wait_until_lost(&self) {
         if self.common.shared.auto_ack() {
             return std::future::pending().await;
         }
         tokio::select! {
             biased;
-            () = self.expired() => {}
-            () = self.common.shared.watch(self.token) => {}
+            () = self.wait_until_expired() => {}
+            () = self.common.shared.wait_until_lost(self.token) => {}
         }
     }
 
     /// Resolves when the lease expires by the local clock; never if it was settled or released.
     /// Every poll reads the clock, because after a pause the timer fires only once the runtime gets
     /// to it.
-    pub(super) async fn expired(&self) {
+    pub(super) async fn wait_until_expired(&self) {
         let shared = &self.common.shared;
         let sleep = tokio::time::sleep_until(Instant::now());
         tokio::pin!(sleep);
@@ -291,7 +291,7 @@ impl Held {
                 return Poll::Pending;
             }
             loop {
-                let Some(due) = shared.due(self.token) else {
+                let Some(due) = shared.lease_deadline(self.token) else {
                     return Poll::Pending;
                 };
                 if due.is_expired(Instant::now()) {
@@ -315,7 +315,7 @@ impl Held {
         }
         tokio::select! {
             biased;
-            () = self.lost() => {}
+            () = self.wait_until_lost() => {}
             () = self.renew_until_failure() => {}
         }
     }
@@ -326,7 +326,7 @@ impl Held {
         let until = || {
             self.common
                 .shared
-                .due(self.token)
+                .lease_deadline(self.token)
                 .map_or_else(Instant::now, |due| due.early)
         };
         let mut next = until().checked_sub(lease / 2).unwrap_or_else(Instant::now);

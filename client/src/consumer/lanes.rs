@@ -14,7 +14,7 @@ pub(crate) struct Lane(Arc<SessionBuffer>, Bytes);
 
 impl Lane {
     pub(crate) fn vacate(&self) {
-        self.0.vacate(&self.1);
+        self.0.vacate_lane(&self.1);
     }
 }
 
@@ -41,7 +41,7 @@ impl<T> Delivery<T> {
     pub(crate) fn occupy(&self) -> Option<Lane> {
         let shared = self.lease.shared();
         shared
-            .occupy(&self.meta.key)
+            .occupy_lane(&self.meta.key)
             .map(|key| Lane(shared.clone(), key))
     }
 

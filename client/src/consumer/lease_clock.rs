@@ -60,7 +60,7 @@ impl LeaseClock {
     }
 
     /// Estimates when the server time reaches `deadline_ms`.
-    fn due(&self, deadline_ms: u64) -> LeaseDeadline {
+    fn estimate_deadline(&self, deadline_ms: u64) -> LeaseDeadline {
         let ahead = Duration::from_millis(deadline_ms.saturating_sub(self.now_ms));
         LeaseDeadline {
             early: self.asked + min_local_duration(ahead),
@@ -71,8 +71,13 @@ impl LeaseClock {
     /// The deadline of a lease that had `left_ms` left at `now_ms`, according to a frame received
     /// at `read`. It never lasts longer than the frame says, even if the server time has jumped
     /// forward.
-    pub(super) fn due_in(&self, now_ms: u64, left_ms: u64, read: Instant) -> LeaseDeadline {
-        let estimated = self.due(now_ms.saturating_add(left_ms));
+    pub(super) fn deadline_from_frame(
+        &self,
+        now_ms: u64,
+        left_ms: u64,
+        read: Instant,
+    ) -> LeaseDeadline {
+        let estimated = self.estimate_deadline(now_ms.saturating_add(left_ms));
         let left = Duration::from_millis(left_ms);
         LeaseDeadline {
             early: estimated.early.min(read + min_local_duration(left)),
@@ -84,7 +89,7 @@ impl LeaseClock {
     /// the later sample is further ahead than this one allows, because then the server time has
     /// jumped forward.
     pub(super) fn is_more_precise_than(&self, later: &Self) -> bool {
-        let reached = self.due(later.now_ms).early;
+        let reached = self.estimate_deadline(later.now_ms).early;
         later.asked < reached && reached <= later.received_at
     }
 
@@ -133,7 +138,7 @@ mod tests {
                 let lease_clock = LeaseClock::new(asked, now_ms);
                 tokio::time::advance(Duration::from_millis(idle_ms)).await;
                 let deadline_ms = server_ms(Instant::now()) + 30_000;
-                let due = lease_clock.due(deadline_ms);
+                let due = lease_clock.estimate_deadline(deadline_ms);
                 assert!(
                     server_ms(due.early) <= deadline_ms,
                     "{there_ms} {back_ms} {idle_ms} {permille}"
@@ -169,7 +174,7 @@ mod tests {
         let before = LeaseClock::new(Instant::now(), 9);
         tokio::time::advance(SECOND).await;
         let now = Instant::now();
-        let due = before.due_in(DAY_MS, 1000, now);
+        let due = before.deadline_from_frame(DAY_MS, 1000, now);
         assert!(
             due.is_expired(now + SECOND) && !due.is_expired(now) && due.late < now + 2 * SECOND,
             "{due:?}"
@@ -181,9 +186,15 @@ mod tests {
     async fn deadline_in_the_past_is_already_expired() {
         let lease_clock = LeaseClock::new(Instant::now(), 5000);
         assert!(
-            lease_clock.due(5000).is_expired(Instant::now())
-                && lease_clock.due(0).is_expired(Instant::now())
+            lease_clock
+                .estimate_deadline(5000)
+                .is_expired(Instant::now())
+                && lease_clock.estimate_deadline(0).is_expired(Instant::now())
         );
-        assert!(!lease_clock.due(5100).is_expired(Instant::now()));
+        assert!(
+            !lease_clock
+                .estimate_deadline(5100)
+                .is_expired(Instant::now())
+        );
     }
 }

@@ -14,12 +14,12 @@ pub(super) struct Resent {
 }
 
 impl Resent {
-    pub(super) fn received(&mut self, token: u64) {
+    pub(super) fn record_received(&mut self, token: u64) {
         self.highest_token = self.highest_token.max(token);
     }
 
     /// The next attach comes after all commits so far, so it redelivers none of their leases.
-    pub(super) fn stream_lost(&mut self) {
+    pub(super) fn on_stream_lost(&mut self) {
         self.inherited = self.highest_token;
         self.committed.clear();
     }
@@ -42,14 +42,14 @@ mod tests {
     #[test]
     fn lease_acked_in_a_transaction_is_remembered_only_while_it_could_be_redelivered() {
         let mut resent = Resent::default();
-        resent.received(1);
-        resent.stream_lost();
+        resent.record_received(1);
+        resent.on_stream_lost();
         for token in 1..1000 {
-            resent.received(token);
+            resent.record_received(token);
             resent.commit(token);
         }
         assert_eq!(resent.committed, BTreeSet::from([1]));
-        resent.stream_lost();
+        resent.on_stream_lost();
         assert!(resent.committed.is_empty());
     }
 }

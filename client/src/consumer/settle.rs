@@ -247,7 +247,7 @@ impl Settles {
         }
         // Update the deadlines before replying, so that the callers see them.
         if !extended.is_empty() {
-            shared.extended(
+            shared.record_extensions(
                 &extended
                     .iter()
                     .map(|(due, item)| (item.token, *due))
@@ -257,7 +257,7 @@ impl Settles {
                 .into_iter()
                 .for_each(|(_, item)| finish(item, Ok(()), shared));
         }
-        shared.settled(done);
+        shared.add_settled(done);
         shared.forget_all(tokens.into_iter());
         true
     }

@@ -159,7 +159,7 @@ fn stale_lease_error_on_a_resent_ack_is_definite_only_if_the_message_was_redeliv
     let (mut settles, mut answers) = settles_with(&[(1, 11, Ack), (2, 12, Ack)]);
     let first = settles.next().unwrap();
     settles.rewind();
-    shared.attached(
+    shared.on_attached(
         &v1::Attached {
             resumed: true,
             ..Default::default()

@@ -118,8 +118,8 @@ impl SessionBuffer {
     }
 
     /// Returns the positions and tokens of prefetched messages whose lease is half expired and
-    /// needs extending. Their deadlines stay unchanged until [`SessionBuffer::extended`] confirms
-    /// the extension.
+    /// needs extending. Their deadlines stay unchanged until [`SessionBuffer::record_extensions`]
+    /// confirms the extension.
     pub(super) fn leases_to_renew(&self, lease: Duration) -> Vec<(u64, u64)> {
         let now = Instant::now();
         let mut state = self.state.lock();
@@ -141,7 +141,7 @@ impl SessionBuffer {
     }
 
     /// Records the new deadlines of leases that the server has extended.
-    pub(super) fn extended(&self, leases: &BTreeMap<u64, LeaseDeadline>) {
+    pub(super) fn record_extensions(&self, leases: &BTreeMap<u64, LeaseDeadline>) {
         let mut state = self.state.lock();
         for (token, due) in leases {
             state.update_deadline(*token, *due);
@@ -155,12 +155,12 @@ impl SessionBuffer {
     }
 
     /// The deadline of a held lease; `None` if it was settled or dropped.
-    pub(super) fn due(&self, token: u64) -> Option<LeaseDeadline> {
+    pub(super) fn lease_deadline(&self, token: u64) -> Option<LeaseDeadline> {
         self.state.lock().held.get(&token).map(|lease| lease.due)
     }
 
     /// Remaining lease time; zero if the lease is lost, settled or expired.
-    pub(super) fn left(&self, token: u64) -> Duration {
+    pub(super) fn lease_time_left(&self, token: u64) -> Duration {
         let state = self.state.lock();
         let kept = state
             .held
@@ -173,7 +173,7 @@ impl SessionBuffer {
 
     /// Occupies the lane of this key, so that its messages are processed serially. Returns `None`
     /// if the key has no lane.
-    pub(super) fn occupy(&self, key: &Bytes) -> Option<Bytes> {
+    pub(super) fn occupy_lane(&self, key: &Bytes) -> Option<Bytes> {
         let mut state = self.state.lock();
         let lane = state.lane(key)?;
         state.busy.insert(lane.clone());
@@ -185,13 +185,13 @@ impl SessionBuffer {
     }
 
     /// Lets the lane's next message be delivered.
-    pub(super) fn vacate(&self, lane: &Bytes) {
+    pub(super) fn vacate_lane(&self, lane: &Bytes) {
         self.state.lock().busy.remove(lane);
         self.wake();
     }
 
     /// Resolves when a held lease is lost or no longer tracked.
-    pub(super) async fn watch(&self, token: u64) {
+    pub(super) async fn wait_until_lost(&self, token: u64) {
         let (lost, notified) = oneshot::channel();
         if let Some(lease) = self.state.lock().held.get_mut(&token) {
             match &mut lease.hold {
@@ -270,8 +270,8 @@ impl SessionBuffer {
         };
         let read = Instant::now();
         for delivery in deliveries {
-            let due = lease_clock.due_in(now_ms, delivery.lease_left_ms, read);
-            state.resent.received(delivery.token);
+            let due = lease_clock.deadline_from_frame(now_ms, delivery.lease_left_ms, read);
+            state.resent.record_received(delivery.token);
             if state.held.contains_key(&delivery.token) {
                 state.again.insert(delivery.token);
                 state.update_deadline(delivery.token, due);
@@ -423,7 +423,7 @@ impl SessionBuffer {
 
     /// Starts on a new stream, requested at `asked`. Prefetched messages are redelivered if they
     /// are still leased.
-    pub(super) fn attached(&self, attached: &v1::Attached, asked: Instant) {
+    pub(super) fn on_attached(&self, attached: &v1::Attached, asked: Instant) {
         let mut state = self.state.lock();
         state.forget_overdue();
         state.lease_clock = Some(LeaseClock::new(asked, attached.now_ms));
@@ -465,18 +465,18 @@ impl SessionBuffer {
 
     /// Drops prefetched messages after the stream was lost, since another consumer may have them by
     /// the time they are taken.
-    pub(super) fn lost(&self) {
+    pub(super) fn on_stream_lost(&self) {
         let mut state = self.state.lock();
         if !state.auto_ack {
             state.ready.clear();
         }
-        state.resent.stream_lost();
+        state.resent.on_stream_lost();
         state.connected = false;
         self.set_holds_others(&mut state, false);
     }
 
     /// Records that a transaction has settled the lease.
-    pub(super) fn committed(&self, token: u64) {
+    pub(super) fn mark_committed(&self, token: u64) {
         let mut state = self.state.lock();
         state.resent.commit(token);
         if let Some(lease) = state.held.get_mut(&token) {
@@ -506,7 +506,7 @@ impl SessionBuffer {
             .is_some_and(|lease| lease.is_committed)
     }
 
-    pub(super) fn connected(&self) -> bool {
+    pub(super) fn is_connected(&self) -> bool {
         self.state.lock().connected
     }
 
@@ -540,7 +540,7 @@ impl SessionBuffer {
         }
     }
 
-    pub(super) fn settled(&self, count: u64) {
+    pub(super) fn add_settled(&self, count: u64) {
         self.state.lock().settled_count += count;
     }
 

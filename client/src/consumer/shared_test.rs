@@ -28,7 +28,7 @@ fn push(shared: &SessionBuffer, deliveries: Vec<v1::Delivery>) {
 }
 
 fn attach(shared: &SessionBuffer, attached: &v1::Attached) {
-    shared.attached(attached, Instant::now());
+    shared.on_attached(attached, Instant::now());
 }
 
 fn pop(shared: &SessionBuffer) -> Option<u64> {
@@ -45,7 +45,7 @@ fn reconnect_redelivers_only_messages_the_application_no_longer_holds() {
     assert_eq!(pop(&shared), Some(10));
     assert_eq!(pop(&shared), Some(11));
     shared.forget(11);
-    shared.lost();
+    shared.on_stream_lost();
     assert!(
         pop(&shared).is_none(),
         "what was not taken is not handed out without a stream"
@@ -247,7 +247,7 @@ fn buffered_auto_acked_messages_survive_a_reconnect() {
     attach(&shared, &attached);
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert!(!shared.has_capacity(2) && shared.has_capacity(3));
-    shared.lost();
+    shared.on_stream_lost();
     attach(&shared, &attached);
     assert_eq!(pop_all(&shared), [10, 11]);
     assert!(shared.has_capacity(2));
@@ -336,7 +336,7 @@ async fn message_whose_lease_expired_in_transit_is_not_delivered() {
         now_ms: 27_000,
     });
     assert_eq!(pop(&shared), Some(11));
-    let left = KNOWN - shared.left(11);
+    let left = KNOWN - shared.lease_time_left(11);
     assert!(
         left >= SECOND && left < SECOND * 101 / 100,
         "since it was asked: {left:?}"
@@ -491,7 +491,7 @@ async fn lease_that_expires_during_processing_blocks_later_messages() {
         (
             |shared| {
                 let due = LeaseDeadline::extended(Instant::now(), 9 * SECOND);
-                shared.extended(&BTreeMap::from([(10, due)]));
+                shared.record_extensions(&BTreeMap::from([(10, due)]));
             },
             &[21],
         ),
@@ -528,13 +528,13 @@ async fn extended_lease_is_timed_from_when_the_extension_was_requested() {
     assert_eq!(shared.leases_to_renew(lease), [], "it is asked for");
     let due = LeaseDeadline::extended(Instant::now(), lease);
     tokio::time::advance(SECOND).await;
-    shared.extended(&BTreeMap::from([(10, due), (11, due)]));
+    shared.record_extensions(&BTreeMap::from([(10, due), (11, due)]));
     tokio::time::advance(KNOWN - 2 * SECOND).await;
-    assert!(shared.left(10) > SECOND / 2 && shared.left(10) <= SECOND);
+    assert!(shared.lease_time_left(10) > SECOND / 2 && shared.lease_time_left(10) <= SECOND);
     assert_eq!(pop(&shared), Some(11));
     tokio::time::advance(SECOND).await;
     assert_eq!(
-        (shared.left(10), shared.left(99)),
+        (shared.lease_time_left(10), shared.lease_time_left(99)),
         (std::time::Duration::ZERO, std::time::Duration::ZERO)
     );
 }
@@ -556,13 +556,13 @@ async fn redelivery_on_a_new_stream_updates_the_lease_deadline() {
     assert_eq!(pop(&shared), Some(10));
     tokio::time::advance(KNOWN).await;
     assert_eq!(
-        (pop(&shared), shared.left(10)),
+        (pop(&shared), shared.lease_time_left(10)),
         (None, std::time::Duration::ZERO)
     );
     attach(&shared, &attached(true));
     push(&shared, vec![delivery(1, 10), delivery(2, 11)]);
     assert_eq!(
-        (pop_all(&shared), shared.left(10) > 20 * SECOND),
+        (pop_all(&shared), shared.lease_time_left(10) > 20 * SECOND),
         (vec![11], true)
     );
 }

@@ -15,7 +15,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 /// Runs until it is aborted.
 pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, queue: String) {
-    if calls.bound().is_some() {
+    if calls.bound_partition().is_some() {
         return;
     }
     let mut counting = Fuse::terminated();

@@ -85,7 +85,7 @@ pub(crate) async fn count(calls: &Caller, queue: &str, deadline: Instant) -> Res
         check: false,
         partitions_only: true,
     };
-    let shown = calls.read_by(deadline, request).await?;
+    let shown = calls.read_with_deadline(deadline, request).await?;
     Ok(shown
         .queue
         .map_or(0, |queue| queue.partitions.min(PARTITIONS_MAX)))
@@ -146,7 +146,7 @@ impl Counts {
 }
 
 /// A caller for each partition.
-pub(crate) fn each(calls: &Caller, partitions: u32) -> impl Iterator<Item = Caller> {
+pub(crate) fn partition_callers(calls: &Caller, partitions: u32) -> impl Iterator<Item = Caller> {
     (0..partitions).map(|partition| calls.partition(partition))
 }
 
@@ -162,7 +162,7 @@ pub(crate) async fn retry_until_defined<T, F: Future<Output = Result<T, Error>>>
         match call(calls.clone()).await {
             Err(error)
                 if lacks_definition(&error)
-                    && calls.bound() != Some(0)
+                    && calls.bound_partition() != Some(0)
                     && Instant::now() < until => {}
             done => return done,
         }
@@ -183,25 +183,28 @@ pub(crate) async fn read_all<Q: Unary>(
         let request = request(calls.namespace());
         async move { calls.read(request).await }
     };
-    try_join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, read))).await
+    try_join_all(partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, read)))
+        .await
 }
 
 /// Changes a queue, or each of its partitions. `request` gets the namespace and the number of
 /// requests.
-pub(crate) async fn change_all<Q: Unary>(
+pub(crate) async fn write_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,
 ) -> Result<Vec<Q::Answer>, Error> {
-    let partitions = match calls.change(request(calls.namespace(), 1)).await {
+    let partitions = match calls.write(request(calls.namespace(), 1)).await {
         Ok(answer) => return Ok(vec![answer]),
         Err(error) => error.partitions().ok_or(error)?,
     };
     let change = |calls: Caller| {
         let request = request(calls.namespace(), partitions);
-        async move { calls.change(request).await }
+        async move { calls.write(request).await }
     };
-    let results =
-        join_all(each(calls, partitions).map(|calls| retry_until_defined(calls, change))).await;
+    let results = join_all(
+        partition_callers(calls, partitions).map(|calls| retry_until_defined(calls, change)),
+    )
+    .await;
     merge::changed_all(results)
 }
 

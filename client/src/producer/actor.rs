@@ -23,7 +23,7 @@ use crate::error::{Error, Reason};
 use crate::inbox::close_and_take;
 use crate::partitioned::lacks_definition;
 use crate::silence::{SILENCE, Silence};
-use crate::status::{Verdict, classify, classify_refusal, in_transit, refusal};
+use crate::status::{Verdict, classify, classify_refusal, in_transit_error, refusal};
 
 /// How often to check deadlines and leader silence.
 const TICK: Duration = Duration::from_millis(100);
@@ -137,7 +137,7 @@ impl Actor {
             stream = match self.reopen().await {
                 Ok(stream) => stream,
                 Err(error) if lacks_queue && error.is_no_leader() => {
-                    let error = self.overdue().unwrap_or(error);
+                    let error = self.timeout_error().unwrap_or(error);
                     return self.fail(&error).await;
                 }
                 Err(error) => return self.fail(&error).await,
@@ -215,7 +215,7 @@ impl Actor {
                     }
                 }
                 _ = tick.tick(), if !self.ledger.is_empty() => {
-                    if let Some(late) = self.overdue() {
+                    if let Some(late) = self.timeout_error() {
                         return End::Fatal(late);
                     }
                     if self.ledger.unanswered() > 0 && probe.is_terminated() && silence.is_check_due() {
@@ -256,8 +256,8 @@ impl Actor {
             .fuse()
     }
 
-    fn overdue(&mut self) -> Option<Error> {
-        overdue(&self.ledger, self.closing.as_ref()).then(|| {
+    fn timeout_error(&mut self) -> Option<Error> {
+        is_overdue(&self.ledger, self.closing.as_ref()).then(|| {
             let last = self
                 .last_rejection
                 .take()
@@ -361,25 +361,25 @@ impl Actor {
         stream: &Stream,
         response: &Result<Option<v1::PublishResponse>, Status>,
     ) -> End {
-        if let Some(transit) = response.as_ref().err().and_then(in_transit) {
+        if let Some(transit) = response.as_ref().err().and_then(in_transit_error) {
             self.transit = Some(transit);
             return End::Reopen { pause: true };
         }
         let router = &self.opener.router;
         match response {
             Ok(_) => {
-                router.lost(&stream.leader, None, "closed the stream".into());
+                router.record_stream_end(&stream.leader, None, "closed the stream".into());
                 End::Reopen { pause: true }
             }
             Err(status) => match classify(status) {
                 Verdict::Final(error) => Self::on_session_lost(error),
                 Verdict::Redirect { leader, answer } => {
                     let pause = leader.is_none();
-                    router.lost(&stream.leader, leader, answer);
+                    router.record_stream_end(&stream.leader, leader, answer);
                     End::Reopen { pause }
                 }
                 Verdict::Retry { answer, busy, .. } => {
-                    router.lost(&stream.leader, None, answer);
+                    router.record_stream_end(&stream.leader, None, answer);
                     End::Reopen { pause: busy }
                 }
             },
@@ -422,8 +422,13 @@ impl Actor {
             Verdict::Redirect {
                 leader: now_at,
                 answer,
-            } => self.opener.router.lost(&leader, now_at, answer),
-            Verdict::Retry { answer, .. } => self.opener.router.lost(&leader, None, answer),
+            } => self
+                .opener
+                .router
+                .record_stream_end(&leader, now_at, answer),
+            Verdict::Retry { answer, .. } => {
+                self.opener.router.record_stream_end(&leader, None, answer)
+            }
         }
         End::Reopen { pause: true }
     }
@@ -457,8 +462,9 @@ impl Actor {
                 tokio::select! {
                     biased;
                     result = &mut opening => break result,
-                    _ = tick.tick() => if overdue(&self.ledger, self.closing.as_ref()) {
-                        return Err(self.opener.router.no_leader(Instant::now() - self.timeout));
+                    _ = tick.tick() => if is_overdue(&self.ledger, self.closing.as_ref()) {
+                        let started = Instant::now() - self.timeout;
+                        return Err(self.opener.router.no_leader_error(started));
                     },
                     count = self.inbox.recv_many(&mut self.taken, COMMAND_BATCH_MAX) => {
                         if count == 0 {
@@ -527,7 +533,7 @@ async fn final_response(
 }
 
 /// Whether the oldest message, or the close, has waited too long.
-fn overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
+fn is_overdue(ledger: &Ledger, closing: Option<&Closing>) -> bool {
     let now = Instant::now();
     let deadlines = [ledger.deadline(), closing.map(|closing| closing.deadline)];
     deadlines

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::actor::Command;
 use super::ledger::{BatchLimits, Freed, Item};
-use super::receipt::{Confirmed, aborted};
+use super::receipt::{Confirmed, aborted_error};
 use super::sessions::{Session, Sessions, Table};
 use crate::error::Error;
 
@@ -164,7 +164,7 @@ impl Sessions {
     }
 
     /// Offers a message to each other partition that may have space, until one takes it.
-    async fn send_elsewhere(
+    async fn send_to_other_partition(
         &self,
         item: &Item,
         full: u32,
@@ -187,7 +187,7 @@ impl Sessions {
             if session.commands.send(Command::Send(moved)).is_err() {
                 continue;
             }
-            match answer.await.unwrap_or_else(|_| Err(aborted())) {
+            match answer.await.unwrap_or_else(|_| Err(aborted_error())) {
                 Err(error) if error.is_backpressure() => refusal = error,
                 done => {
                     return done.map(|confirmed| Confirmed {
@@ -218,7 +218,9 @@ impl Detour {
         let origin: Arc<Session> = sessions.session(&mut sessions.table.lock(), self.from);
         origin.mark_full();
         tokio::spawn(async move {
-            let result = sessions.send_elsewhere(&item, self.from, refusal).await;
+            let result = sessions
+                .send_to_other_partition(&item, self.from, refusal)
+                .await;
             let _ = item.reply.send(result);
             origin.shared.free(Freed {
                 messages: 1,

@@ -208,7 +208,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let queue = self.queue.as_str().into();
         let timeout = calls.timeout;
         // Only a single session can guarantee that the stored messages are a prefix of those sent.
-        let is_direct = !is_named && !self.ends_with_refusal && calls.bound().is_none();
+        let is_direct = !is_named && !self.ends_with_refusal && calls.bound_partition().is_none();
         let name = session.clone();
         let ends_with_refusal = self.ends_with_refusal;
         let settings = Settings {

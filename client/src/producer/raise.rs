@@ -52,7 +52,7 @@ impl Sessions {
         if table.recount.is_running || now < table.recount.earliest {
             return;
         }
-        let relayed = session.shared.take_relayed();
+        let relayed = session.shared.take_relay_partition_count();
         let is_raised =
             relayed.is_some_and(|count| self.settings.is_direct || count > table.partitions.max(1));
         if !is_raised && (now < table.recount.at || !self.settings.is_direct) {
@@ -84,7 +84,7 @@ impl Sessions {
         if !is_raised && recount(&self.settings.calls, &self.settings.queue).await? <= known {
             return Some(());
         }
-        let partitions = self.settled_count().await?;
+        let partitions = self.probe_partition_count().await?;
         if partitions <= known.max(1) {
             return Some(());
         }
@@ -104,7 +104,7 @@ impl Sessions {
 
     /// Reads the partition count by opening a temporary session. The server reports 0 until the
     /// count has reached all partitions.
-    async fn settled_count(&self) -> Option<u32> {
+    async fn probe_partition_count(&self) -> Option<u32> {
         let calls = &self.settings.calls;
         let name = random::name(calls.router.random());
         let opener = Opener::new(calls, name, PROBE_TTL_MS, self.settings.queue.clone());

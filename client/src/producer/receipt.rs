@@ -95,7 +95,7 @@ impl Future for Pending {
         // Bypass the coop budget, so that a batch's receipts are all taken without yielding and one
         // new batch fills the freed window.
         let answer = ready!(Pin::new(&mut unconstrained(&mut self.receipt)).poll(cx));
-        let confirmed = answer.unwrap_or_else(|_| Err(aborted()))?;
+        let confirmed = answer.unwrap_or_else(|_| Err(aborted_error()))?;
         self.route.confirm(&confirmed);
         Poll::Ready(Ok(confirmed.receipt))
     }
@@ -103,6 +103,6 @@ impl Future for Pending {
 
 /// The error for a lost reply. A session's task replies to everything before it ends, unless the
 /// producer was dropped.
-pub(super) fn aborted() -> Error {
+pub(super) fn aborted_error() -> Error {
     Error::Closed("producer").unknown()
 }

@@ -124,7 +124,7 @@ impl Sessions {
         let partition = destination(meta, table.partitions);
         let count = meta.partition().is_none().then_some(table.partitions);
         if table.direct.is_empty() {
-            let bound = self.settings.calls.bound();
+            let bound = self.settings.calls.bound_partition();
             let own = bound.filter(|bound| *bound < table.partitions);
             return through_first(Route {
                 partition: partition.or(own),

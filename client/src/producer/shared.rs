@@ -55,7 +55,7 @@ impl SessionWindow {
     }
 
     /// The partition count used to relay a message since the last call, if any was relayed.
-    pub(super) fn take_relayed(&self) -> Option<u32> {
+    pub(super) fn take_relay_partition_count(&self) -> Option<u32> {
         let is_set = self.relayed_by.load(Ordering::Relaxed) != 0;
         is_set.then(|| self.relayed_by.swap(0, Ordering::Relaxed))
     }

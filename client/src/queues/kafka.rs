@@ -65,6 +65,6 @@ impl Queues {
             namespace: self.calls.namespace(),
             id: id.into(),
         };
-        Ok(self.calls.change_slowly(request).await?.aborted)
+        Ok(self.calls.write_with_long_timeout(request).await?.aborted)
     }
 }

@@ -17,7 +17,7 @@ use crate::answers::{
 };
 use crate::calls::Caller;
 use crate::error::{Error, Reason};
-use crate::partitioned::{change_all, each};
+use crate::partitioned::{partition_callers, write_all};
 use crate::reader::Reader;
 use crate::select::{Selector, Start};
 use crate::settings::{Compression, NewQueue, QueueSettings, QueueSpec};
@@ -178,10 +178,11 @@ impl Queues {
             ..
         } = ask(self.calls.clone()).await?;
         let partitions = queue
-            .filter(|_| self.calls.bound().is_none())
+            .filter(|_| self.calls.bound_partition().is_none())
             .map_or(0, |queue| queue.partitions);
         // Each partition knows only its own blocked outboxes.
-        for (partition, shown) in (0..).zip(join_all(each(&self.calls, partitions).map(ask)).await)
+        for (partition, shown) in
+            (0..).zip(join_all(partition_callers(&self.calls, partitions).map(ask)).await)
         {
             let failed = |error| {
                 vec![format!(
@@ -210,7 +211,7 @@ impl Queues {
             namespace: self.calls.namespace(),
             name: name.to_owned(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Replaces all queue-level settings if `revision` matches the current one from
@@ -242,7 +243,7 @@ impl Queues {
             settings: Some(settings.to_wire()?),
             revision,
         };
-        Ok(self.calls.change(request).await?.revision)
+        Ok(self.calls.write(request).await?.revision)
     }
 
     /// Sets how the batches that are published from now on are stored. Returns whether that was a
@@ -279,7 +280,7 @@ impl Queues {
             namespace,
             name: name.to_owned(),
         };
-        change_all(&self.calls, request).await.map(drop)
+        write_all(&self.calls, request).await.map(drop)
     }
 
     /// Cancels a delayed message that is not due yet.
@@ -328,13 +329,13 @@ impl Queues {
                 deliver_at_ms,
                 id,
             };
-            async move { calls.change(request).await.map(drop) }
+            async move { calls.write(request).await.map(drop) }
         };
         let Err(error) = change(self.calls.clone()).await else {
             return Ok(());
         };
         let partitions = error.partitions().filter(|_| !id.is_empty()).ok_or(error)?;
-        merge::changed_any(join_all(each(&self.calls, partitions).map(change)).await)
+        merge::changed_any(join_all(partition_callers(&self.calls, partitions).map(change)).await)
     }
 
     /// Returns messages in position order without leasing them.
@@ -413,7 +414,7 @@ impl Queues {
                 position,
                 from,
             };
-            let page = self.calls.read_by(deadline, request).await?;
+            let page = self.calls.read_with_deadline(deadline, request).await?;
             events.extend(page.events.into_iter().map(MessageEvent::from_wire));
             if page.next <= from {
                 return Ok(events);
@@ -447,7 +448,7 @@ impl Queues {
                 after,
                 limit: 0,
             };
-            let page = self.calls.read_by(deadline, request).await?;
+            let page = self.calls.read_with_deadline(deadline, request).await?;
             let more = page.more && !page.sessions.is_empty();
             sessions.extend(page.sessions.into_iter().map(ProducerSession::from_wire));
             if !more {

@@ -11,7 +11,7 @@ use crate::backoff::Backoff;
 use crate::calls::Caller;
 use crate::error::{Error, Reason, Refusal};
 use crate::namespaces::Namespaces;
-use crate::partitioned::{count, each, read_all, retry_until_defined};
+use crate::partitioned::{count, partition_callers, read_all, retry_until_defined};
 use crate::settings::{QueueSettings, QueueSpec, SubscriptionSettings};
 
 impl Queues {
@@ -108,7 +108,7 @@ impl Queues {
             release: true,
             ..Default::default()
         };
-        self.calls.change_slowly(request).await.map(drop)
+        self.calls.write_with_long_timeout(request).await.map(drop)
     }
 
     /// Sends a write, and adds partitions to the namespace if it has too few.
@@ -121,13 +121,13 @@ impl Queues {
         let mut deadline = None;
         let mut backoff = Backoff::new();
         loop {
-            let error = match self.calls.change_slowly(request.clone()).await {
+            let error = match self.calls.write_with_long_timeout(request.clone()).await {
                 Err(error) if error.reason() == Some(&Reason::TooFewPartitions) => error,
                 done => return done,
             };
             match deadline {
                 None => {
-                    let name = Some(self.calls.base())
+                    let name = Some(self.calls.base_namespace())
                         .filter(|name| !name.is_empty())
                         .unwrap_or("default");
                     Namespaces::new(self.calls.clone())
@@ -160,7 +160,7 @@ impl Queues {
     pub async fn details(&self, name: &str) -> Result<QueueDetails, Error> {
         let mut details = self.definition(name).await?;
         let stat = |calls| async move { Ok(Self::new(calls).definition(name).await?.queue.stat) };
-        let stats = each(&self.calls, self.partitions_to_sum(&details))
+        let stats = partition_callers(&self.calls, self.partitions_to_sum(&details))
             .map(|calls| retry_until_defined(calls, stat));
         for (partition, stat) in (0..).zip(join_all(stats).await) {
             details.add(partition, stat);
@@ -181,7 +181,7 @@ impl Queues {
             .max()
             .unwrap_or(0);
         for (partition, list) in
-            (0..).zip(join_all(each(&self.calls, partitions).map(list_queues)).await)
+            (0..).zip(join_all(partition_callers(&self.calls, partitions).map(list_queues)).await)
         {
             for details in all
                 .iter_mut()
@@ -266,7 +266,7 @@ impl Queues {
 
     /// The number of partitions whose statistics must still be fetched.
     fn partitions_to_sum(&self, details: &QueueDetails) -> u32 {
-        if self.calls.bound().is_some() {
+        if self.calls.bound_partition().is_some() {
             0
         } else {
             details.partitions
@@ -301,7 +301,7 @@ async fn list_queues(calls: Caller) -> Result<Vec<QueueDetails>, Error> {
             after,
             limit: 0,
         };
-        let page = calls.read_by(deadline, request).await?;
+        let page = calls.read_with_deadline(deadline, request).await?;
         let more = page.more && !page.queues.is_empty();
         let index = page.applied_index;
         queues.extend(

@@ -20,7 +20,7 @@ impl Queues {
             crate::runs::check_support(&self.calls, name).await?;
         }
         let created = match request.partitions {
-            0 => self.calls.change(request).await?,
+            0 => self.calls.write(request).await?,
             count => self.with_partitions(request, count, spec.shards).await?,
         };
         if let Some(queue) = &created.queue {
@@ -66,7 +66,7 @@ impl Queues {
                 settings: Some(update.to_wire()?),
                 revision: current.queue.revision,
             };
-            let revision = match self.calls.change(request).await {
+            let revision = match self.calls.write(request).await {
                 Err(error)
                     if error.reason() == Some(&Reason::RevisionChanged)
                         && tokio::time::Instant::now() < deadline =>

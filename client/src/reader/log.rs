@@ -244,10 +244,10 @@ impl Log {
                 match (classify(&status), &self.leader) {
                     (Verdict::Final(error), _) => return Err(error),
                     (Verdict::Redirect { leader, answer }, Some(known)) => {
-                        router.lost(known, leader, answer)
+                        router.record_stream_end(known, leader, answer)
                     }
                     (Verdict::Retry { answer, .. }, Some(known)) => {
-                        router.lost(known, None, answer)
+                        router.record_stream_end(known, None, answer)
                     }
                     _ => {}
                 }

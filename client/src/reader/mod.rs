@@ -64,7 +64,7 @@ impl Reader {
     pub(crate) fn new(calls: Caller, queue: &str, start: Start, count: u64, follow: bool) -> Self {
         Self {
             single: Some(Log::new(calls.clone(), queue, start, count, follow)),
-            last: calls.bound(),
+            last: calls.bound_partition(),
             calls,
             queue: queue.to_owned(),
             start,
@@ -93,7 +93,7 @@ impl Reader {
             let has_begun = log.has_begun();
             if self.follow
                 && has_begun
-                && self.calls.bound().is_none()
+                && self.calls.bound_partition().is_none()
                 && Instant::now() >= self.recount_at
             {
                 self.recount_at = recount_at(0);

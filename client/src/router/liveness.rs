@@ -72,7 +72,7 @@ impl ShardRouter {
             advertised: current.advertised.as_ref(),
         };
         let reconnected = async {
-            match self.ask_others(suspect).await {
+            match self.ask_peers_for_leader(suspect).await {
                 PeerReport::Moved => true,
                 PeerReport::NoLeader => false,
                 PeerReport::StillLeader => self.needs_new_connection(current).await,
@@ -92,7 +92,7 @@ impl ShardRouter {
 
     /// Runs an attempt at `address` for at most `limit`, or until the others name a new leader.
     /// Without that, each attempt at a frozen leader would wait twice as long as the one before.
-    pub(super) async fn unless_replaced<T>(
+    pub(super) async fn run_until_leader_replaced<T>(
         &self,
         address: &Address,
         limit: Duration,
@@ -180,7 +180,7 @@ impl ShardRouter {
         self.record_failure(suspect.address, Some(next), "stopped responding".into());
     }
 
-    async fn ask_others(&self, suspect: Suspect<'_>) -> PeerReport {
+    async fn ask_peers_for_leader(&self, suspect: Suspect<'_>) -> PeerReport {
         let others = self.other_sources(suspect);
         // If there is no other node to ask, assume the same leader: only a new connection can
         // reveal a change.

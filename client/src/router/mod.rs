@@ -23,7 +23,7 @@ use crate::credentials::Credentials;
 use crate::error::{EndpointAnswer, Error, Reason};
 use crate::random::Random;
 use crate::redirects::Redirects;
-use crate::status::{Verdict, classify, in_transit};
+use crate::status::{Verdict, classify, in_transit_error};
 use members::members;
 
 /// Timeout of the first attempt, so that a hung node cannot use up a whole call. It doubles after
@@ -208,7 +208,7 @@ impl ShardRouter {
     {
         let transit = Mutex::new(None);
         let note = |status: &Status| {
-            if let Some(error) = in_transit(status) {
+            if let Some(error) = in_transit_error(status) {
                 *transit.lock() = Some(Box::new(error));
             }
         };
@@ -247,20 +247,25 @@ impl ShardRouter {
                 .map_err(|error| Failed::new(error, maybe_applied))?;
             let now = Instant::now();
             if now >= deadline {
-                let error = self.out_of_time(started, search.busy);
+                let error = self.timeout_error(started, search.busy);
                 return Err(Failed::new(error, maybe_applied));
             }
             let link = (lane.0, address.clone(), channel_made);
             let limit = attempt_timeout.min(deadline - now);
             let result = self
-                .unless_replaced(&address, limit, maybe_applied, pin!(attempt(channel, link)))
+                .run_until_leader_replaced(
+                    &address,
+                    limit,
+                    maybe_applied,
+                    pin!(attempt(channel, link)),
+                )
                 .await;
             if result.is_none() {
                 attempt_timeout = (attempt_timeout * 2).min(ATTEMPT_MAX);
                 self.drop_old_channel(&address);
                 // An attempt that the deadline cut short must not hide why the earlier ones failed.
                 if search.busy.is_some() && Instant::now() >= deadline {
-                    let error = self.out_of_time(started, search.busy);
+                    let error = self.timeout_error(started, search.busy);
                     return Err(Failed::new(error, true));
                 }
             }
@@ -371,7 +376,9 @@ impl ShardRouter {
                             next_at = Instant::now();
                         }
                     },
-                    () = tokio::time::sleep_until(deadline) => return Err(self.out_of_time(started, None)),
+                    () = tokio::time::sleep_until(deadline) => {
+                        return Err(self.timeout_error(started, None));
+                    }
                     () = tokio::time::sleep_until(next_at), if !left.is_empty() => {
                         let Some(address) = left.pop_front() else { continue };
                         let call = timeout(attempt_timeout, attempt(self.channel(&address)?.0));
@@ -412,7 +419,12 @@ impl ShardRouter {
     }
 
     /// Notes that a stream to `leader` ended, and where it said the leader is now.
-    pub(crate) fn lost(&self, leader: &Leader, now_at: Option<Address>, answer: String) {
+    pub(crate) fn record_stream_end(
+        &self,
+        leader: &Leader,
+        now_at: Option<Address>,
+        answer: String,
+    ) {
         self.record_failure(&leader.address, now_at, answer);
     }
 
@@ -428,7 +440,7 @@ impl ShardRouter {
     }
 
     /// The error for a leader search that began at `started` and failed.
-    pub(crate) fn no_leader(&self, started: Instant) -> Error {
+    pub(crate) fn no_leader_error(&self, started: Instant) -> Error {
         let known = self.known.lock();
         let answers = known.addresses.iter().filter_map(|address| {
             let answer = match (known.answers.get(address)?, self.headers.shard) {
@@ -446,13 +458,13 @@ impl ShardRouter {
         }
     }
 
-    fn out_of_time(&self, started: Instant, busy: Option<String>) -> Error {
+    fn timeout_error(&self, started: Instant, busy: Option<String>) -> Error {
         match busy {
             Some(last) => Error::OutOfTime {
                 waited: started.elapsed(),
                 last,
             },
-            None => self.no_leader(started),
+            None => self.no_leader_error(started),
         }
     }
 

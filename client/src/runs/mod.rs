@@ -17,7 +17,7 @@ use crate::calls::Caller;
 use crate::core::Core;
 use crate::error::{Error, Reason};
 use crate::kv::WAIT_MAX;
-use crate::partitioned::{each, retry_until_defined};
+use crate::partitioned::{partition_callers, retry_until_defined};
 pub use quorate_terms::workflows::RunState;
 pub use types::{EntryKind, RunDetails, RunInfo, RunPage, TimelineEntry};
 
@@ -53,7 +53,7 @@ impl RunId {
     }
 
     /// The only partition that can have the run, if that is known.
-    pub(crate) fn certain_partition(&self, partitions: u32) -> Option<u32> {
+    pub(crate) fn known_partition(&self, partitions: u32) -> Option<u32> {
         match partitions {
             0 => Some(0),
             _ if self.key.is_empty() => None,
@@ -136,7 +136,7 @@ pub(crate) async fn locate(
         },
         known => known,
     };
-    let certain = run.certain_partition(partitions);
+    let certain = run.known_partition(partitions);
     let likely = certain.unwrap_or_else(|| likely_partition(&run.id, partitions));
     let ask = |partition: u32| {
         let calls = calls.partition(partition);
@@ -174,7 +174,7 @@ pub(crate) async fn run_partition_core(
     run: &RunId,
 ) -> Result<Core, Error> {
     let partitions = core.counts().get(&core.calls, workflow).await?;
-    let partition = match run.certain_partition(partitions) {
+    let partition = match run.known_partition(partitions) {
         Some(_) if partitions == 0 && !run.id.is_empty() => None,
         Some(partition) if !run.id.is_empty() => Some(partition),
         _ => locate(core, workflow, run, false).await?,
@@ -202,7 +202,7 @@ pub(crate) async fn show(
             until_entry: false,
             position: 0,
         };
-        calls.read_by(calls.deadline() + wait, request)
+        calls.read_with_deadline(calls.deadline() + wait, request)
     };
     let limit = if with_timeline { PAGE_MAX } else { 0 };
     let mut page = loop {
@@ -228,7 +228,7 @@ pub(crate) async fn show(
             page.end
         };
     }
-    RunDetails::from_wire(page, calls.bound())
+    RunDetails::from_wire(page, calls.bound_partition())
 }
 
 /// Lists a page of runs from all partitions, or from the one that the client is bound to. Also
@@ -248,13 +248,13 @@ pub(crate) async fn list(
             after: after.into(),
             limit,
         };
-        Ok::<_, Error>((calls.bound(), calls.read(request).await?))
+        Ok::<_, Error>((calls.bound_partition(), calls.read(request).await?))
     };
     let mut unavailable = Vec::new();
     let answers = match read(calls.clone()).await {
         Ok(answer) => vec![answer],
         Err(error) => {
-            let all = each(calls, error.partitions().ok_or(error)?);
+            let all = partition_callers(calls, error.partitions().ok_or(error)?);
             let mut answers = Vec::new();
             for (partition, answer) in
                 (0..).zip(join_all(all.map(|calls| retry_until_defined(calls, read))).await)

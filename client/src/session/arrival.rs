@@ -51,7 +51,7 @@ impl Wait {
 }
 
 /// The error of a committed transaction whose wait ended early, or with `error`.
-pub(super) fn not_arrived(error: Option<Error>) -> Error {
+pub(super) fn not_arrived_error(error: Option<Error>) -> Error {
     if let Some(error) = error.filter(Error::is_committed) {
         return error;
     }

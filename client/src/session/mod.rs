@@ -24,7 +24,7 @@ use crate::connect::Channel;
 use crate::error::{Error, Reason};
 use crate::random::Random;
 use crate::router::{ATTEMPT_FIRST, Link};
-use crate::status::{Verdict, classify, in_transit};
+use crate::status::{Verdict, classify, in_transit_error};
 use arrival::Wait;
 
 /// Idle time after which the session expires, in milliseconds; longer than any caller retries.
@@ -136,7 +136,7 @@ impl Session {
             attempts: Mutex::default(),
         };
         let has_messages = !request.publish.is_empty() || !request.joins.is_empty();
-        let may_relay = wait != Wait::Never && calls.bound().is_some() && has_messages;
+        let may_relay = wait != Wait::Never && calls.bound_partition().is_some() && has_messages;
         let attempt_timeout = if may_relay {
             ATTEMPT_RELAYED
         } else {
@@ -156,7 +156,7 @@ impl Session {
             () = self.wait_until_blocking(number.seq) => Err(None),
         };
         match arrived {
-            Err(error) if wait == Wait::Required => Err(arrival::not_arrived(error)),
+            Err(error) if wait == Wait::Required => Err(arrival::not_arrived_error(error)),
             Ok(_) | Err(_) => Ok(done),
         }
     }
@@ -183,7 +183,7 @@ impl Session {
         let attempt = |channel, link| self.attempt(channel, link, calls, transaction);
         match calls
             .router
-            .call_linked(deadline, attempt_timeout, attempt)
+            .call_with_link(deadline, attempt_timeout, attempt)
             .await
         {
             Ok(led) => Ok(led.value),
@@ -281,7 +281,7 @@ impl Session {
                 Ok(response) => return Ok(response),
                 // An older server waits for the relay even if asked not to. A worker only needs to
                 // know that the transaction is committed.
-                Err(status) if wait == Wait::Never && in_transit(&status).is_some() => {
+                Err(status) if wait == Wait::Never && in_transit_error(&status).is_some() => {
                     return Ok(v1::TransactResponse {
                         in_transit: true,
                         ..Default::default()
@@ -291,7 +291,7 @@ impl Session {
             };
             match classify(&status) {
                 Verdict::Retry { .. } => {
-                    attempts.lock().in_transit |= in_transit(&status).is_some();
+                    attempts.lock().in_transit |= in_transit_error(&status).is_some();
                     return Err(status);
                 }
                 Verdict::Redirect { .. } => {

@@ -77,7 +77,7 @@ impl Topology {
             options: Some(options.into_wire()?),
             replace: false,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Replaces the options of an existing queue, except `single_active`. Needs format version 6.
@@ -91,7 +91,7 @@ impl Topology {
             options: Some(options.into_wire()?),
             replace: true,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Returns a queue with its options.
@@ -134,7 +134,7 @@ impl Topology {
             namespace: self.calls.namespace(),
             name: name.into(),
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Deletes a queue, optionally only if it has no consumers, or no messages but parked ones.
@@ -153,7 +153,7 @@ impl Topology {
             if_unused,
             if_empty,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Creates an exchange. An existing exchange stays as it is.
@@ -179,7 +179,7 @@ impl Topology {
             exchange: Some(exchange.into_wire()),
             replace,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Returns an exchange.
@@ -212,7 +212,7 @@ impl Topology {
                 after,
                 name: None,
             };
-            let page = self.calls.read_by(deadline, request).await?;
+            let page = self.calls.read_with_deadline(deadline, request).await?;
             all.extend(page.exchanges.into_iter().map(Exchange::from_wire));
             if !page.more {
                 return Ok(all);
@@ -231,7 +231,7 @@ impl Topology {
             name: name.into(),
             if_unused,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     /// Adds a binding, unless it exists.
@@ -281,7 +281,7 @@ impl Topology {
             binding: Some(binding.into_wire()),
             remove,
         };
-        self.calls.change(request).await.map(drop)
+        self.calls.write(request).await.map(drop)
     }
 
     async fn bindings(
@@ -301,7 +301,7 @@ impl Topology {
                 cursor,
                 only_stopped,
             };
-            let page = self.calls.read_by(deadline, request).await?;
+            let page = self.calls.read_with_deadline(deadline, request).await?;
             if page.only_stopped != only_stopped {
                 return Ok(Vec::new()); // an older server
             }

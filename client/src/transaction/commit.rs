@@ -38,7 +38,7 @@ impl Transaction {
                 result => break result?,
             }
         };
-        self.acks.iter().for_each(PendingAck::committed);
+        self.acks.iter().for_each(PendingAck::mark_committed);
         Ok(done)
     }
 
@@ -98,7 +98,7 @@ impl Transaction {
         // A session needs the `publish` permission. Settles, cancels, records and removals of
         // parked messages take effect only once, and a repeated resume is harmless. They are
         // therefore safe without a session.
-        let without_session = || Box::pin(self.core.calls.change(parts.clone()));
+        let without_session = || Box::pin(self.core.calls.write(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
                 return without_session().await;

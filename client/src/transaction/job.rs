@@ -116,7 +116,7 @@ impl Transaction {
     }
 
     fn acks_job(&self, job: &JobLease) -> bool {
-        self.acks.iter().any(|ack| ack.is(&job.lease))
+        self.acks.iter().any(|ack| ack.is_same_lease(&job.lease))
     }
 }
 

@@ -118,7 +118,7 @@ impl Transaction {
     /// Checks that each waiter's timeout message is in its record's partition, since a signal has
     /// to cancel that message.
     async fn check_timers_are_local(&self) -> Result<(), Error> {
-        let here = self.core.calls.bound();
+        let here = self.core.calls.bound_partition();
         for join in self
             .parts
             .joins
@@ -151,7 +151,7 @@ impl Transaction {
     /// Makes sure that no name gets a second record. New records are only created in partition 0. A
     /// transaction of just one step moves to the partition that has its record.
     async fn move_to_record_partition(&mut self) -> Result<(), Error> {
-        let here = self.core.calls.bound().unwrap_or(0);
+        let here = self.core.calls.bound_partition().unwrap_or(0);
         for join in self.parts.joins.clone() {
             if Kv::new(self.core.calls.clone())
                 .get(&join.key)

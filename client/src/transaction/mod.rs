@@ -209,7 +209,7 @@ impl Transaction {
     }
 
     /// Keeps the first encoding error for the commit.
-    pub(crate) fn encoded<T>(&mut self, result: Result<T, Error>) -> Option<T> {
+    pub(crate) fn ok_or_defer_error<T>(&mut self, result: Result<T, Error>) -> Option<T> {
         result
             .map_err(|error| self.build_error = self.build_error.take().or(Some(error)))
             .ok()
@@ -252,7 +252,7 @@ impl Transaction {
         } else {
             self.ack(delivery)
         };
-        let result = all.encoded(json::encode(result).map_err(Error::Encode));
+        let result = all.ok_or_defer_error(json::encode(result).map_err(Error::Encode));
         if let Some(lease) = all
             .parts
             .settle
@@ -489,7 +489,7 @@ impl Transaction {
         value: &impl Serialize,
         ttl: Option<Duration>,
     ) -> Self {
-        let value = self.encoded(json::encode(value).map_err(Error::Encode));
+        let value = self.ok_or_defer_error(json::encode(value).map_err(Error::Encode));
         self.put_for(key, value.unwrap_or_default(), ttl)
     }
 

@@ -51,7 +51,7 @@ impl Transaction {
         let Some(partition) = self.leases.partition else {
             return Ok(());
         };
-        let bound = self.core.calls.bound();
+        let bound = self.core.calls.bound_partition();
         if let Some(other) = self.leases.other {
             let why =
                 format!("the transaction has leases in the partitions {partition} and {other}");
@@ -92,7 +92,7 @@ impl Transaction {
         let (Error::Refused(refusal), Some(partitions)) = (error, error.partitions()) else {
             return false;
         };
-        if self.core.calls.bound().is_some()
+        if self.core.calls.bound_partition().is_some()
             || self.leases.count == 0
             || self.names_other_messages()
         {
@@ -101,7 +101,7 @@ impl Transaction {
         let queue = refusal.details.get("queue").unwrap_or_default();
         self.acks
             .iter()
-            .for_each(|ack| ack.raised(queue, partitions));
+            .for_each(|ack| ack.report_partition_count(queue, partitions));
         // Before format version 7, a signal cancels a timer, which may be in any partition.
         let repeats =
             self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);

@@ -159,8 +159,8 @@ impl Transaction {
             return Ok(destination(&meta, partitions.max(1)).unwrap_or(0));
         }
         // The commit itself refuses a signal for its own partition, but a relayed one only later.
-        let own = self.core.calls.bound().unwrap_or(0);
-        let certain = signal.run.certain_partition(partitions);
+        let own = self.core.calls.bound_partition().unwrap_or(0);
+        let certain = signal.run.known_partition(partitions);
         if certain == Some(own) || certain.is_some() && self.has_only_one_signal() {
             return Ok(certain.unwrap_or(own));
         }
@@ -173,7 +173,7 @@ impl Transaction {
         match timeout(LOCATE_TIMEOUT, found).await {
             Ok(Ok(found)) => Ok(found.unwrap_or(0)),
             Ok(Err(error)) if !error.is_no_leader() && !error.is_out_of_time() => Err(error),
-            _ => certain.ok_or_else(|| held_up_error(workflow, &signal.run)),
+            _ => certain.ok_or_else(|| run_unreachable_error(workflow, &signal.run)),
         }
     }
 
@@ -189,12 +189,12 @@ impl Transaction {
         others == 0
             && parts.publish.len() == 1
             && parts.record.is_none()
-            && self.core.calls.bound().is_none()
+            && self.core.calls.bound_partition().is_none()
     }
 }
 
 /// The error that makes a worker postpone its message and continue with others.
-fn held_up_error(workflow: &str, run: &RunId) -> Error {
+fn run_unreachable_error(workflow: &str, run: &RunId) -> Error {
     Error::Refused(Refusal {
         reason: Reason::QueueFull,
         message: format!(
@@ -218,7 +218,7 @@ pub(crate) fn locate_receiver<'a>(
     Box::pin(async move {
         match locate(core, workflow, run, true).await {
             Err(error) if error.reason() == Some(&Reason::RunFinished) && !signal_id.is_empty() => {
-                confirm_repeat(core, workflow, run, signal_id).await
+                confirm_duplicate_signal(core, workflow, run, signal_id).await
             }
             found => found,
         }
@@ -227,7 +227,7 @@ pub(crate) fn locate_receiver<'a>(
 
 /// A finished run accepts only the repeat of a signal, and stores nothing. Asks it directly,
 /// because the refusal of a relayed signal would go unnoticed.
-async fn confirm_repeat(
+async fn confirm_duplicate_signal(
     core: &Core,
     workflow: &str,
     run: &RunId,

@@ -96,7 +96,7 @@ impl<T> Handling<T> {
         let mut pause = PAUSE_FIRST;
         loop {
             let error = self.try_commit(&mut acked).await.err()?;
-            if !error.is_backpressure() || is_held_up(&error) {
+            if !error.is_backpressure() || is_join_backpressure(&error) {
                 return Some(error);
             }
             if pause == PAUSE_FIRST {
@@ -126,7 +126,7 @@ impl<T> Handling<T> {
             tracing::warn!("the lease was lost before the commit; the transaction was not applied");
             return None;
         }
-        if is_held_up(&error) {
+        if is_join_backpressure(&error) {
             tracing::warn!(%error, "message postponed for {HELD_UP_FOR:?}");
             delivery.settle_shared(Outcome::snooze(HELD_UP_FOR));
             return None;
@@ -278,7 +278,8 @@ fn is_stale_lease(error: &Error) -> bool {
     }
 }
 
-/// Whether one fan-in or event is held up. Unlike a full queue, that must not stop other messages.
-fn is_held_up(error: &Error) -> bool {
+/// Whether one fan-in or event has too many steps in transit. Unlike a full queue, that must not
+/// stop other messages.
+fn is_join_backpressure(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.details.get("what") == Some("steps in transit"))
 }

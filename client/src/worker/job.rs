@@ -46,7 +46,7 @@ pub struct Job<T> {
 pub(crate) struct HandlerExit(oneshot::Receiver<()>);
 
 impl HandlerExit {
-    pub(super) fn is_over(&mut self) -> bool {
+    pub(super) fn has_exited(&mut self) -> bool {
         self.0.try_recv() != Err(oneshot::error::TryRecvError::Empty)
     }
 

@@ -96,7 +96,7 @@ impl<T> Running<T> {
             return Some((again, occupied.map(|(lane, _)| lane)));
         }
         let (lane, mut ending) = occupied?;
-        if ending.is_over() {
+        if ending.has_exited() {
             lane.vacate();
         } else {
             while self.cancelled.try_join_next().is_some() {}
@@ -112,7 +112,7 @@ impl<T> Running<T> {
 
 /// Waits until cancelled handlers have ended, for at most the grace period.
 pub(super) async fn await_cancelled(mut handlers: Vec<HandlerExit>, grace: Duration) {
-    handlers.retain_mut(|ending| !ending.is_over());
+    handlers.retain_mut(|ending| !ending.has_exited());
     if tokio::time::timeout(grace, join_all(handlers.into_iter().map(HandlerExit::wait)))
         .await
         .is_err()

@@ -374,7 +374,7 @@ impl<I, O> Workflow<I, O> {
         value: Bytes,
     ) -> Result<bool, Error> {
         let core = runs::run_partition_core(&self.core, &self.name, &run).await?;
-        let message = Message::new(value).partition(core.calls.bound().unwrap_or(0));
+        let message = Message::new(value).partition(core.calls.bound_partition().unwrap_or(0));
         let address = v1::RunAddress {
             kind: kind.into(),
             run: run.id,
@@ -508,7 +508,7 @@ impl Transaction {
     ) -> Self {
         let Signal { event, id } = event.into();
         let value = self
-            .encoded(encode("the signal", value))
+            .ok_or_defer_error(encode("the signal", value))
             .unwrap_or_default();
         self.push_signal(&workflow.name, run.into(), &event, value, &id)
     }

@@ -103,7 +103,7 @@ async fn read(
     };
     let mut entries = Vec::new();
     loop {
-        let page = pin!(calls.read_by(calls.deadline() + wait, request.clone()));
+        let page = pin!(calls.read_with_deadline(calls.deadline() + wait, request.clone()));
         let mut page = match job {
             Some(job) => job.await_partition(wait, page).await,
             None => page.await,
@@ -176,8 +176,8 @@ impl Execution {
             journal_entries: page.journal_entries,
             journal_bytes: page.journal_bytes,
         };
-        let partition = core.calls.bound().unwrap_or(0);
-        let namespace = Some(core.calls.base())
+        let partition = core.calls.bound_partition().unwrap_or(0);
+        let namespace = Some(core.calls.base_namespace())
             .filter(|name| !name.is_empty())
             .unwrap_or("default");
         let identity = Identity {

@@ -230,7 +230,7 @@ impl Replay {
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
-        let is_new = !may_be_old && self.entry_ahead().is_none();
+        let is_new = !may_be_old && self.first_unreached_entry().is_none();
         if is_new && !self.is_stopped {
             self.notes.push_back(new_entry(JournalKind::Patched, name));
         }
@@ -247,7 +247,7 @@ impl Replay {
             return Ok(());
         }
         self.patches.insert(name.into(), true);
-        match self.entry_ahead() {
+        match self.first_unreached_entry() {
             Some(entry) => {
                 let problem = format!("{:?} without the deprecated patch {name:?}", entry.name);
                 let advice = "Use run.patched() until the run has ended, then";
@@ -262,7 +262,7 @@ impl Replay {
     }
 
     /// The first operation or patch in the journal that the code has not reached yet.
-    fn entry_ahead(&self) -> Option<&JournalEntry> {
+    fn first_unreached_entry(&self) -> Option<&JournalEntry> {
         let is_issued =
             |name: &String| self.by_name.contains_key(name) || self.closed_early.contains(name);
         self.pending.iter().find(|entry| match entry.kind() {

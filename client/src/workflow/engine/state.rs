@@ -242,18 +242,18 @@ impl Replay {
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
         let awaits_commit = step.has_returned && self.is_cancelled;
         let must_finish =
-            step.is_undo || step.must_run || awaits_commit || self.is_bound_to_finish(step);
+            step.is_undo || step.must_run || awaits_commit || self.must_finish_for_undo(step);
         is_unwanted && !must_finish
     }
 
     /// Whether giving a step up could leave an effect that is never undone.
-    fn is_bound_to_finish(&self, step: &Step) -> bool {
+    fn must_finish_for_undo(&self, step: &Step) -> bool {
         step.spec.has_undo && (step.has_returned || step.may_have_returned && self.is_failing())
     }
 
     /// Whether a step that runs out of attempts raises an error. Otherwise it parks the run.
     pub(super) fn may_fail(&self, step: &Step) -> bool {
-        step.spec.attempts.is_some() && !self.is_bound_to_finish(step)
+        step.spec.attempts.is_some() && !self.must_finish_for_undo(step)
     }
 }
 
