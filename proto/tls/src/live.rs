@@ -38,7 +38,7 @@ struct Loaded<T> {
 /// another file.
 type Stamp = Option<(i64, i64, u64, u64)>;
 
-fn stamp(path: &PathBuf) -> Stamp {
+fn file_stamp(path: &PathBuf) -> Stamp {
     let meta = std::fs::metadata(path).ok()?;
     Some((meta.mtime(), meta.mtime_nsec(), meta.ino(), meta.len()))
 }
@@ -54,7 +54,7 @@ impl<T> Live<T> {
         load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let files: Vec<PathBuf> = files.into_iter().map(Path::to_path_buf).collect();
-        let of = files.iter().map(stamp).collect();
+        let of = files.iter().map(file_stamp).collect();
         let loaded = Loaded {
             value: Arc::new(load()?),
             of,
@@ -74,7 +74,7 @@ impl<T> Live<T> {
         let mut loaded = self.loaded.lock();
         if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
             loaded.checked_at = Instant::now();
-            let now: Vec<Stamp> = self.files.iter().map(stamp).collect();
+            let now: Vec<Stamp> = self.files.iter().map(file_stamp).collect();
             // Always retry after a failure, since a fix such as chmod does not change the stamps.
             if now != loaded.of || loaded.problem.is_some() {
                 loaded.of = now;
