@@ -54,7 +54,7 @@ pub(crate) fn is_keyed(queue: &str) -> bool {
 
 /// Whether the history records every publish to this queue. Other checks cover the remaining
 /// queues.
-pub(crate) fn is_followed(queue: &str) -> bool {
+pub(crate) fn is_fully_recorded(queue: &str) -> bool {
     !queue.starts_with("model-") && !queue.starts_with("flow-")
 }
 
@@ -411,7 +411,7 @@ impl History {
     }
 
     /// Records the namespace or partition in which an actor's calls run.
-    pub(crate) fn place(&self, who: Who, site: &str) {
+    pub(crate) fn record_site(&self, who: Who, site: &str) {
         self.sites
             .borrow_mut()
             .insert(who, quorate_model::namespaces::stored(site).to_owned());

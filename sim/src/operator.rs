@@ -256,7 +256,7 @@ impl Operator {
     }
 
     /// Cancels the removals that were not completed during the faults.
-    pub(crate) fn keep_nodes(&self, names: BTreeSet<String>) {
+    pub(crate) fn cancel_removals(&self, names: BTreeSet<String>) {
         self.add_retried("cancel removals", async move |context| {
             for name in &names {
                 ignore_reason(
@@ -298,7 +298,7 @@ impl Operator {
     }
 
     /// Realigns each queue's partitions after a data loss, as the manual describes.
-    pub(crate) fn reunite_queues(&self) {
+    pub(crate) fn realign_partitions(&self) {
         self.add_retried("realign the queues' partitions", async |context| {
             let queues = context.home_namespace_client().queues();
             for details in context

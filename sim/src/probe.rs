@@ -130,8 +130,8 @@ impl Points {
         }
     }
 
-    /// Takes the hooks and the entry size that a profile fixes.
-    pub(crate) fn follow(&self, profile: &Profile) {
+    /// Applies the hooks and the entry size that a profile sets.
+    pub(crate) fn set_profile(&self, profile: &Profile) {
         self.profile.replace(profile.clone());
     }
 
@@ -140,8 +140,8 @@ impl Points {
         self.insisted.set(Some(site));
     }
 
-    /// From now on every site behaves as it does in production.
-    pub(crate) fn calm(&self) {
+    /// Makes every site behave as it does in production from now on.
+    pub(crate) fn disable_buggify(&self) {
         self.odd.set(false);
     }
 
@@ -151,7 +151,7 @@ impl Points {
     }
 
     /// How often each site has fired.
-    pub(crate) fn fired(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn fire_counts(&self) -> BTreeMap<String, u64> {
         let sites = self.sites.borrow();
         sites
             .iter()
@@ -385,7 +385,7 @@ mod tests {
             "some seeds never fire this hook"
         );
         let points = Points::new(3, true, Some(Bug::AckBeforeSync), || 7, |_, _| {});
-        points.calm();
+        points.disable_buggify();
         assert!((0..50).all(|_| !points.buggify("a/b/c")));
         assert!(points.planted(Bug::AckBeforeSync));
         assert_eq!(points.planted_hits(), 1);

@@ -53,7 +53,7 @@ pub(super) fn check(
         .iter()
         .map(|head| (head.shard, head.last.index))
         .collect();
-    if let Some(why) = relays.torn_by(&cut) {
+    if let Some(why) = relays.find_inconsistency_at(&cut) {
         report.safety(
             "P14",
             CHECK,

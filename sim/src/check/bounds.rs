@@ -73,7 +73,7 @@ impl Bounds {
 }
 
 /// Checks how much data each replica has not yet written to disk.
-pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
+pub(super) fn check_unwritten_bytes(world: &World, replicas: &[Hosted], report: &mut Report) {
     for Hosted { host, shard, .. } in replicas {
         let quotas = [
             ("log", shard.replica.log().quota(), LOG),
@@ -93,7 +93,7 @@ pub(super) fn nodes(world: &World, replicas: &[Hosted], report: &mut Report) {
 }
 
 /// Checks the number of rows that an entry touched.
-pub(super) fn entry(index: u64, rows: u64, at: Duration, report: &mut Report) {
+pub(super) fn check_entry_rows(index: u64, rows: u64, at: Duration, report: &mut Report) {
     if rows > ENTRY_ROWS_MAX {
         let what = format!("entry {index} touched {rows} rows; the limit is {ENTRY_ROWS_MAX}");
         report.safety("P12", WORK, at, what);
@@ -149,9 +149,9 @@ mod tests {
     #[test]
     fn detects_a_log_entry_that_touches_too_many_rows() {
         let mut report = Report::default();
-        entry(7, ENTRY_ROWS_MAX, Duration::ZERO, &mut report);
-        assert_eq!(report.found(), 0);
-        entry(8, ENTRY_ROWS_MAX + 1, Duration::ZERO, &mut report);
+        check_entry_rows(7, ENTRY_ROWS_MAX, Duration::ZERO, &mut report);
+        assert_eq!(report.violation_count(), 0);
+        check_entry_rows(8, ENTRY_ROWS_MAX + 1, Duration::ZERO, &mut report);
         assert_eq!(report.checks(), [WORK]);
     }
 }

@@ -67,7 +67,7 @@ impl Invariants {
         }
     }
 
-    pub(crate) fn look(&mut self, world: &World) -> Outcome {
+    pub(crate) fn check_if_due(&mut self, world: &World) -> Outcome {
         let now = world.elapsed();
         if now < self.checked_at + CHECK_INTERVAL {
             return Ok(());
@@ -78,7 +78,7 @@ impl Invariants {
             .nodes
             .iter()
             .enumerate()
-            .filter(|(_, node)| !node.is_gone())
+            .filter(|(_, node)| !node.is_process_dead())
         {
             self.check_node(id, node, now, is_first)
                 .map_err(|why| format!("{} at {now:?}: {why}", node.name()))?;
@@ -128,7 +128,7 @@ impl Invariants {
         };
         let life = self
             .lives
-            .entry((id, node.lives()))
+            .entry((id, node.start_count()))
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
                 // Some entries may have been committed since the node started. At the first check

@@ -135,7 +135,7 @@ mod tests {
         let found = |other: MemoryStore| {
             let mut report = Report::default();
             compare_rows(0, &other, &reference, Duration::ZERO, &mut report);
-            report.found()
+            report.violation_count()
         };
         assert_eq!(found(reference.clone()), 0);
         assert_eq!(found(store(&[(b"a", b"1")])), 1);

@@ -97,7 +97,7 @@ impl Judged {
 }
 
 /// Counts the items that each black-box check examines. The labels are listed in `blackbox`.
-pub(super) fn by_check(past: &HistoryIndex<'_>) -> Counts {
+pub(super) fn counts_by_check(past: &HistoryIndex<'_>) -> Counts {
     let mut counts = Counts::new();
     for queue in past.queues() {
         let mut add =
@@ -210,7 +210,7 @@ mod tests {
         story.published(1, 7, 1);
         story.delivered(5, 1, 1, 1, 7);
         story.acked(5, 1, 1);
-        let of = |story: &HistoryBuilder| by_check(&HistoryIndex::of(&story.events));
+        let of = |story: &HistoryBuilder| counts_by_check(&HistoryIndex::of(&story.events));
         let counts = of(&story);
         assert!(
             ["B1", "B3", "B5", "B7", "B9"]

@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use super::report::Report;
-use crate::world::{Hosted, World, leading};
+use crate::world::{Hosted, World, find_leader};
 
 /// Ticks between checks.
 const CHECK_EVERY_TICKS: u64 = 20;
@@ -70,7 +70,7 @@ impl Disks {
         if !self.ticks.is_multiple_of(CHECK_EVERY_TICKS) {
             return;
         }
-        let Some(leader) = leading(replicas) else {
+        let Some(leader) = find_leader(replicas) else {
             *self = Self {
                 ticks: self.ticks,
                 ..Self::default()
@@ -85,7 +85,7 @@ impl Disks {
         let lead = Lead {
             node,
             term: shard.leadership.borrow().term,
-            life: host.lives(),
+            life: host.start_count(),
         };
         let heartbeat = Duration::from_millis(host.raft().heartbeat_ms);
         let calm = world.net.is_healthy_between_nodes(heartbeat)

@@ -297,7 +297,7 @@ impl LogBuilder {
             digest: &digest,
         };
         self.log
-            .applied(Node { id: 0, life: 1 }, at, &applied, &mut self.report);
+            .on_applied(Node { id: 0, life: 1 }, at, &applied, &mut self.report);
     }
 }
 

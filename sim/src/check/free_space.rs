@@ -114,7 +114,7 @@ mod tests {
                 over: vec![(at(5), at(9))],
             }
             .check(&events, &mut report);
-            report.found()
+            report.violation_count()
         };
         assert_eq!(
             (

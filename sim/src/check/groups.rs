@@ -76,7 +76,7 @@ impl Groups {
 
 fn read_identity(dir: &Path) -> Option<[u8; 40]> {
     ["identity.a", "identity.b"].into_iter().find_map(|copy| {
-        let bytes = crate::interpose::unseen(|| std::fs::read(dir.join(copy))).ok()?;
+        let bytes = crate::interpose::bypass_hook(|| std::fs::read(dir.join(copy))).ok()?;
         let (body, sum) = bytes.split_last_chunk()?;
         let is_intact = XxHash3_64::oneshot(body).to_le_bytes() == *sum;
         body.get(16..).filter(|_| is_intact)?.first_chunk().copied()

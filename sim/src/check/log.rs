@@ -53,7 +53,7 @@ pub(super) struct CommittedLog {
 
 impl CommittedLog {
     /// Records and checks an entry that a node applied.
-    pub(super) fn applied(
+    pub(super) fn on_applied(
         &mut self,
         node: Node,
         at: Duration,
@@ -229,7 +229,7 @@ mod tests {
             };
             let at = Duration::from_millis(index);
             self.log
-                .applied(Node { id, life }, at, &applied, &mut self.report);
+                .on_applied(Node { id, life }, at, &applied, &mut self.report);
         }
     }
 

@@ -16,7 +16,7 @@ use quorate_model::namespaces::{parts, path, stored};
 
 use super::queue_copy::Copied;
 use super::scheduled::Scheduled;
-use crate::history::is_followed;
+use crate::history::is_fully_recorded;
 
 /// One message of a publish command.
 #[derive(Debug, Clone, PartialEq)]
@@ -234,7 +234,7 @@ impl LogEffects {
                     self.closes.entry(session.clone()).or_default().push(done());
                 }
             }
-            Op::Publish(command) if is_followed(&command.queue) => {
+            Op::Publish(command) if is_fully_recorded(&command.queue) => {
                 self.add_publish(index, command, outcome, naive)
             }
             Op::Attach(command) => {
@@ -459,7 +459,12 @@ impl LogEffects {
     }
 
     /// Whether the list of queues satisfied `is` after any entry from `from` to `to`.
-    pub(super) fn listed(&self, from: u64, to: u64, is: impl Fn(&Listing) -> bool) -> bool {
+    pub(super) fn any_listing_between(
+        &self,
+        from: u64,
+        to: u64,
+        is: impl Fn(&Listing) -> bool,
+    ) -> bool {
         let begin = self.listings.partition_point(|(index, _)| *index <= from);
         let before = match begin.checked_sub(1) {
             Some(at) => is(&self.listings[at].1),

@@ -14,7 +14,7 @@ use super::{Checker, backups, blackbox, coverage, lease_expiry, linearizability}
 use crate::history::Event;
 
 impl Checker {
-    pub(super) fn look_back(&mut self) {
+    pub(super) fn check_history(&mut self) {
         let history = Rc::clone(&self.history);
         let mut sites = history.by_site();
         // When an operator accepts data loss, the guarantees of earlier responses no longer hold.
@@ -48,7 +48,7 @@ impl Checker {
         self.check_responses_against_log(&unmoved);
         for past in pasts.values() {
             blackbox::check(past, &mut self.report);
-            coverage::by_check(past)
+            coverage::counts_by_check(past)
                 .into_iter()
                 .for_each(|(check, count)| self.count(&check, count));
         }

@@ -62,7 +62,7 @@ mod tests {
             seen.iter().for_each(|(id, directory)| {
                 ids.observe(*id, [*directory; 16], Duration::ZERO, &mut report)
             });
-            report.found()
+            report.violation_count()
         };
         assert_eq!(found(&[(1, 1), (2, 2), (1, 1), (2, 2)]), 0);
         assert_eq!(found(&[(1, 1), (1, 2)]), 1);

@@ -131,13 +131,19 @@ impl Checker {
 
     /// Records that a node's process applied an entry. The node itself calls this, so it must not
     /// run the state machine.
-    pub(crate) fn applied(&mut self, node: usize, life: u32, at: Duration, applied: &Applied<'_>) {
+    pub(crate) fn on_applied(
+        &mut self,
+        node: usize,
+        life: u32,
+        at: Duration,
+        applied: &Applied<'_>,
+    ) {
         let node = log::Node { id: node, life };
         self.report.shard = applied.shard;
-        bounds::entry(applied.index, applied.rows, at, &mut self.report);
+        bounds::check_entry_rows(applied.index, applied.rows, at, &mut self.report);
         self.rows_most = self.rows_most.max(applied.rows);
         if let Some(forked) = self.forked.get_mut(&applied.shard) {
-            return forked.applied(node, at, applied, &mut self.report);
+            return forked.on_applied(node, at, applied, &mut self.report);
         }
         let Some((group, is_new)) = self.replicas.find(node, applied) else {
             return;
@@ -146,7 +152,7 @@ impl Checker {
         if is_new {
             log.forget(node.id);
         }
-        log.applied(node, at, applied, &mut self.report);
+        log.on_applied(node, at, applied, &mut self.report);
     }
 
     /// Runs the continuous checks. Call it after every tick of the world.
@@ -161,11 +167,11 @@ impl Checker {
             .unwrap_or(0);
         memory::tick(world, &replicas, proposed_most, &mut self.report);
         self.shortages.tick(world, &replicas);
-        bounds::nodes(world, &replicas, &mut self.report);
+        bounds::check_unwritten_bytes(world, &replicas, &mut self.report);
         if let Some(Err(what)) = self
             .catalogue
             .as_mut()
-            .map(|catalogue| catalogue.look(world))
+            .map(|catalogue| catalogue.check_if_due(world))
         {
             self.report.safety("P10", "catalogue", at, what);
         }
@@ -215,13 +221,13 @@ impl Checker {
         if at.as_millis().is_multiple_of(DEFINITIONS_EVERY) {
             let followed = self.groups.values().filter(|group| group.lost_at.is_none());
             let models = Vec::from_iter(followed.map(|group| &group.replay.naive));
-            let compared = relays::same_definitions(&models, at, &mut self.report);
+            let compared = relays::check_definitions_match(&models, at, &mut self.report);
             self.count("same-definition", compared);
         }
     }
 
     /// Records that an operator accepted data loss in a shard, none of whose replicas is running.
-    pub(crate) fn lose(&mut self, shard: u32, at: Duration) {
+    pub(crate) fn record_data_loss(&mut self, shard: u32, at: Duration) {
         self.replay(at);
         self.forked.entry(shard).or_default();
         self.catalogue = None;
@@ -235,7 +241,7 @@ impl Checker {
                 .replay
                 .facts
                 .keys()
-                .for_each(|namespace| self.relays.lose(namespace));
+                .for_each(|namespace| self.relays.record_data_loss(namespace));
         }
     }
 
@@ -245,7 +251,7 @@ impl Checker {
     }
 
     /// Records and checks the memory use of one of a host's components.
-    pub(crate) fn held(
+    pub(crate) fn check_memory_use(
         &mut self,
         bounds: Bounds,
         name: &str,
@@ -284,7 +290,7 @@ impl Checker {
         self.count("copied-once", copied);
         self.count("relayed-once", self.relays.taken);
         self.count("split", self.moved.len() as u64);
-        self.look_back();
+        self.check_history();
         self.finished = true;
     }
 
@@ -300,7 +306,7 @@ impl Checker {
         let left = groups().find(|group| !group.replay.is_complete(&group.log));
         let judged = Judged {
             finished: self.finished,
-            left: left.map(|group| group.replay.left_at()),
+            left: left.map(|group| group.replay.diverged_at()),
             entries: groups().map(|group| group.replay.entries).sum(),
             writes: self.witnessed.writes,
             reads: self.witnessed.reads,
@@ -320,7 +326,7 @@ impl Checker {
             applied: groups().map(|group| group.log.applied).sum(),
             jumps: groups().map(|group| group.log.jumps).sum(),
             unreadable: watches().map(|watch| watch.unreadable).sum(),
-            violations: self.report.found(),
+            violations: self.report.violation_count(),
         }
     }
 }
@@ -350,7 +356,7 @@ mod tests {
                 entry: Some(&entry),
                 digest: &digest,
             };
-            checker.applied(node, life, Duration::ZERO, &applied);
+            checker.on_applied(node, life, Duration::ZERO, &applied);
         };
         told(&mut checker, 0, 1, [1; 16]);
         told(&mut checker, 0, 2, [1; 16]);
@@ -378,7 +384,7 @@ mod tests {
                 duplicate: false,
             },
         );
-        checker.look_back();
+        checker.check_history();
         let checks: Vec<&str> = checker
             .violations()
             .iter()

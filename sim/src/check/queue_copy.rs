@@ -93,7 +93,7 @@ mod tests {
             copied.check(Duration::ZERO, &mut report),
             copies.len() as u64
         );
-        report.found()
+        report.violation_count()
     }
 
     #[test]

@@ -68,7 +68,7 @@ fn trips(number: u64, parcel: &Parcel) -> impl Iterator<Item = (Trip, &Bytes)> {
 }
 
 impl Relays {
-    pub(super) fn lose(&mut self, namespace: &str) {
+    pub(super) fn record_data_loss(&mut self, namespace: &str) {
         self.lost
             .push(format!("{}@{}", plain(namespace), partition(namespace)));
     }
@@ -163,7 +163,7 @@ impl Relays {
     }
 
     /// Describes a message that a backup of the shards at these indexes would lose or repeat.
-    pub(super) fn torn_by(&self, cut: &BTreeMap<u32, u64>) -> Option<String> {
+    pub(super) fn find_inconsistency_at(&self, cut: &BTreeMap<u32, u64>) -> Option<String> {
         let is_in = |place: &Place| {
             cut.get(&place.shard)
                 .is_some_and(|last| place.index <= *last)
@@ -183,7 +183,7 @@ impl Relays {
 
 /// Checks that every partition has exactly partition 0's definitions, once none is in transit.
 /// Returns how many were compared.
-pub(super) fn same_definitions(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
+pub(super) fn check_definitions_match(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {
             "default" => model.progress.shard == 0,
@@ -308,7 +308,7 @@ mod tests {
         let mut relays = Relays::default();
         let mut report = Report::default();
         relays.add(movements, Duration::ZERO, &mut report);
-        (relays, report.found())
+        (relays, report.violation_count())
     }
 
     #[test]
@@ -342,7 +342,11 @@ mod tests {
             taken_movement("a"),
             trimmed_movement(),
         ]);
-        let is_torn = |source, target| relays.torn_by(&[(2, source), (1, target)].into()).is_some();
+        let is_torn = |source, target| {
+            relays
+                .find_inconsistency_at(&[(2, source), (1, target)].into())
+                .is_some()
+        };
         assert_eq!(
             [
                 is_torn(9, 19),

@@ -241,7 +241,7 @@ impl Replay {
     }
 
     /// The index at which the model diverged from the log.
-    pub(super) fn left_at(&self) -> u64 {
+    pub(super) fn diverged_at(&self) -> u64 {
         self.followed + 1
     }
 
@@ -328,7 +328,7 @@ mod tests {
             found.contains(&MODEL) && !replay.is_complete(&written.log),
             "{found:?}"
         );
-        assert_eq!(replay.left_at(), 3);
+        assert_eq!(replay.diverged_at(), 3);
     }
 
     #[test]

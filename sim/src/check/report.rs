@@ -78,7 +78,7 @@ impl Report {
     }
 
     /// The number of violations, including those that were not kept.
-    pub(super) fn found(&self) -> u64 {
+    pub(super) fn violation_count(&self) -> u64 {
         self.found.values().sum()
     }
 
@@ -100,7 +100,7 @@ mod tests {
             report.safety("P2", "flood", Duration::ZERO, "ä".repeat(5000));
         }
         assert_eq!(
-            (report.violations().len() as u64, report.found()),
+            (report.violations().len() as u64, report.violation_count()),
             (KEPT_PER_CHECK, 100)
         );
         assert!(report.violations()[0].what.chars().count() <= WHAT_CHARS_MAX + 1);

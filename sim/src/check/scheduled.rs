@@ -111,12 +111,18 @@ mod tests {
         scheduled.add(2, &scheduled_transaction(2000), &done);
         scheduled.add(3, &scheduled_transaction(1000), &Err(Refusal::StaleLease));
         assert_eq!(
-            (scheduled.check(Duration::ZERO, &mut report), report.found()),
+            (
+                scheduled.check(Duration::ZERO, &mut report),
+                report.violation_count()
+            ),
             (2, 0)
         );
         scheduled.add(4, &scheduled_transaction(1000), &done);
         assert_eq!(
-            (scheduled.check(Duration::ZERO, &mut report), report.found()),
+            (
+                scheduled.check(Duration::ZERO, &mut report),
+                report.violation_count()
+            ),
             (2, 1)
         );
     }

@@ -26,7 +26,7 @@ pub(super) struct GroupLog {
 pub(super) struct Forked(BTreeMap<u64, (u64, Option<[u8; 16]>)>);
 
 impl Forked {
-    pub(super) fn applied(
+    pub(super) fn on_applied(
         &mut self,
         node: Node,
         at: Duration,

@@ -72,7 +72,7 @@ impl Watch {
             ref shard,
         } in replicas
         {
-            self.set_generation(node, host.lives());
+            self.set_generation(node, host.start_count());
             self.observe(node, observation_of(shard), at, report);
             if self.ticks.is_multiple_of(MARKS_EVERY)
                 && let Ok(status) = shard.replica.status()

@@ -24,7 +24,7 @@ pub(super) struct Args {
     #[arg(long, default_value_t = 300, value_parser = clap::value_parser!(u64).range(60..))]
     days: u64,
     /// Plants a deliberate bug; `quorate-sim mutants --list` names them
-    #[arg(long, value_name = "BUG", value_parser = super::bug)]
+    #[arg(long, value_name = "BUG", value_parser = super::parse_bug)]
     plant: Option<Bug>,
     /// Prints everything that happens
     #[arg(long)]
@@ -47,7 +47,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         } else {
             "partitions"
         };
-        return super::run::on_layout(layout, args.seed, args.plant, args.trace);
+        return super::run::run_on_layout(layout, args.seed, args.plant, args.trace);
     };
     let scratch = match crate::scratch() {
         Ok(scratch) => scratch,

@@ -9,7 +9,7 @@ use std::process::{Child, ExitCode};
 use memchr::memmem;
 
 use super::process::Task;
-use super::{fail, seeds};
+use super::{fail, parse_seeds};
 use crate::summary::Verdict;
 
 const CHUNK: usize = 1 << 16;
@@ -21,7 +21,7 @@ pub(super) struct Args {
     #[arg(long, conflicts_with = "seeds", required_unless_present = "seeds")]
     seed: Option<u64>,
     /// A range of seeds, such as 0..10
-    #[arg(long, value_parser = seeds, value_name = "A..B")]
+    #[arg(long, value_parser = parse_seeds, value_name = "A..B")]
     seeds: Option<Range<u64>>,
     /// Simulated seconds of load before all faults are healed
     #[arg(long, default_value_t = 10)]

@@ -27,7 +27,7 @@ pub(super) struct Args {
     #[arg(long, default_value = "", hide_default_value = true)]
     profile: Profile,
     /// Plants a deliberate bug; `quorate-sim mutants --list` names them
-    #[arg(long, value_name = "BUG", value_parser = super::bug)]
+    #[arg(long, value_name = "BUG", value_parser = super::parse_bug)]
     plant: Option<Bug>,
 }
 
@@ -57,7 +57,7 @@ fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
         limit: Duration::from_secs(600),
         ..Task::default()
     };
-    let first = process::one(base.clone())?;
+    let first = process::run_one(base.clone())?;
     if first.summary.verdict == Verdict::Clean {
         println!("seed {} is clean", args.seed);
         return Ok(ExitCode::SUCCESS);
@@ -95,7 +95,7 @@ fn minimise_seed(args: &Args) -> std::io::Result<ExitCode> {
     {
         search.base.calm = true;
     }
-    let last = process::one(search.base.clone())?;
+    let last = process::run_one(search.base.clone())?;
     print!("{}", last.output);
     println!(
         "{} of {faults} faults are needed ({} runs): {}",
@@ -110,7 +110,7 @@ impl Search {
     /// Runs a task, and returns its result if it fails in the same way as the original run.
     fn run_for_same_failure(&mut self, task: &Task) -> std::io::Result<Option<TaskResult>> {
         self.runs += 1;
-        let concluded = process::one(task.clone())?;
+        let concluded = process::run_one(task.clone())?;
         let same =
             concluded.summary.verdict == self.verdict && concluded.summary.check == self.check;
         Ok(same.then_some(concluded))

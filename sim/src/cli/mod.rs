@@ -54,7 +54,7 @@ pub fn main() -> ExitCode {
 }
 
 /// Parses a seed range such as `5..10`, or a single seed.
-fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
+fn parse_seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
     let number = |part: &str| {
         part.parse::<u64>()
             .map_err(|_| format!("{part:?} is not a number"))
@@ -71,13 +71,13 @@ fn seeds(text: &str) -> Result<std::ops::Range<u64>, String> {
 }
 
 /// Parses the name of a planted bug.
-fn bug(name: &str) -> Result<Bug, String> {
+fn parse_bug(name: &str) -> Result<Bug, String> {
     Bug::from_name(name)
         .ok_or_else(|| "unknown planted bug; see `quorate-sim mutants --list`".into())
 }
 
 /// Formats how much was checked.
-fn judged(figures: &Figures) -> String {
+fn format_figures(figures: &Figures) -> String {
     let Figures {
         entries,
         writes,
@@ -109,12 +109,16 @@ fn fail(what: impl std::fmt::Display) -> ExitCode {
 
 #[cfg(test)]
 mod tests {
-    use super::seeds;
+    use super::parse_seeds;
 
     #[test]
     fn seeds_argument_parses_as_a_number_or_a_range() {
-        assert_eq!(seeds("7"), Ok(7..8));
-        assert_eq!(seeds("7..9"), Ok(7..9));
-        assert!(seeds("9..7").is_err() && seeds("x").is_err() && seeds("7..").is_err());
+        assert_eq!(parse_seeds("7"), Ok(7..8));
+        assert_eq!(parse_seeds("7..9"), Ok(7..9));
+        assert!(
+            parse_seeds("9..7").is_err()
+                && parse_seeds("x").is_err()
+                && parse_seeds("7..").is_err()
+        );
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_simpoint::Bug;
 
 use super::process::{self, Task};
-use super::{fail, seeds};
+use super::{fail, parse_seeds};
 use crate::plan::Profile;
 use crate::summary::Verdict;
 
@@ -21,10 +21,10 @@ const LIMIT: Duration = Duration::from_secs(300);
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// The seeds that each bug is tried with
-    #[arg(long, value_parser = seeds, default_value = "0..20", value_name = "A..B")]
+    #[arg(long, value_parser = parse_seeds, default_value = "0..20", value_name = "A..B")]
     seeds: Range<u64>,
     /// The bugs to plant; defaults to all that have a recorded profile
-    #[arg(long, value_delimiter = ',', value_name = "BUGS", value_parser = super::bug)]
+    #[arg(long, value_delimiter = ',', value_name = "BUGS", value_parser = super::parse_bug)]
     bugs: Vec<Bug>,
     /// Number of parallel runs; defaults to one per core
     #[arg(long)]
@@ -155,7 +155,7 @@ fn test_bug(args: &Args, bug: Bug) -> std::io::Result<Row> {
         .seeds
         .clone()
         .map(|seed| recipe.task(seed, Some(bug), scratch.path()));
-    process::all(tasks, jobs, |concluded| {
+    process::run_all(tasks, jobs, |concluded| {
         let summary = concluded.summary;
         row.seeds += 1;
         row.met += u64::from(summary.planted_hits > 0 || summary.verdict == Verdict::Crash);
@@ -165,7 +165,7 @@ fn test_bug(args: &Args, bug: Bug) -> std::io::Result<Row> {
         let mut check = summary.check.unwrap_or_else(|| "crash".into());
         if recipe.checks.is_empty() || recipe.checks.contains(&check.as_str()) {
             // A failure proves nothing unless the seed is clean without the bug.
-            match process::one(recipe.task(summary.seed, None, scratch.path())) {
+            match process::run_one(recipe.task(summary.seed, None, scratch.path())) {
                 Ok(control) if control.summary.verdict == Verdict::Clean => {
                     row.caught += 1;
                     row.first = Some(

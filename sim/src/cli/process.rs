@@ -157,7 +157,7 @@ fn crash_summary(task: &Task, status: ExitStatus, output: &str) -> Summary {
 
 /// Runs tasks, `jobs` at a time, and passes each result to `wanted` in completion order. Starts no
 /// more tasks once `wanted` returns `false`.
-pub(super) fn all(
+pub(super) fn run_all(
     tasks: impl Iterator<Item = Task>,
     jobs: usize,
     mut wanted: impl FnMut(TaskResult) -> bool,
@@ -188,10 +188,9 @@ pub(super) fn all(
     }
 }
 
-/// Runs one task.
-pub(super) fn one(task: Task) -> io::Result<TaskResult> {
+pub(super) fn run_one(task: Task) -> io::Result<TaskResult> {
     let mut end = None;
-    all(std::iter::once(task), 1, |concluded| {
+    run_all(std::iter::once(task), 1, |concluded| {
         end = Some(concluded);
         true
     })?;

@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use quorate_simpoint::Bug;
 
-use super::{fail, format_counts, judged};
+use super::{fail, format_counts, format_figures};
 use crate::plan::{Plan, Profile};
 use crate::run::{self, Finished, RunOptions};
 use crate::trace;
@@ -27,7 +27,7 @@ pub(super) struct Args {
     #[arg(long, value_delimiter = ',', value_name = "NUMBERS")]
     without: Vec<usize>,
     /// Plants a deliberate bug; `quorate-sim mutants --list` names them
-    #[arg(long, value_name = "BUG", value_parser = super::bug)]
+    #[arg(long, value_name = "BUG", value_parser = super::parse_bug)]
     plant: Option<Bug>,
     /// Disable `buggify` hooks
     #[arg(long)]
@@ -50,7 +50,7 @@ pub(super) struct Args {
 }
 
 /// Runs a seed on a layout, for the deprecated drills `shards` and `partitions`.
-pub(super) fn on_layout(layout: &str, seed: u64, plant: Option<Bug>, trace: bool) -> ExitCode {
+pub(super) fn run_on_layout(layout: &str, seed: u64, plant: Option<Bug>, trace: bool) -> ExitCode {
     eprintln!("quorate-sim: this drill is deprecated; use `run --profile layout={layout}`");
     let profile = match format!("layout={layout}").parse() {
         Ok(profile) => profile,
@@ -153,7 +153,7 @@ fn report(args: &Args, finished: &Finished) {
             .map(|reason| format!(": {reason}"))
             .unwrap_or_default(),
         figures.simulated_ms as f64 / 1000.0,
-        judged(figures),
+        format_figures(figures),
         summary.trace,
         summary.data,
     );

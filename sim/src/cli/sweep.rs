@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::process::{self, Task, TaskResult};
-use super::{fail, format_counts, judged, seeds};
+use super::{fail, format_counts, format_figures, parse_seeds};
 use crate::interpose::real_now;
 use crate::plan::Profile;
 use crate::summary::{Counts, Figures, Verdict};
@@ -24,7 +24,7 @@ const LARGE_SWEEP_SEEDS: u64 = 20;
 #[derive(Debug, clap::Args)]
 pub(super) struct Args {
     /// A range of seeds, such as 0..2000
-    #[arg(long, value_parser = seeds, value_name = "A..B")]
+    #[arg(long, value_parser = parse_seeds, value_name = "A..B")]
     seeds: Range<u64>,
     /// Number of parallel runs; defaults to one per core
     #[arg(long)]
@@ -102,7 +102,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     let mut totals = Totals::default();
     let mut first_runs = Counts::new();
     let mut worst = Verdict::Clean;
-    let ended = process::all(tasks, jobs, |concluded| {
+    let ended = process::run_all(tasks, jobs, |concluded| {
         let verdict = add_run(&mut totals, &mut first_runs, &concluded);
         worst = worst.max(verdict);
         if verdict != Verdict::Clean {
@@ -221,7 +221,7 @@ fn report(args: &Args, totals: &Totals) {
         figures.simulated_ms as f64 / 3_600_000.0,
         totals.real_s,
         100.0 * totals.judged as f64 / totals.seeds.max(1) as f64,
-        judged(figures),
+        format_figures(figures),
         totals.compared,
     );
     for (what, counts) in [

@@ -58,7 +58,7 @@ pub(crate) struct Content {
 
 impl Content {
     /// Creates a file whose contents are all durable.
-    pub(super) fn settled(durable: Bytes) -> Self {
+    pub(super) fn from_durable(durable: Bytes) -> Self {
         Content {
             extent: durable.bytes.len() as u64,
             durable,
@@ -67,7 +67,7 @@ impl Content {
     }
 
     /// Makes the pending changes durable, as a successful sync does.
-    pub(super) fn settle(&mut self) {
+    pub(super) fn sync(&mut self) {
         for change in std::mem::take(&mut self.pending) {
             self.durable.apply_change(&change);
         }
@@ -75,7 +75,7 @@ impl Content {
 
     /// The file's contents after a power loss that keeps, loses or tears each pending write. A
     /// resize is either kept or lost.
-    pub(super) fn torn(&self, rng: &mut Rng) -> Bytes {
+    pub(super) fn after_power_loss(&self, rng: &mut Rng) -> Bytes {
         let mut file = self.durable.clone();
         for change in &self.pending {
             match (rng.below(4), change) {
@@ -102,13 +102,13 @@ mod tests {
     fn each_sector_of_a_torn_file_is_either_old_or_new() {
         let mut content = Content::default();
         content.pending.push(Change::Put(0, vec![1; 4 * SECTOR]));
-        content.settle();
+        content.sync();
         content.pending.push(Change::Put(0, vec![2; 4 * SECTOR]));
         let mut mixed = 0;
         let mut old = 0;
         let mut new = 0;
         for seed in 0..100 {
-            let file = content.torn(&mut Rng::new(seed, "torn"));
+            let file = content.after_power_loss(&mut Rng::new(seed, "torn"));
             let sectors: Vec<u8> = file.bytes.chunks(SECTOR).map(|s| s[0]).collect();
             assert!(
                 file.bytes

@@ -96,11 +96,11 @@ impl Walk<'_> {
                 });
             }
             Loss::Unsynced => content.durable.clone(),
-            Loss::Nothing | Loss::Torn => content.torn(self.rng),
+            Loss::Nothing | Loss::Torn => content.after_power_loss(self.rng),
         };
         Ok(Saved {
             visible: durable.clone(),
-            content: Content::settled(durable),
+            content: Content::from_durable(durable),
         })
     }
 }

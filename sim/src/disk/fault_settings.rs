@@ -74,7 +74,7 @@ pub(crate) struct DiskFaults {
 
 impl DiskFaults {
     /// Whether to lose this write. If so, removes its kind from `lose_at_turn`.
-    pub(super) fn loses(&mut self, bytes: &[u8], offset: u64) -> bool {
+    pub(super) fn take_lost_write(&mut self, bytes: &[u8], offset: u64) -> bool {
         let at = self
             .lose_at_turn
             .iter()
@@ -83,7 +83,7 @@ impl DiskFaults {
     }
 
     /// Whether any writes are due to be lost or misdirected.
-    pub(super) fn lies(&self) -> bool {
+    pub(super) fn has_write_faults(&self) -> bool {
         self.lose_writes > 0 || self.misdirect_writes > 0
     }
 }

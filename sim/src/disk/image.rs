@@ -65,7 +65,7 @@ impl Image {
             return false;
         };
         how(&mut saved.visible);
-        saved.content = Content::settled(saved.visible.clone());
+        saved.content = Content::from_durable(saved.visible.clone());
         true
     }
 

@@ -77,7 +77,7 @@ impl Medium {
             if meta.is_dir() {
                 self.register_existing(&path)?;
             } else if let Entry::Vacant(file) = self.files.entry(meta.ino()) {
-                file.insert(Content::settled(image::read(&path, meta.len())?));
+                file.insert(Content::from_durable(image::read(&path, meta.len())?));
             }
         }
         self.names.insert(fs::metadata(dir)?.ino(), names);
@@ -155,7 +155,7 @@ impl Medium {
     }
 
     /// What the power failure lost, or `None` if the power is on.
-    pub(crate) fn lost(&self) -> Option<Loss> {
+    pub(crate) fn power_loss(&self) -> Option<Loss> {
         self.lost
     }
 
@@ -263,8 +263,8 @@ impl Medium {
         self.work.short_writes += u64::from(len < bytes.len());
         let bytes = &bytes[..len];
         self.work.bytes += len as u64;
-        let changes = match (self.trouble.lies(), through) {
-            (_, true) if self.trouble.loses(bytes, offset) => Vec::new(),
+        let changes = match (self.trouble.has_write_faults(), through) {
+            (_, true) if self.trouble.take_lost_write(bytes, offset) => Vec::new(),
             (false, true) if bytes.starts_with(BATCH) => {
                 self.withheld = None;
                 vec![Change::Put(offset, bytes.to_vec())]
@@ -426,7 +426,7 @@ impl Medium {
                     .retain(|change| matches!(change, Change::Resize(_)));
                 return Err(libc::EIO);
             }
-            content.settle();
+            content.sync();
         }
         self.after_op();
         Ok(())
@@ -434,9 +434,9 @@ impl Medium {
 
     /// Simulates bit rot: overwrites bytes both on the disk and in the page cache. Returns `false`
     /// if the file does not exist.
-    pub(crate) fn rot(&mut self, path: &Path, at: u64, bytes: &[u8]) -> bool {
+    pub(crate) fn inject_bit_rot(&mut self, path: &Path, at: u64, bytes: &[u8]) -> bool {
         use std::os::unix::fs::FileExt;
-        let done = crate::interpose::unseen(|| {
+        let done = crate::interpose::bypass_hook(|| {
             let file = fs::File::options().write(true).open(self.root.join(path))?;
             file.write_all_at(bytes, at)?;
             Ok::<Inode, io::Error>(file.metadata()?.ino())
@@ -451,7 +451,7 @@ impl Medium {
     }
 
     /// Reads a file as a program would see it.
-    pub(crate) fn look(&self, path: &Path) -> Option<Vec<u8>> {
+    pub(crate) fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
         let path = self.root.join(path);
         let content = self.files.get(&fs::metadata(&path).ok()?.ino())?;
         Some(image::read(&path, content.extent).ok()?.bytes)

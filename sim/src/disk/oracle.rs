@@ -295,7 +295,7 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
         acts += 1;
         // A failed operation is not recorded. One that completed just before the power failed is.
         let done = bench.random_op();
-        let lost = medium.borrow().lost().is_some();
+        let lost = medium.borrow().power_loss().is_some();
         if let (Err(e), false) = (&done, lost) {
             return Err(format!("seed {seed}: {e}"));
         }
@@ -392,7 +392,7 @@ pub fn failures(dir: &Path) -> Result<(), String> {
         file.write_all_at(&[2; 4096], 0).is_ok() && file.sync_all().is_ok(),
     )?;
     medium.borrow().space.set_full(false);
-    medium.borrow().space.leave(6000);
+    medium.borrow().space.limit_free_bytes(6000);
     let cut = (&file).seek(SeekFrom::Start(4096)).is_ok()
         && (&file).write(&[2; 8192]).is_ok_and(|n| n == 4096);
     step(
@@ -406,7 +406,7 @@ pub fn failures(dir: &Path) -> Result<(), String> {
         "the next write is refused",
         refused && file.set_len(4096).is_ok() && file.sync_all().is_ok(),
     )?;
-    medium.borrow().space.relieve();
+    medium.borrow().space.remove_limit();
     medium.borrow_mut().trouble.fail_sync = true;
     let failed = file.write_all_at(&[3; 4096], 0).is_ok()
         && file

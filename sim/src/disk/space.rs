@@ -40,12 +40,12 @@ impl Space {
     }
 
     /// Limits the free space to at most `bytes`.
-    pub(crate) fn leave(&self, bytes: u64) {
+    pub(crate) fn limit_free_bytes(&self, bytes: u64) {
         self.left.fetch_min(bytes, Ordering::Relaxed);
     }
 
     /// Removes the limit on free space.
-    pub(crate) fn relieve(&self) {
+    pub(crate) fn remove_limit(&self) {
         self.left.store(PLENTY_BYTES, Ordering::Relaxed);
     }
 
@@ -103,7 +103,7 @@ mod tests {
     fn full_simulated_disk_limits_file_growth_but_allows_overwrites() {
         let space = Space::default();
         assert_eq!(space.write(0, 1 << 30, 0), 1 << 30);
-        space.leave(10_000);
+        space.limit_free_bytes(10_000);
         assert_eq!(
             space.write(0, 8192, 8192),
             8192,
@@ -115,7 +115,7 @@ mod tests {
         );
         assert_eq!(space.write(8192, 16_384, 12_288), 8192, "a short write");
         assert_eq!(space.write(16_384, 4096, 16_384), 0);
-        space.relieve();
+        space.remove_limit();
         assert_eq!(space.write(16_384, 4096, 16_384), 4096);
         space.set_full(true);
         assert!(space.write(0, 4096, 4096) == 4096 && space.write(4096, 1, 4096) == 0);

@@ -119,7 +119,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         .into_iter()
         .rfind(|(name, _)| name != FOREIGN)
         .expect("the number of files was checked above");
-    restore::from(
+    restore::restore_from(
         stage,
         &SavedBackup {
             pieces: newest.1,

@@ -28,8 +28,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     for node in others {
         let world = &mut stage.world;
-        world.net.mend(&mut world.sim, client, node);
-        world.net.mend(&mut world.sim, node, client);
+        world.net.heal(&mut world.sim, client, node);
+        world.net.heal(&mut world.sim, node, client);
     }
     Ok(())
 }

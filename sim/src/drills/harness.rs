@@ -204,12 +204,12 @@ impl Stage {
         let has_failed = |loss: &Loss| *loss != Loss::Nothing;
         self.power_failures += armed
             .iter()
-            .filter_map(|disk| disk.borrow().lost())
+            .filter_map(|disk| disk.borrow().power_loss())
             .filter(has_failed)
             .count() as u64;
         self.invariants
             .iter_mut()
-            .try_for_each(|invariants| invariants.look(&self.world))?;
+            .try_for_each(|invariants| invariants.check_if_due(&self.world))?;
         let of_tenant = |it: &Tenant| {
             it.books
                 .broken
@@ -339,7 +339,7 @@ impl Stage {
 
     /// Whether all members are running and agree that they are the only members, all of them
     /// voters.
-    pub fn is_whole(&self) -> bool {
+    pub fn are_all_voters_up(&self) -> bool {
         let shards: Vec<_> = self
             .world
             .nodes
@@ -362,7 +362,7 @@ impl Stage {
             .nodes
             .iter()
             .for_each(|node| node.medium().borrow_mut().trouble.failure = None);
-        self.until("three voters", Self::is_whole)?;
+        self.until("three voters", Self::are_all_voters_up)?;
         self.work(3)?;
         self.until("all nodes have the same state", |stage| {
             let digest = |node: usize| {

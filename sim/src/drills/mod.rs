@@ -125,7 +125,7 @@ pub(crate) fn run(
         _ => None,
     };
     let points = Points::new(seed, hooks.is_some(), bug, || 0, |_, _| {});
-    points.follow(&hooks.unwrap_or_default());
+    points.set_profile(&hooks.unwrap_or_default());
     if drill == Drill::Founder {
         points.force_site(founder::SLOW_START);
     }

@@ -19,7 +19,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     // The second restore uses a backup that predates the first restored cluster.
     for _ in 0..2 {
         stage.work(10)?;
-        from(stage, &backup)?;
+        restore_from(stage, &backup)?;
     }
     Ok(())
 }
@@ -42,7 +42,7 @@ pub(super) fn back_up(stage: &mut Stage) -> Outcome<SavedBackup> {
     })
 }
 
-pub(super) fn from(stage: &mut Stage, backup: &SavedBackup) -> Outcome {
+pub(super) fn restore_from(stage: &mut Stage, backup: &SavedBackup) -> Outcome {
     for node in NODES {
         stage.lose_disk(node);
         stage.kept_down.insert(node);

@@ -42,7 +42,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     for _ in 0..8 {
         let holds = ms(stage.rng.between(5000, 7000));
         stage.wait(holds)?;
-        if stage.is_whole() {
+        if stage.are_all_voters_up() {
             stage.books.is_closed.set(false);
             return Ok(());
         }
@@ -56,7 +56,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.wait(ms(5000))?;
         links
             .iter()
-            .for_each(|(from, to)| stage.world.net.mend(&mut stage.world.sim, *from, *to));
+            .for_each(|(from, to)| stage.world.net.heal(&mut stage.world.sim, *from, *to));
     }
     Err("the snapshot never arrives".into())
 }

@@ -10,11 +10,11 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     for version in [own + 1, own] {
         { NODES }.try_for_each(|node| install_version(stage, node, version))?;
     }
-    to(stage, own + 1)
+    upgrade_to(stage, own + 1)
 }
 
 /// Upgrades the nodes one by one, and tries to finalize after each, as an impatient operator would.
-pub(super) fn to(stage: &mut Stage, version: u32) -> Outcome {
+pub(super) fn upgrade_to(stage: &mut Stage, version: u32) -> Outcome {
     let mut is_active = false;
     for node in NODES {
         install_version(stage, node, version)?;

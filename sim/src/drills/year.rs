@@ -59,7 +59,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
                 month[1]
             );
             months.push(month);
-            upgrade::to(stage, Versions::OWN.writes + (day / MONTH_DAYS) as u32)?;
+            upgrade::upgrade_to(stage, Versions::OWN.writes + (day / MONTH_DAYS) as u32)?;
             stage.audit()?;
         }
         if day % (3 * MONTH_DAYS) == 40 {
@@ -70,7 +70,7 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
         if day % 7 == 0 {
             let backup = restore::back_up(stage)?;
             if day / 7 == days / 14 {
-                restore::from(stage, &backup)?;
+                restore::restore_from(stage, &backup)?;
             }
         }
     }

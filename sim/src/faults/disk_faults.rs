@@ -187,14 +187,14 @@ pub fn run(ill: Ill, unseen: bool, dir: &Path) -> Result<String, String> {
     match ill {
         Ill::LeaderHangs | Ill::LeaderBlocked => world.nodes[led].stall_disk(true),
         Ill::FollowerHangs => world.nodes[follower].stall_disk(true),
-        Ill::FollowerFull => world.nodes[follower].space.leave(16 * MIB),
+        Ill::FollowerFull => world.nodes[follower].space.limit_free_bytes(16 * MIB),
         Ill::FollowersFull => {
             let followers = world
                 .nodes
                 .iter()
                 .enumerate()
                 .filter(|(node, _)| *node != led);
-            followers.for_each(|(_, node)| node.space.leave(24 * MIB));
+            followers.for_each(|(_, node)| node.space.limit_free_bytes(24 * MIB));
         }
     }
     let ill_from = world.elapsed();

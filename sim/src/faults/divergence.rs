@@ -74,8 +74,12 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();
     // The planted bug makes applying depend on this clock, which differs on one node.
-    let clock_ms =
-        move || 1 + u64::from(who.get().is_some_and(|node: usize| hosts[node].is_here()));
+    let clock_ms = move || {
+        1 + u64::from(
+            who.get()
+                .is_some_and(|node: usize| hosts[node].is_current_host()),
+        )
+    };
     let mut bugs = vec![Bug::NondeterministicApply];
     bugs.extend(unseen.then_some(Bug::DigestsNotCompared));
     let points = Points::with_bugs(1, false, bugs, clock_ms, |_, _| {});

@@ -264,7 +264,7 @@ impl Faults {
             *next += 1;
             let name = scheduled.fault.name();
             let number = scheduled.number;
-            if scheduled.fault.kind().is_ok_and(Kind::damages) && !has_formed(world) {
+            if scheduled.fault.kind().is_ok_and(Kind::can_destroy_data) && !has_formed(world) {
                 history.note(format!(
                     "fault {number} is skipped: a cluster that has not formed needs every node"
                 ));
@@ -337,7 +337,7 @@ impl Faults {
         }
         self.healed = true;
         assert!(
-            world.net.is_whole(),
+            world.net.is_fault_free(),
             "a fault did not restore a network link"
         );
         for node in &world.nodes {
@@ -345,7 +345,7 @@ impl Faults {
             *node.speed.lock() = self.plan.disk;
             node.pause(false);
             node.space.set_full(false);
-            node.space.relieve();
+            node.space.remove_limit();
         }
         self.set_clocks(world);
         self.ledger.release_all(world, history);
@@ -364,7 +364,7 @@ impl Faults {
     }
 
     /// The record of outages, for callers that cause ones outside the plan.
-    pub(crate) fn ledger(&mut self) -> &mut Outages {
+    pub(crate) fn outages(&mut self) -> &mut Outages {
         &mut self.ledger
     }
 
@@ -375,8 +375,8 @@ impl Faults {
 
     /// Whether a node may stay down at the end of the run, because it was damaged and reported
     /// that.
-    pub(crate) fn is_out(&self, node: usize) -> bool {
-        self.ledger.is_out(node)
+    pub(crate) fn may_stay_down(&self, node: usize) -> bool {
+        self.ledger.may_stay_down(node)
     }
 
     /// How often each kind has happened, by name.
@@ -397,7 +397,7 @@ impl Faults {
             let is_out =
                 matches!(&phase, Phase::Ended(ended) if outages::is_disk_damage(ended.cause));
             if !(is_out && self.ledger.is_damaged(id)) {
-                found.push(self.ledger.not_recovered(world, id, &phase));
+                found.push(self.ledger.recovery_violation(world, id, &phase));
             }
         }
         found

@@ -103,7 +103,7 @@ impl Outages {
         world: &'a World,
     ) -> impl Iterator<Item = Violation> + 'a {
         let stays = |(id, life): &&(usize, u32)| {
-            world.nodes[*id].lives() == *life && world.nodes[*id].is_up()
+            world.nodes[*id].start_count() == *life && world.nodes[*id].is_up()
         };
         self.must_exit
             .iter()
@@ -122,7 +122,7 @@ impl Outages {
 
     /// Allows the cluster to remove the node at any later time, since a leader may be slow to do
     /// so.
-    pub(crate) fn may_be_removed(&mut self, node: usize) {
+    pub(crate) fn allow_removal(&mut self, node: usize) {
         self.removable.insert(node);
     }
 
@@ -148,7 +148,7 @@ impl Outages {
         self.record_phases(world, history);
         for node in 0..self.down.len() {
             self.down[node] = 0;
-            if !self.is_out(node) {
+            if !self.may_stay_down(node) {
                 self.empty_if_removed(world, node, history);
                 self.start(world, node);
             }
@@ -157,7 +157,7 @@ impl Outages {
 
     /// Whether the node was damaged and has reported that. A node that exited for another reason,
     /// such as a full disk, is restarted.
-    pub(super) fn is_out(&self, node: usize) -> bool {
+    pub(super) fn may_stay_down(&self, node: usize) -> bool {
         // A node whose data was set aside can be restarted.
         let reports_damage = |cause| is_disk_damage(cause) && cause != Cause::SetAside;
         self.is_damaged(node)
@@ -169,7 +169,7 @@ impl Outages {
         self.record_phases(world, history);
         let now = world.elapsed();
         for node in 0..self.down.len() {
-            if world.nodes[node].is_up() || self.down[node] > 0 || self.is_out(node) {
+            if world.nodes[node].is_up() || self.down[node] > 0 || self.may_stay_down(node) {
                 self.idle[node] = None;
             } else if now >= *self.idle[node].get_or_insert(now) + RESTART_AFTER {
                 self.empty_if_removed(world, node, history);
@@ -210,7 +210,7 @@ impl Outages {
         }
     }
 
-    pub(super) fn not_recovered(&self, world: &World, id: usize, phase: &Phase) -> Violation {
+    pub(super) fn recovery_violation(&self, world: &World, id: usize, phase: &Phase) -> Violation {
         let node = &world.nodes[id];
         let was = if self.is_damaged(id) {
             "damaged"

@@ -30,7 +30,7 @@ impl Injector for HandOver {
             self.next = site.elapsed() + self.every;
             let shard = site.any_shard();
             if let Some(leader) = site.world.leader_of(shard) {
-                site.world.nodes[leader].order(Order::HandOver(shard));
+                site.world.nodes[leader].send_order(Order::HandOver(shard));
             }
         }
     }
@@ -62,7 +62,7 @@ impl Injector for Snapshots {
         if site.elapsed() >= self.next {
             self.next = site.elapsed() + self.every;
             let node = site.rng.pick(&site.world.nodes);
-            node.order(if site.rng.clone().percent(50) {
+            node.send_order(if site.rng.clone().percent(50) {
                 Order::Flush
             } else {
                 Order::Snapshot

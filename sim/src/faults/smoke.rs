@@ -116,7 +116,7 @@ fn run_phases(
                 .nodes
                 .iter()
                 .enumerate()
-                .all(|(id, node)| node.is_running() || faults.is_out(id))
+                .all(|(id, node)| node.is_running() || faults.may_stay_down(id))
     };
     until(world, LEADS_WITHIN, |world| {
         faults.step(world, history);
@@ -155,7 +155,7 @@ async fn generate_load(host: Rc<ClientHost>, history: Rc<History>) {
     use crate::history::{Answer, Call, Who};
     let who = Who {
         client: 0,
-        life: host.lives(),
+        life: host.start_count(),
         actor: 0,
     };
     let Ok(client) = host.connect(CLIENT_TIMEOUT) else {

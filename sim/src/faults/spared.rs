@@ -108,12 +108,12 @@ fn run_behind(world: &mut World, led: usize, spared: Spared) -> Result<String, S
     world.kill_client(0);
     run_for(world, Duration::from_secs(3))?;
     if spared == Spared::Needed {
-        world.nodes[other].space.leave(2 * MIB);
+        world.nodes[other].space.limit_free_bytes(2 * MIB);
     }
     run_for(world, Duration::from_secs(3))?;
     world.nodes[follower]
         .space
-        .leave(spared.reserve_bytes() + 4 * MIB);
+        .limit_free_bytes(spared.reserve_bytes() + 4 * MIB);
     world.start(follower);
     run_for(world, Duration::from_secs(12))?;
     let room = replica(world, follower)
@@ -138,7 +138,7 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
             .and_then(|it| it.log().purged())
             .map(|id| id.index)
     };
-    world.nodes[follower].space.leave(6 * MIB);
+    world.nodes[follower].space.limit_free_bytes(6 * MIB);
     until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
@@ -146,7 +146,7 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
     // the follower's disk report.
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
-    world.nodes[led].space.leave(10 * MIB);
+    world.nodes[led].space.limit_free_bytes(10 * MIB);
     until(world, "another leader", |world| {
         leader(world).is_some_and(|now| now != led)
     })?;

@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 use std::time::Duration;
 
-use super::{armed, raw};
+use super::{is_armed, raw};
 
 /// Where the simulated wall clock starts: 2026-01-01, in seconds since 1970.
 pub(crate) const EPOCH_S: u64 = 1_767_225_600;
@@ -39,7 +39,7 @@ pub(crate) fn real_now() -> Duration {
 /// # Safety
 /// As clock_gettime(2).
 pub unsafe fn clock_gettime(clock: c_int, time: *mut c_void) -> c_int {
-    if !armed() {
+    if !is_armed() {
         // Safety: the caller upholds this function's contract.
         return unsafe { raw::clock_gettime(clock, time) };
     }

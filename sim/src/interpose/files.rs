@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_void};
 use std::rc::Rc;
 
-use super::{armed, raw};
+use super::{is_armed, raw};
 
 /// Observes the simulation thread's file operations. An error is the errno that the caller
 /// receives.
@@ -29,7 +29,7 @@ thread_local! {
 }
 
 /// Runs `work` with its file operations hidden from the simulated disks.
-pub(crate) fn unseen<T>(work: impl FnOnce() -> T) -> T {
+pub(crate) fn bypass_hook<T>(work: impl FnOnce() -> T) -> T {
     let before = IS_BYPASSED.replace(true);
     let result = work();
     IS_BYPASSED.set(before);
@@ -41,7 +41,7 @@ pub(crate) fn set_hook(hook: Option<Rc<dyn Hook>>) {
 }
 
 fn hook() -> Option<Rc<dyn Hook>> {
-    if !armed() || IS_BYPASSED.try_with(Cell::get).unwrap_or(true) {
+    if !is_armed() || IS_BYPASSED.try_with(Cell::get).unwrap_or(true) {
         return None;
     }
     HOOK.try_with(|slot| slot.try_borrow().ok()?.clone())
@@ -67,7 +67,7 @@ unsafe fn accepted_len(fd: c_int, bytes: *const c_void, len: usize, offset: u64)
 pub unsafe fn write(fd: c_int, bytes: *const c_void, len: usize) -> isize {
     // Safety: the caller upholds this function's contract, which covers both calls.
     unsafe {
-        let asked = if fd > 2 && armed() {
+        let asked = if fd > 2 && is_armed() {
             accepted_len(fd, bytes, len, current_offset(fd))
         } else {
             Some(len)
@@ -91,7 +91,7 @@ pub unsafe fn pwrite64(fd: c_int, bytes: *const c_void, len: usize, offset: i64)
 pub unsafe fn writev(fd: c_int, parts: *const c_void, count: c_int) -> isize {
     // Safety: the caller upholds this function's contract, which covers the whole block.
     unsafe {
-        if fd <= 2 || !armed() || hook().is_none() {
+        if fd <= 2 || !is_armed() || hook().is_none() {
             return raw::writev(fd, parts, count);
         }
         let each = std::slice::from_raw_parts(parts.cast::<libc::iovec>(), count.max(0) as usize);

@@ -15,10 +15,10 @@ pub use clock::clock_gettime;
 pub use files::{fallocate64, fdatasync, fsync, ftruncate64, pwrite64, write, writev};
 pub use random::{getentropy, getrandom};
 
-pub(crate) use random::answered as drawn;
+pub(crate) use random::draw_count as drawn;
 
 pub(crate) use clock::{EPOCH_S, elapsed, real_now, set_elapsed};
-pub(crate) use files::{Hook, set_hook, unseen};
+pub(crate) use files::{Hook, bypass_hook, set_hook};
 pub(crate) use heap::heap_bytes;
 
 use std::cell::Cell;
@@ -27,7 +27,7 @@ thread_local! {
     static ARMED: Cell<bool> = const { Cell::new(false) };
 }
 
-pub(crate) fn armed() -> bool {
+pub(crate) fn is_armed() -> bool {
     ARMED.get()
 }
 
@@ -48,10 +48,10 @@ pub fn arm(seed: u64) -> Result<(), NotInterposed> {
     random::seed(seed);
     ARMED.set(true);
     let mut probe = [0u8; 8];
-    let asked = random::answered();
+    let asked = random::draw_count();
     // Safety: the length is that of the buffer.
     unsafe { libc::getrandom(probe.as_mut_ptr().cast(), probe.len(), 0) };
-    if random::answered() == asked {
+    if random::draw_count() == asked {
         ARMED.set(false);
         return Err(NotInterposed);
     }

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::ffi::{c_int, c_void};
 
-use super::{armed, raw};
+use super::{is_armed, raw};
 
 thread_local! {
     static STATE: Cell<u64> = const { Cell::new(0) };
@@ -16,7 +16,7 @@ pub(super) fn seed(seed: u64) {
 }
 
 /// How often randomness was drawn.
-pub(crate) fn answered() -> u64 {
+pub(crate) fn draw_count() -> u64 {
     ANSWERED.get()
 }
 
@@ -31,7 +31,7 @@ fn next() -> u64 {
 /// # Safety
 /// As getrandom(2).
 pub unsafe fn getrandom(buffer: *mut c_void, len: usize, flags: u32) -> isize {
-    if !armed() {
+    if !is_armed() {
         // Safety: the caller upholds this function's contract.
         return unsafe { raw::getrandom(buffer, len, flags) };
     }

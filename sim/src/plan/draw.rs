@@ -10,7 +10,7 @@ fn ms(rng: &mut Rng, low: u64, high: u64) -> Duration {
     Duration::from_millis(rng.magnitude(low, high))
 }
 
-fn whom(rng: &mut Rng, nodes: usize) -> Target {
+fn draw_target(rng: &mut Rng, nodes: usize) -> Target {
     match rng.below(4) {
         0 => Target::Leader,
         1 => Target::Follower,
@@ -19,7 +19,7 @@ fn whom(rng: &mut Rng, nodes: usize) -> Target {
 }
 
 fn target_or_random(rng: &mut Rng, nodes: usize, target: Option<Target>) -> Target {
-    target.unwrap_or_else(|| whom(rng, nodes))
+    target.unwrap_or_else(|| draw_target(rng, nodes))
 }
 
 fn draw_crash_loss(rng: &mut Rng) -> Loss {
@@ -53,7 +53,7 @@ fn draw_partition_shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> 
             clients: rng.percent(50),
         },
         2 => Shape::One {
-            whom: whom(rng, nodes),
+            whom: draw_target(rng, nodes),
             clients: rng.percent(50),
         },
         3 => Shape::Ring,
@@ -68,8 +68,8 @@ fn draw_partition_shape(rng: &mut Rng, nodes: usize, target: Option<Target>) -> 
             Shape::Bridge { bridge, half }
         }
         5 => Shape::Star(Target::Follower),
-        6 => Shape::Mute(whom(rng, nodes)),
-        7 => Shape::Deaf(whom(rng, nodes)),
+        6 => Shape::Mute(draw_target(rng, nodes)),
+        7 => Shape::Deaf(draw_target(rng, nodes)),
         _ => Shape::Clients {
             percent: rng.between(20, 100),
         },

@@ -350,7 +350,7 @@ impl Kind {
     }
 
     /// Whether it can destroy data that a node has made durable.
-    pub(crate) fn damages(self) -> bool {
+    pub(crate) fn can_destroy_data(self) -> bool {
         matches!(
             self,
             Kind::DamageAtRest

@@ -116,22 +116,26 @@ impl Plan {
 
     fn draw_plan(seed: u64, seconds: u64, layout: Layout) -> Plan {
         let duration = Duration::from_secs(seconds);
-        let nodes = nodes(&mut Rng::new(seed, "plan/nodes")).max(layout.nodes_min());
+        let nodes = draw_node_count(&mut Rng::new(seed, "plan/nodes")).max(layout.nodes_min());
         let mut rng = Rng::new(seed, "plan/clocks");
         let clocks_off_ms = (0..nodes).map(|_| draw_clock_offset_ms(&mut rng)).collect();
-        let kinds = without_conflicts(seed, nodes, kinds(&mut Rng::new(seed, "plan/kinds")));
-        let damageable = damageable(&mut Rng::new(seed, "plan/damageable"), nodes);
+        let kinds = without_conflicts(
+            seed,
+            nodes,
+            draw_fault_kinds(&mut Rng::new(seed, "plan/kinds")),
+        );
+        let damageable = draw_damageable_nodes(&mut Rng::new(seed, "plan/damageable"), nodes);
         let mut plan = Plan {
             seed,
             duration,
             nodes,
             layout: Layout::default(),
             raft: draw_raft_settings(&mut Rng::new(seed, "plan/raft")),
-            latency: latency(&mut Rng::new(seed, "plan/latency")),
+            latency: draw_latency(&mut Rng::new(seed, "plan/latency")),
             disk: draw_disk_speed(&mut Rng::new(seed, "plan/disk")),
-            map_bytes_max: map_bytes_max(&mut Rng::new(seed, "plan/map")),
-            thin_disks: thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
-            unanswered_bytes_max: unanswered_bytes_max(&mut Rng::new(seed, "plan/admission")),
+            map_bytes_max: draw_map_bytes_max(&mut Rng::new(seed, "plan/map")),
+            thin_disks: draw_thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
+            unanswered_bytes_max: draw_unanswered_bytes_max(&mut Rng::new(seed, "plan/admission")),
             rejoin: nodes > 1 && Rng::new(seed, "plan/rejoin").percent(50),
             pods: Rng::new(seed, "plan/pods").percent(50),
             clocks_off_ms,
@@ -158,8 +162,9 @@ impl Plan {
     /// Schedules one upgrade that spans most of the run, since a randomly drawn one often ends
     /// before its last node.
     fn draw_faults_around_an_upgrade(&mut self) {
-        self.kinds
-            .retain(|kind| !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.damages());
+        self.kinds.retain(|kind| {
+            !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.can_destroy_data()
+        });
         self.draw_faults(EVERY_MS_MAX, &Profile::default());
         self.kinds.insert(Kind::Upgrade);
         let at = self.duration / 8;
@@ -192,16 +197,16 @@ impl Plan {
             nodes,
             layout: Layout::default(),
             raft: healthy,
-            latency: latency(&mut Rng::new(seed, "plan/latency")),
+            latency: draw_latency(&mut Rng::new(seed, "plan/latency")),
             disk: draw_disk_speed(&mut Rng::new(seed, "plan/disk")),
             map_bytes_max: 1 << 30,
-            thin_disks: thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
+            thin_disks: draw_thin_disks(&mut Rng::new(seed, "plan/thin"), nodes),
             unanswered_bytes_max: 256 * MIB,
             rejoin: nodes > 1 && Rng::new(seed, "plan/rejoin").percent(50),
             pods: Rng::new(seed, "plan/pods").percent(50),
             clocks_off_ms: vec![0; nodes],
             kinds: without_conflicts(seed, nodes, kinds.iter().copied().collect()),
-            damageable: damageable(&mut Rng::new(seed, "plan/damageable"), nodes),
+            damageable: draw_damageable_nodes(&mut Rng::new(seed, "plan/damageable"), nodes),
             faults: Vec::new(),
         };
         plan.draw_faults(EVERY_MS_OFTEN, &Profile::default());
@@ -209,7 +214,8 @@ impl Plan {
     }
 
     fn draw_faults(&mut self, every_ms_max: u64, profile: &Profile) {
-        let quiet_periods = quiet_periods(&mut Rng::new(self.seed, "plan/quiet"), self.duration);
+        let quiet_periods =
+            draw_quiet_periods(&mut Rng::new(self.seed, "plan/quiet"), self.duration);
         let mut drawn: Vec<(Duration, Duration, Fault)> = Vec::new();
         for kind in self.kinds.iter().copied() {
             let mut rng = Rng::new(self.seed, &format!("plan/faults/{}", kind.name()));
@@ -229,7 +235,7 @@ impl Plan {
             let (shortest, longest) = profile
                 .lasts_ms
                 .map_or((shortest, longest), |ms| (ms / 2, ms));
-            let most = if kind.damages() && profile.every_ms.is_none() {
+            let most = if kind.can_destroy_data() && profile.every_ms.is_none() {
                 rng.between(1, 3)
             } else {
                 u64::MAX
@@ -438,7 +444,7 @@ impl fmt::Display for Plan {
     }
 }
 
-fn nodes(rng: &mut Rng) -> usize {
+fn draw_node_count(rng: &mut Rng) -> usize {
     match rng.below(20) {
         0 | 1 => 1,
         2..6 => 5,
@@ -473,7 +479,7 @@ fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     }
 }
 
-fn latency(rng: &mut Rng) -> Latency {
+fn draw_latency(rng: &mut Rng) -> Latency {
     let least = rng.below(3);
     (
         Duration::from_millis(least),
@@ -492,19 +498,19 @@ fn draw_disk_speed(rng: &mut Rng) -> DiskSpeed {
     }
 }
 
-fn map_bytes_max(rng: &mut Rng) -> u64 {
+fn draw_map_bytes_max(rng: &mut Rng) -> u64 {
     match rng.below(8) {
         0 => rng.magnitude(16 * MIB, 64 * MIB),
         _ => 1 << 30,
     }
 }
 
-fn thin_disks(rng: &mut Rng, nodes: usize) -> Vec<usize> {
+fn draw_thin_disks(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     (0..nodes).filter(|_| rng.percent(50)).collect()
 }
 
 /// Draws the admission budget, which is usually low enough for a run's clients to reach.
-fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
+fn draw_unanswered_bytes_max(rng: &mut Rng) -> u64 {
     match rng.below(4) {
         0 => 256 * MIB,
         _ => rng.magnitude(64 << 10, MIB),
@@ -512,7 +518,7 @@ fn unanswered_bytes_max(rng: &mut Rng) -> u64 {
 }
 
 /// Draws a random subset of the kinds, which is empty for some seeds.
-fn kinds(rng: &mut Rng) -> BTreeSet<Kind> {
+fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
     let percent = *rng.pick(&[0, 10, 20, 35, 35, 50, 50, 70, 100]);
     // Draw for every kind, so that excluding one does not change the others.
     Kind::ALL
@@ -528,24 +534,24 @@ fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTre
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds
             .iter()
-            .any(|kind| *kind == Kind::Remove || kind.damages());
+            .any(|kind| *kind == Kind::Remove || kind.can_destroy_data());
         let upgrades = !has_conflict || Rng::new(seed, "plan/upgrade-or-come-back").percent(50);
         kinds.retain(|kind| match kind {
             Kind::Upgrade => upgrades,
-            kind => !upgrades || *kind != Kind::Remove && !kind.damages(),
+            kind => !upgrades || *kind != Kind::Remove && !kind.can_destroy_data(),
         });
     }
     let removes = kinds.contains(&Kind::Remove) && nodes > 2;
-    let damages = kinds.iter().any(|kind| kind.damages());
+    let damages = kinds.iter().any(|kind| kind.can_destroy_data());
     let removes = removes && (!damages || Rng::new(seed, "plan/remove-or-damage").percent(50));
     kinds.retain(|kind| match kind {
         Kind::Remove => removes,
-        kind => !kind.damages() || nodes > 2 && !removes,
+        kind => !kind.can_destroy_data() || nodes > 2 && !removes,
     });
     kinds
 }
 
-fn damageable(rng: &mut Rng, nodes: usize) -> Vec<usize> {
+fn draw_damageable_nodes(rng: &mut Rng, nodes: usize) -> Vec<usize> {
     let mut all: Vec<usize> = (0..nodes).collect();
     rng.shuffle(&mut all);
     all.truncate((nodes - 1) / 2);
@@ -554,7 +560,7 @@ fn damageable(rng: &mut Rng, nodes: usize) -> Vec<usize> {
 }
 
 /// Draws the periods in which no fault is active.
-fn quiet_periods(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
+fn draw_quiet_periods(rng: &mut Rng, duration: Duration) -> Vec<(Duration, Duration)> {
     let windows = rng.below(3);
     let from = |rng: &mut Rng| Duration::from_millis(rng.below(duration.as_millis().max(1) as u64));
     (0..windows)

@@ -111,7 +111,7 @@ impl Run {
             format!("partition {partition} of the ledger"),
         );
         self.book.open().stalled.insert(STALL, partition);
-        self.demand_progress(&BTreeSet::from([partition]), rng)?;
+        self.require_progress(&BTreeSet::from([partition]), rng)?;
         self.book.open().stalled.remove(&STALL);
         Ok(true)
     }
@@ -136,17 +136,17 @@ impl Run {
         self.begin_ending("shard-down", format!("partitions {impaired:?}"));
         self.stop_nodes(&stopped);
         self.run_for(FAILOVER)?;
-        self.demand_progress(&impaired, rng)?;
+        self.require_progress(&impaired, rng)?;
         self.start_nodes(&stopped)?;
         Ok(true)
     }
 
-    fn demand_progress(&mut self, impaired: &BTreeSet<u32>, rng: &mut Rng) -> Result<(), Stop> {
+    fn require_progress(&mut self, impaired: &BTreeSet<u32>, rng: &mut Rng) -> Result<(), Stop> {
         let began = self.world.elapsed();
         self.run_for(Duration::from_millis(rng.between(5000, 9000)))?;
         let period = began..self.world.elapsed();
         self.until_none(PROGRESS_MAX, |run| {
-            run.book.open().held_up(&period, impaired)
+            run.book.open().progress_violations(&period, impaired)
         })
     }
 
@@ -164,17 +164,17 @@ impl Run {
         rng.shuffle(&mut hosts);
         self.book
             .open()
-            .lose(placement.partitions_in(|other| other == shard));
+            .begin_data_loss(placement.partitions_in(|other| other == shard));
         match self.plan.layout.ending {
             Ending::Recover => self.recover(shard, &hosts)?,
             _ => self.restore(shard, &hosts)?,
         }
         self.await_operator()?;
-        self.operator.reunite_queues();
+        self.operator.realign_partitions();
         self.await_operator()?;
         self.await_members()?;
         self.watch_the_catalogue();
-        self.book.open().repaired();
+        self.book.open().end_data_loss();
         self.run_for(AFTER_REPAIR)?;
         Ok(true)
     }
@@ -216,7 +216,7 @@ impl Run {
 
     fn stop_nodes(&mut self, nodes: &[usize]) {
         for &node in nodes {
-            self.faults.ledger().keep_down(node);
+            self.faults.outages().keep_down(node);
             self.world.crash(node, Loss::Nothing);
         }
     }
@@ -224,7 +224,7 @@ impl Run {
     fn start_nodes(&mut self, nodes: &[usize]) -> Result<(), Stop> {
         nodes
             .iter()
-            .for_each(|node| self.faults.ledger().allow_restart(&mut self.world, *node));
+            .for_each(|node| self.faults.outages().allow_restart(&mut self.world, *node));
         self.await_nodes()
     }
 
@@ -233,6 +233,8 @@ impl Run {
         for &node in nodes {
             self.world.nodes[node].with_image(|image| image.remove_dir(&dir));
         }
-        self.checker.borrow_mut().lose(shard, self.world.elapsed());
+        self.checker
+            .borrow_mut()
+            .record_data_loss(shard, self.world.elapsed());
     }
 }

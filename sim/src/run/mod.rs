@@ -137,7 +137,7 @@ impl Run {
         let hosts = world.nodes.clone();
         let on_applied = move |origin: crate::probe::Origin,
                                applied: &quorate_simpoint::Applied<'_>| {
-            if hosts[origin.node].is_gone() {
+            if hosts[origin.node].is_process_dead() {
                 return;
             }
             let mut trace = traced.borrow_mut();
@@ -145,13 +145,13 @@ impl Run {
             trace.write(&applied.index.to_le_bytes());
             trace.write(&(applied.digest)().unwrap_or_default());
             seen.borrow_mut()
-                .applied(origin.node, origin.life, interpose::elapsed(), applied);
+                .on_applied(origin.node, origin.life, interpose::elapsed(), applied);
         };
         let clocks = world.nodes.clone();
         let clock_ms = move || {
             let here = clocks
                 .iter()
-                .find(|node| node.is_here())
+                .find(|node| node.is_current_host())
                 .or_else(|| clocks.first());
             here.map_or(0, |node| node.clock.now_ms())
         };
@@ -159,7 +159,7 @@ impl Run {
             && (!profile.hooks.is_empty()
                 || Rng::new(options.seed, "odd").percent(BUGGIFY_PERCENT));
         let points = Points::new(options.seed, odd, options.bug, clock_ms, on_applied);
-        points.follow(profile);
+        points.set_profile(profile);
         let nodes = world.nodes.clone();
         let clients = world.clients.clone();
         points.identify_hosts_with(move || {
@@ -216,12 +216,13 @@ impl Run {
         self.await_arrivals()?;
         let most = self.settle_max();
         let same = "all nodes have the same applied index";
-        let is_same = |run: &Self| run.is_whole() && settled::have_applied_the_same(&run.world);
+        let is_same =
+            |run: &Self| run.are_nodes_running() && settled::have_same_applied_index(&run.world);
         self.until(most, "convergence", same, is_same)?;
         self.await_members()?;
         let compared = "the leader has verified the digest of every running member";
         self.until(most, "agreement", compared, |run| {
-            run.is_whole() && settled::have_compared(&run.world)
+            run.are_nodes_running() && settled::are_digests_confirmed(&run.world)
         })?;
         // The leader may have written more entries during these waits, and the last checks compare
         // all nodes.
@@ -239,7 +240,7 @@ impl Run {
             return Ok(());
         }
         self.watch_the_catalogue();
-        self.await_setup(Self::is_whole)?;
+        self.await_setup(Self::are_nodes_running)?;
         self.operator.set_up(Rng::new(self.seed, "setup"));
         self.await_setup(|run| {
             run.operator.is_idle()
@@ -258,13 +259,13 @@ impl Run {
     }
 
     fn heal(&mut self) -> Result<(), Stop> {
-        self.points.calm();
+        self.points.disable_buggify();
         self.faults.heal(&mut self.world, &self.history);
         self.await_nodes()?;
         self.operator.lift_quotas();
         if self.plan.layout.is_sharded() && self.plan.kinds.contains(&Kind::Remove) {
             self.operator
-                .keep_nodes(self.world.nodes.iter().map(|node| node.name()).collect());
+                .cancel_removals(self.world.nodes.iter().map(|node| node.name()).collect());
         }
         self.await_operator()
     }
@@ -315,7 +316,7 @@ impl Run {
             if held.most == 0 {
                 return;
             }
-            checker.held(bounds, self.world.net.name(host), component, held, at);
+            checker.check_memory_use(bounds, self.world.net.name(host), component, held, at);
         });
         checker.tick(&self.world);
         let is_clean = checker.violations().is_empty() && self.book.open().violations().is_empty();
@@ -330,7 +331,7 @@ impl Run {
     fn check_client_stats(&mut self) {
         let stats = self.workload.stats();
         let at = self.world.elapsed();
-        for (check, count) in self.book.open().by_check() {
+        for (check, count) in self.book.open().counts_by_check() {
             self.checker.borrow_mut().count(&check, count);
         }
         if stats.damaged > 0 {
@@ -358,10 +359,10 @@ impl Run {
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn are_nodes_running(&self) -> bool {
         let nodes = self.world.nodes.iter().enumerate();
         nodes
-            .filter(|(id, _)| !self.faults.is_out(*id))
+            .filter(|(id, _)| !self.faults.may_stay_down(*id))
             .all(|(_, node)| node.is_running())
     }
 
@@ -435,7 +436,7 @@ impl Run {
                 .into_iter()
                 .chain(self.ending.map(|name| (name, 1)))
                 .chain(checks.upgraded.then_some(("upgrade-finalized", 1)))),
-            odd: self.points.fired(),
+            odd: self.points.fire_counts(),
         }
     }
 

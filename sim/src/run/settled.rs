@@ -6,7 +6,7 @@ use quorate_machine::command::{Cargo, ShardEntry};
 use quorate_machine::read::{self, Outbound};
 use quorate_node::config::Sharding;
 
-use crate::world::{Hosted, World, leading};
+use crate::world::{Hosted, World, find_leader};
 
 fn by_shard(world: &World) -> impl Iterator<Item = Vec<Hosted>> {
     world
@@ -16,7 +16,7 @@ fn by_shard(world: &World) -> impl Iterator<Item = Vec<Hosted>> {
 }
 
 /// The replicas of each shard have applied the same entries.
-pub(super) fn have_applied_the_same(world: &World) -> bool {
+pub(super) fn have_same_applied_index(world: &World) -> bool {
     by_shard(world).all(|replicas| {
         BTreeSet::from_iter(replicas.iter().map(|it| it.shard.state().applied().last)).len() == 1
     })
@@ -56,9 +56,9 @@ pub(super) fn has_all_replicas(world: &World) -> bool {
 }
 
 /// Whether each leader has confirmed its followers' digests, using the product's own comparison.
-pub(super) fn have_compared(world: &World) -> bool {
+pub(super) fn are_digests_confirmed(world: &World) -> bool {
     by_shard(world).all(|replicas| {
-        let Some(leader) = leading(&replicas) else {
+        let Some(leader) = find_leader(&replicas) else {
             return false;
         };
         let membership = leader.shard.replica.membership();
@@ -75,7 +75,8 @@ pub(super) fn have_compared(world: &World) -> bool {
 /// The outboxes that are not empty. A message that was accepted for a missing queue waits for that
 /// queue.
 pub(super) fn in_transit(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
-    let leaders = by_shard(world).filter_map(|replicas| Some(leading(&replicas)?.shard.clone()));
+    let leaders =
+        by_shard(world).filter_map(|replicas| Some(find_leader(&replicas)?.shard.clone()));
     let all =
         leaders.flat_map(|shard| read::outboxes(&shard.state().read(), None).unwrap_or_default());
     all.filter(|outbox| outbox.cargo != Cargo::Unplaced || lasts(&outbox.queue))

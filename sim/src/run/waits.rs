@@ -52,7 +52,7 @@ impl Run {
             CONVERGE_MAX,
             "recovery",
             "every recoverable node is serving",
-            Self::is_whole,
+            Self::are_nodes_running,
         )
     }
 
@@ -67,7 +67,7 @@ impl Run {
 
     pub(super) fn await_members(&mut self) -> Result<(), Stop> {
         let whole = "every running replica is a voter and no membership change is in progress";
-        let has_members = |run: &Self| run.is_whole() && settled::has_members(&run.world);
+        let has_members = |run: &Self| run.are_nodes_running() && settled::has_members(&run.world);
         self.until(self.settle_max(), "members", whole, has_members)
     }
 
@@ -75,16 +75,16 @@ impl Run {
     pub(super) fn catch_up(&mut self) -> Result<(), Stop> {
         let now = self.world.elapsed();
         loop {
-            let finished = self.book.open().finished(now);
+            let finished = self.book.open().finished_count(now);
             self.until_none(FLOW_MAX, |run| {
                 let pages = run.book.open();
-                if pages.finished(now) > finished {
+                if pages.finished_count(now) > finished {
                     Vec::new()
                 } else {
-                    pages.unfinished(now)
+                    pages.unfinished_violations(now)
                 }
             })?;
-            if self.book.open().unfinished(now).is_empty() {
+            if self.book.open().unfinished_violations(now).is_empty() {
                 return Ok(());
             }
         }

@@ -86,7 +86,7 @@ impl Context {
     /// Returns how many times the program has started, including this time. A killed program
     /// restarts from the beginning, and only state kept outside the simulation survives.
     pub fn starts(&self) -> u32 {
-        self.host.lives()
+        self.host.start_count()
     }
 
     /// The former name of [`Context::starts`].

@@ -243,11 +243,11 @@ impl Simulation {
         let seen = Rc::clone(&checker);
         let hosts = world.nodes.clone();
         let on_applied = move |origin: Origin, applied: &quorate_simpoint::Applied<'_>| {
-            if hosts[origin.node].is_gone() {
+            if hosts[origin.node].is_process_dead() {
                 return;
             }
             seen.borrow_mut()
-                .applied(origin.node, origin.life, interpose::elapsed(), applied);
+                .on_applied(origin.node, origin.life, interpose::elapsed(), applied);
         };
         let points = Points::new(self.seed, false, None, || 0, on_applied);
         let _scope = quorate_simpoint::install(points as Rc<dyn quorate_simpoint::Probe>);

@@ -57,7 +57,7 @@ impl WorkloadState {
     }
 
     /// Whether the actors should stop.
-    pub(crate) fn stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.stopping.get()
     }
 
@@ -66,7 +66,7 @@ impl WorkloadState {
     }
 
     /// Whether every queue was seen empty.
-    pub(crate) fn drained(&self) -> bool {
+    pub(crate) fn is_drained(&self) -> bool {
         self.drained.get()
     }
 
@@ -81,11 +81,11 @@ impl WorkloadState {
     }
 
     /// The number of calls that outlasted the client's own timeouts.
-    pub(crate) fn hung(&self) -> u64 {
+    pub(crate) fn hung_call_count(&self) -> u64 {
         self.hung.get()
     }
 
-    pub(crate) fn note_hung(&self) {
+    pub(crate) fn record_hung_call(&self) {
         self.hung.set(self.hung.get() + 1);
     }
 
@@ -139,7 +139,7 @@ impl Cx {
             actor: self.who.actor % ACTORS_MAX + number * ACTORS_MAX,
             ..self.who
         };
-        self.shared.history.place(who, &site.to_string());
+        self.shared.history.record_site(who, &site.to_string());
         let client = match site.partition {
             _ if site.namespace != self.site.namespace => site.client(self.root.clone()),
             Some(partition) => self.client.partition(partition),
@@ -153,8 +153,8 @@ impl Cx {
         }
     }
 
-    /// The same actor, for reads that must show one state.
-    pub(crate) fn exact(&self) -> Self {
+    /// The same actor, at a site where reads show a single state.
+    pub(crate) fn for_consistent_reads(&self) -> Self {
         self.at(self.shared.plan.exact(self.site))
     }
 
@@ -173,11 +173,11 @@ impl Cx {
         let partitions = self.shared.plan.layout.partitions.min(most);
         let queues = self.client.unbound().queues();
         let work = queues.create_partitioned(name, partitions, 0, default_subscription, settings);
-        Box::pin(self.manage(name, "create_queue", work)).await
+        Box::pin(self.management_call(name, "create_queue", work)).await
     }
 
-    pub(crate) fn stopping(&self) -> bool {
-        self.shared.stopping()
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.shared.is_stopping()
     }
 
     /// Records the start of a call.
@@ -190,7 +190,7 @@ impl Cx {
         self.shared.history.complete(self.who, op, answer);
     }
 
-    pub(crate) fn saw(&self, what: What) {
+    pub(crate) fn record_event(&self, what: What) {
         self.shared.history.saw(self.who, what);
     }
 
@@ -203,13 +203,13 @@ impl Cx {
         answer: impl FnOnce(&T) -> Answer,
     ) -> Result<T, Answer> {
         let op = self.invoke(call);
-        let result = self.bounded(work).await;
+        let result = self.with_hang_timeout(work).await;
         self.complete(op, result.as_ref().map_or_else(Clone::clone, answer));
         result
     }
 
     /// Makes a call that only the log replay checks.
-    pub(crate) async fn manage<T>(
+    pub(crate) async fn management_call<T>(
         &self,
         queue: &str,
         verb: &'static str,
@@ -224,18 +224,18 @@ impl Cx {
 
     /// Awaits a client call. The client has its own timeouts; a longer one here catches calls that
     /// hang anyway.
-    pub(crate) async fn bounded<T>(
+    pub(crate) async fn with_hang_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Answer> {
         match within_running_time(self.client.timeout() * 4 + Duration::from_secs(10), work).await {
-            Some(result) => result.map_err(|error| answer(&error)),
+            Some(result) => result.map_err(|error| classify_error(&error)),
             None => {
                 self.shared.history.note(format!(
                     "{:?}: a call hung beyond the client's timeout",
                     self.who
                 ));
-                self.shared.note_hung();
+                self.shared.record_hung_call();
                 Err(Answer::Unknown("the call hung in the client".into()))
             }
         }
@@ -244,7 +244,7 @@ impl Cx {
     /// Sleeps for `time`, or until the workload stops.
     pub(crate) async fn pause(&self, time: Duration) {
         let mut left = time;
-        while !left.is_zero() && !self.stopping() {
+        while !left.is_zero() && !self.is_stopping() {
             let part = left.min(STOP_CHECK_INTERVAL);
             sleep(part).await;
             left -= part;
@@ -255,7 +255,7 @@ impl Cx {
     pub(crate) async fn think(&self, rng: &mut Rng, bounds_ms: (u64, u64)) {
         self.pause(Duration::from_millis(rng.between(bounds_ms.0, bounds_ms.1)))
             .await;
-        while self.quiet.is_some_and(is_quiet) && !self.stopping() {
+        while self.quiet.is_some_and(is_quiet) && !self.is_stopping() {
             sleep(STOP_CHECK_INTERVAL).await;
         }
     }
@@ -267,7 +267,7 @@ fn is_quiet(quiet: Quiet) -> bool {
 
 /// Classifies an error according to its documentation. Only some errors guarantee that the call had
 /// no effect.
-pub(crate) fn answer(error: &Error) -> Answer {
+pub(crate) fn classify_error(error: &Error) -> Answer {
     match error {
         _ if error.reason() == Some(&Reason::InTransit) => Answer::Unknown(error.to_string()),
         Error::Refused(refusal) => Answer::Refused(refusal.reason.as_str().to_owned()),
@@ -341,7 +341,7 @@ mod tests {
             ),
             (closed(), "unknown"),
         ] {
-            let sort = match answer(&error) {
+            let sort = match classify_error(&error) {
                 Answer::Refused(_) => "refused",
                 Answer::NotDone(_) => "not done",
                 Answer::Unknown(_) => "unknown",

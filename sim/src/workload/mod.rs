@@ -159,14 +159,14 @@ impl Workload {
 
     /// Whether all actors have ended and every queue was seen empty.
     pub(crate) fn is_drained(&self) -> bool {
-        self.shared.drained()
+        self.shared.is_drained()
     }
 
     /// Statistics of the calls so far.
     pub(crate) fn stats(&self) -> WorkloadStats {
         self.shared
             .history
-            .look(|events| WorkloadStats::of(events, self.shared.hung()))
+            .look(|events| WorkloadStats::of(events, self.shared.hung_call_count()))
     }
 
     fn kill_or_start(&mut self, world: &mut World, id: usize) {
@@ -212,7 +212,7 @@ impl Workload {
                     "{} did not stop and is killed",
                     world.clients[id].name()
                 ));
-                self.shared.note_hung();
+                self.shared.record_hung_call();
             }
             self.hosts[id].up = false;
             world.kill_client(id);
@@ -247,7 +247,7 @@ fn process(
     id: usize,
 ) -> impl Future<Output = ()> + use<> {
     let host = upgrade_host(host);
-    let life = host.lives();
+    let life = host.start_count();
     let mut lives = Vec::new();
     for (n, plan) in shared
         .plan
@@ -271,7 +271,7 @@ fn process(
             cx.guest = Some(site.client(guest.expect("the node addresses are valid")));
         }
         let rng = Rng::new(shared.plan.seed, &format!("actor {n}, life {life}"));
-        lives.push(actors::live(
+        lives.push(actors::run_actor(
             cx,
             plan.role.clone(),
             Rc::clone(&shared.outboxes[n]),
@@ -299,7 +299,7 @@ fn new_cx(
     Cx {
         who: Who {
             client,
-            life: host.lives(),
+            life: host.start_count(),
             actor,
         },
         shared,

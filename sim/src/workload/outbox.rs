@@ -45,7 +45,7 @@ pub(crate) enum Reopened {
 impl Outbox {
     /// Records that the session was opened, and uses `last_seq` to resolve the unconfirmed
     /// messages.
-    pub(crate) fn opened(&mut self, last_seq: u64) -> Reopened {
+    pub(crate) fn on_opened(&mut self, last_seq: u64) -> Reopened {
         let messages = std::mem::take(&mut self.messages);
         let Some(base) = self.base.replace(last_seq) else {
             return Reopened::Resolved {
@@ -80,7 +80,7 @@ impl Outbox {
     }
 
     /// Records a clean close, after which a session with the same name starts afresh.
-    pub(crate) fn closed(&mut self) {
+    pub(crate) fn on_closed(&mut self) {
         *self = Outbox::default();
     }
 
@@ -92,7 +92,7 @@ impl Outbox {
 
     /// Records the response for the message at `place`. Ignores responses that arrive after the
     /// session was reopened, since the message is then resolved or its index reused.
-    pub(crate) fn answered(&mut self, place: usize, body: u64, fate: Fate) {
+    pub(crate) fn record_response(&mut self, place: usize, body: u64, fate: Fate) {
         if let Some((_, known)) = self
             .messages
             .get_mut(place)
@@ -118,10 +118,10 @@ mod tests {
 
     fn outbox(fates: &[Fate]) -> Outbox {
         let mut outbox = Outbox::default();
-        outbox.opened(10);
+        outbox.on_opened(10);
         for (place, fate) in fates.iter().enumerate() {
             assert_eq!(outbox.push(sent_message(place as u64)), place);
-            outbox.answered(place, place as u64, *fate);
+            outbox.record_response(place, place as u64, *fate);
         }
         outbox
     }
@@ -130,7 +130,7 @@ mod tests {
     fn last_stored_sequence_number_shows_which_unconfirmed_messages_to_resend() {
         let mut outbox = outbox(&[Fate::Stored, Fate::Out, Fate::Open, Fate::Open]);
         assert!(outbox.has_open());
-        let told = outbox.opened(12);
+        let told = outbox.on_opened(12);
         assert_eq!(
             told,
             Reopened::Resolved {
@@ -141,7 +141,7 @@ mod tests {
         assert!(!outbox.has_open());
         outbox.push(sent_message(3));
         assert_eq!(
-            outbox.opened(13),
+            outbox.on_opened(13),
             Reopened::Resolved {
                 stored: vec![sent_message(3)],
                 again: vec![]
@@ -152,17 +152,17 @@ mod tests {
     #[test]
     fn inconsistent_last_sequence_number_shows_that_the_producer_session_was_lost() {
         assert_eq!(
-            outbox(&[Fate::Stored, Fate::Open]).opened(10),
+            outbox(&[Fate::Stored, Fate::Open]).on_opened(10),
             Reopened::Foreign,
             "a confirmed message is missing"
         );
         assert_eq!(
-            outbox(&[Fate::Open]).opened(12),
+            outbox(&[Fate::Open]).on_opened(12),
             Reopened::Foreign,
             "last_seq is beyond what was sent"
         );
         assert_eq!(
-            outbox(&[Fate::Open]).opened(0),
+            outbox(&[Fate::Open]).on_opened(0),
             Reopened::Foreign,
             "the session started over"
         );
@@ -171,9 +171,9 @@ mod tests {
     #[test]
     fn closing_a_producer_session_forgets_its_sent_messages() {
         let mut outbox = outbox(&[Fate::Stored]);
-        outbox.closed();
+        outbox.on_closed();
         assert_eq!(
-            outbox.opened(0),
+            outbox.on_opened(0),
             Reopened::Resolved {
                 stored: vec![],
                 again: vec![]
@@ -184,9 +184,9 @@ mod tests {
     #[test]
     fn response_from_an_earlier_producer_session_is_ignored() {
         let mut outbox = outbox(&[Fate::Open]);
-        outbox.opened(10);
+        outbox.on_opened(10);
         outbox.push(sent_message(7));
-        outbox.answered(0, 0, Fate::Stored);
+        outbox.record_response(0, 0, Fate::Stored);
         assert!(outbox.has_open());
     }
 }

@@ -30,7 +30,7 @@ pub(crate) async fn settle(
     }
 }
 
-/// A settle that is sent in a batch, and whose result [`settled`] records.
+/// A settle that is sent in a batch, and whose result [`await_batched`] records.
 pub(crate) struct BatchedSettle {
     op: OpId,
     position: u64,
@@ -57,8 +57,12 @@ impl BatchedSettle {
 
 /// Waits for `batched`, which must be all of the consumer's batched settles since the last call.
 /// Returns `true` if each succeeded or was rejected, so that every lease's state is known.
-pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, batched: Vec<BatchedSettle>) -> bool {
-    let failures = cx.bounded(consumer.settled()).await;
+pub(crate) async fn await_batched(
+    cx: &Cx,
+    consumer: &Consumer,
+    batched: Vec<BatchedSettle>,
+) -> bool {
+    let failures = cx.with_hang_timeout(consumer.settled()).await;
     let mut certain = true;
     for BatchedSettle {
         op,
@@ -70,7 +74,9 @@ pub(crate) async fn settled(cx: &Cx, consumer: &Consumer, batched: Vec<BatchedSe
             Ok(failures) => failures
                 .iter()
                 .find(|failure| failure.position == position && failure.token == token)
-                .map_or(Answer::Done, |failure| context::answer(&failure.error)),
+                .map_or(Answer::Done, |failure| {
+                    context::classify_error(&failure.error)
+                }),
             Err(answer) => answer.clone(),
         };
         certain &= is_certain(&answer);

@@ -48,7 +48,7 @@ impl WorkloadStats {
     }
 
     /// How many calls of a verb succeeded.
-    pub(crate) fn done(&self, verb: &'static str) -> u64 {
+    pub(crate) fn success_count(&self, verb: &'static str) -> u64 {
         self.calls.get(&(verb, "ok")).copied().unwrap_or_default()
     }
 }

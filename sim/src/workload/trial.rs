@@ -174,7 +174,7 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
     problems.extend(history.look(describe_lost_messages));
     let mut done: BTreeMap<&'static str, u64> = BTreeMap::new();
     for verb in stats.calls.keys().map(|(verb, _)| *verb) {
-        done.insert(verb, stats.done(verb));
+        done.insert(verb, stats.success_count(verb));
     }
     let events = history.len();
     let summary = format!(
@@ -190,7 +190,7 @@ fn report(workload: &Workload, history: &History, elapsed: Duration, applied: u6
 }
 
 /// The queue that this event tries to delete, if any.
-fn deleted(event: &crate::history::Event) -> Option<&str> {
+fn deleted_queue(event: &crate::history::Event) -> Option<&str> {
     match &event.what {
         What::Invoke(_, Call::DeleteQueue { queue }) => Some(queue),
         _ => None,
@@ -199,7 +199,7 @@ fn deleted(event: &crate::history::Event) -> Option<&str> {
 
 /// Describes confirmed messages that were never delivered, in queues that were not deleted.
 fn describe_lost_messages(events: &[crate::history::Event]) -> Option<String> {
-    let deleted: BTreeSet<&str> = events.iter().filter_map(deleted).collect();
+    let deleted: BTreeSet<&str> = events.iter().filter_map(deleted_queue).collect();
     let mut open = BTreeMap::new();
     let mut missing = BTreeMap::new();
     for event in events {

@@ -114,7 +114,7 @@ impl ClientHost {
     }
 
     /// How often its process was started.
-    pub(crate) fn lives(&self) -> u32 {
+    pub(crate) fn start_count(&self) -> u32 {
         self.lives.get()
     }
 
@@ -223,7 +223,7 @@ impl ClientHost {
             .map(move |(port, _)| format!("http://{}:{port}", node_name(node)))
     }
 
-    pub(super) async fn live(self: Rc<Self>) -> turmoil::Result {
+    pub(super) async fn run_process(self: Rc<Self>) -> turmoil::Result {
         self.lives.set(self.lives.get() + 1);
         self.runtime
             .set(Some(tokio::runtime::Handle::current().id()));

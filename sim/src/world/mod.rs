@@ -23,7 +23,7 @@ pub(crate) use phase::{Cause, Ended, Phase};
 pub(crate) use process_flags::Gate;
 pub(crate) use random::Seeded;
 pub(crate) use runner::DiskSpeed;
-pub(crate) use shards::{Hosted, leading};
+pub(crate) use shards::{Hosted, find_leader};
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -120,7 +120,9 @@ impl World {
         for id in 0..options.nodes {
             let node = NodeHost::new(id, options, &world.disks, Arc::clone(&reach), rng.fork());
             world.nodes.push(Rc::clone(&node));
-            world.sim.host(node.name(), move || Rc::clone(&node).live());
+            world
+                .sim
+                .host(node.name(), move || Rc::clone(&node).run_process());
         }
         let places = if options.nodes_move { 2 } else { 1 };
         for id in 0..options.clients {
@@ -128,7 +130,7 @@ impl World {
             world.clients.push(Rc::clone(&client));
             world
                 .sim
-                .host(client.name(), move || Rc::clone(&client).live());
+                .host(client.name(), move || Rc::clone(&client).run_process());
         }
         world
     }
@@ -152,7 +154,7 @@ impl World {
         }
         self.sim.step().map_err(|e| e.to_string())?;
         for id in 0..self.nodes.len() {
-            if let Some(loss) = self.nodes[id].died() {
+            if let Some(loss) = self.nodes[id].loss_if_dead() {
                 self.crash(id, loss);
             }
         }
@@ -162,7 +164,7 @@ impl World {
     /// Starts a node's process.
     pub(crate) fn start(&mut self, id: usize) {
         let node = &self.nodes[id];
-        if node.begin(&self.disks) {
+        if node.prepare_process(&self.disks) {
             self.net.power_on(&mut self.sim, id);
             self.sim.bounce(node.name());
         }
@@ -172,7 +174,7 @@ impl World {
     /// connections; otherwise the host is silent.
     pub(crate) fn crash(&mut self, id: usize, loss: Loss) {
         let node = Rc::clone(&self.nodes[id]);
-        if !node.end(&self.disks, loss) {
+        if !node.end_process(&self.disks, loss) {
             return;
         }
         match loss {

@@ -39,7 +39,7 @@ struct Link {
 }
 
 impl Link {
-    fn is_whole(&self) -> bool {
+    fn is_fault_free(&self) -> bool {
         (self.cut_forward, self.cut_back, self.held) == (0, 0, 0)
             && self.losses.is_empty()
             && self.latencies.is_empty()
@@ -90,13 +90,13 @@ impl Net {
     }
 
     /// Cuts the link from one host to another, which loses the messages in flight. Each cut needs
-    /// its own [`Net::mend`].
+    /// its own [`Net::heal`].
     pub(crate) fn cut(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
         self.change(sim, from, to, |link| *link.cut(from, to) += 1);
     }
 
     /// Undoes one cut.
-    pub(crate) fn mend(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
+    pub(crate) fn heal(&mut self, sim: &mut turmoil::Sim<'_>, from: usize, to: usize) {
         self.change(sim, from, to, |link| *link.cut(from, to) -= 1);
     }
 
@@ -118,7 +118,7 @@ impl Net {
 
     /// Sets the loss rate per million messages for fault `who`, or clears it with `None`. Turmoil
     /// does not retransmit, so a connection that loses a segment stalls until a timeout closes it.
-    pub(crate) fn lose(
+    pub(crate) fn set_loss_rate(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
         (a, b): (usize, usize),
@@ -132,7 +132,7 @@ impl Net {
     }
 
     /// Sets the latency for fault `who`, or clears it with `None`.
-    pub(crate) fn slow(
+    pub(crate) fn set_latency(
         &mut self,
         sim: &mut turmoil::Sim<'_>,
         (a, b): (usize, usize),
@@ -162,15 +162,16 @@ impl Net {
     }
 
     /// Whether no link has a fault. Hosts without power do not count.
-    pub(crate) fn is_whole(&self) -> bool {
-        self.links.values().all(Link::is_whole)
+    pub(crate) fn is_fault_free(&self) -> bool {
+        self.links.values().all(Link::is_fault_free)
     }
 
     /// Whether the links between nodes have no faults, and are fast enough for heartbeats to be
     /// answered in time.
     pub(crate) fn is_healthy_between_nodes(&self, heartbeat: Duration) -> bool {
         let between_nodes = self.links.iter().filter(|((_, b), _)| *b < self.nodes);
-        self.latency.1 * 4 < heartbeat && between_nodes.map(|(_, link)| link).all(Link::is_whole)
+        self.latency.1 * 4 < heartbeat
+            && between_nodes.map(|(_, link)| link).all(Link::is_fault_free)
     }
 
     fn change(

@@ -121,7 +121,7 @@ impl NodeHost {
     }
 
     /// How many processes the host has had.
-    pub(crate) fn lives(&self) -> u32 {
+    pub(crate) fn start_count(&self) -> u32 {
         self.lives.get()
     }
 
@@ -131,7 +131,7 @@ impl NodeHost {
     }
 
     /// Whether the caller runs on this host.
-    pub(crate) fn is_here(&self) -> bool {
+    pub(crate) fn is_current_host(&self) -> bool {
         let caller = tokio::runtime::Handle::try_current()
             .ok()
             .map(|handle| handle.id());
@@ -202,7 +202,7 @@ impl NodeHost {
     /// Deletes all files while the process is using them.
     pub(crate) fn remove_files(&self) {
         let root = self.root();
-        match crate::interpose::unseen(|| std::fs::remove_dir_all(root)) {
+        match crate::interpose::bypass_hook(|| std::fs::remove_dir_all(root)) {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {} // it is gone already
             removed => removed.expect("the simulation's directory can be removed"),
         }
@@ -212,7 +212,7 @@ impl NodeHost {
     pub(crate) fn is_stranded(&self) -> bool {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
-        let is_member = crate::interpose::unseen(|| self.root().join("identity.a").exists());
+        let is_member = crate::interpose::bypass_hook(|| self.root().join("identity.a").exists());
         self.phase() == Phase::Starting
             && !is_member
             && !listed.is_empty()
@@ -264,7 +264,7 @@ impl NodeHost {
     }
 
     /// Sends a command to the node. It is ignored unless the node is running.
-    pub(crate) fn order(&self, order: Order) {
+    pub(crate) fn send_order(&self, order: Order) {
         if let Some(orders) = self.orders.borrow().as_ref() {
             let _ = orders.send(order); // the node may be shutting down
         }
@@ -272,12 +272,12 @@ impl NodeHost {
 
     /// Whether the process has lost power or exited. It runs until the end of the tick, but nothing
     /// that it does counts.
-    pub(crate) fn is_gone(&self) -> bool {
+    pub(crate) fn is_process_dead(&self) -> bool {
         self.gate.borrow().is_closed()
     }
 
     /// Prepares a new process. Returns `false` if one is already running.
-    pub(super) fn begin(&self, disks: &Disks) -> bool {
+    pub(super) fn prepare_process(&self, disks: &Disks) -> bool {
         let Some(image) = self.image.borrow_mut().take() else {
             return false;
         };
@@ -302,14 +302,14 @@ impl NodeHost {
     }
 
     /// If the process died in this tick, returns what its disk loses.
-    pub(super) fn died(&self) -> Option<Loss> {
+    pub(super) fn loss_if_dead(&self) -> Option<Loss> {
         if self.image.borrow().is_some() {
             return None;
         }
         let gate = self.gate.borrow();
         let medium = self.medium();
         if gate.is_dead() {
-            return Some(medium.borrow().lost().unwrap_or(Loss::Torn));
+            return Some(medium.borrow().power_loss().unwrap_or(Loss::Torn));
         }
         // After a storage failure, some pages look written but are not. Only a power loss reveals
         // that, so cut the power half of the time.
@@ -323,13 +323,13 @@ impl NodeHost {
 
     /// Records the end of the process and saves its disk image. Returns `false` if none was
     /// running.
-    pub(super) fn end(&self, disks: &Disks, loss: Loss) -> bool {
+    pub(super) fn end_process(&self, disks: &Disks, loss: Loss) -> bool {
         if self.image.borrow().is_some() {
             return false;
         }
         let medium = self.medium();
         // Errors that follow a power failure are not the cause of the exit.
-        let by_power = medium.borrow().lost().is_some();
+        let by_power = medium.borrow().power_loss().is_some();
         // Keeps the earlier image if the power was already off.
         medium.borrow_mut().lose_power(loss);
         // There is no image of a disk whose files were removed.
@@ -357,7 +357,7 @@ impl NodeHost {
     }
 
     /// The host's main task: runs the process once, and then idles until the next start.
-    pub(super) async fn live(self: Rc<Self>) -> turmoil::Result {
+    pub(super) async fn run_process(self: Rc<Self>) -> turmoil::Result {
         self.runtime
             .set(Some(tokio::runtime::Handle::current().id()));
         if *self.phase.borrow() == Phase::Starting {

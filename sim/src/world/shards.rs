@@ -16,7 +16,7 @@ pub(crate) struct Hosted {
 }
 
 /// The replica that claims to lead; the one of the latest term if several do.
-pub(crate) fn leading(replicas: &[Hosted]) -> Option<&Hosted> {
+pub(crate) fn find_leader(replicas: &[Hosted]) -> Option<&Hosted> {
     let claims = replicas
         .iter()
         .filter(|it| it.shard.leadership.borrow().mine);
@@ -51,7 +51,7 @@ impl World {
 
     /// The node that leads a shard.
     pub(crate) fn leader_of(&self, shard: u32) -> Option<usize> {
-        leading(&self.replicas_of(shard)).map(|it| it.node)
+        find_leader(&self.replicas_of(shard)).map(|it| it.node)
     }
 
     /// The newest catalogue that a running node knows.

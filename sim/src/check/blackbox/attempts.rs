@@ -30,15 +30,16 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     for delivery in deliveries {
         let last = before.filter(|before| before.position == delivery.position);
         let (low, high) = match last {
-            None => (1, 1 + tokens.unseen(0, delivery.token)),
+            None => (1, 1 + tokens.count_unseen_between(0, delivery.token)),
             Some(last) if last.token == delivery.token => {
                 (u64::from(last.attempt), u64::from(last.attempt))
             }
-            Some(last) if parked.ends_with(delivery.position, delivery.token) => {
-                (1, 1 + tokens.unseen(last.token, delivery.token))
-            }
+            Some(last) if parked.ends_with(delivery.position, delivery.token) => (
+                1,
+                1 + tokens.count_unseen_between(last.token, delivery.token),
+            ),
             Some(last) => {
-                let unseen = tokens.unseen(last.token, delivery.token);
+                let unseen = tokens.count_unseen_between(last.token, delivery.token);
                 let (low, high) = match ends.get(&(last.position, last.token)) {
                     Some(How::Retry(_)) => (1, 1),
                     Some(How::Release(_)) => (0, 0),

@@ -30,7 +30,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     for delivery in deliveries {
         let place = positions.partition_point(|position| *position < delivery.position);
         let earlier = delivery.position.saturating_sub(1) - leased.count_below(place);
-        let unseen = tokens.unseen(0, delivery.token);
+        let unseen = tokens.count_unseen_between(0, delivery.token);
         if earlier > unseen {
             let what = format!(
                 "{} {} was leased under token {} ahead of {earlier} earlier messages, but only \

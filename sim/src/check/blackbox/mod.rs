@@ -41,7 +41,7 @@ mod transactions;
 
 use super::history_index::HistoryIndex;
 use super::report::Report;
-use crate::history::is_followed;
+use crate::history::is_fully_recorded;
 
 /// Runs all black-box checks on a complete history.
 pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
@@ -60,7 +60,7 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
             loss::check(queue, report);
             fifo::check(queue, report);
             order::check(queue, report);
-            if is_followed(queue.name) && !routed.contains(queue.name) {
+            if is_fully_recorded(queue.name) && !routed.contains(queue.name) {
                 queue_stats::check(queue, report);
             }
         }

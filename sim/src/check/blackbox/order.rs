@@ -91,8 +91,9 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
         while is_covered(*without_gap + 1) {
             *without_gap += 1;
         }
-        let is_due =
-            |position: &u64| !is_covered(*position) && !parked.at(*position, delivery.token);
+        let is_due = |position: &u64| {
+            !is_covered(*position) && !parked.may_be_parked_at(*position, delivery.token)
+        };
         if let Some(earlier) = (*without_gap + 1..delivery.position).find(is_due) {
             let what = format!(
                 "{} {} (token {}) was delivered to {:?} before {earlier}, which no client had \

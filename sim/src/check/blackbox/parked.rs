@@ -48,7 +48,7 @@ impl Parked {
     }
 
     /// Whether a message may have been parked when another one was leased under this token.
-    pub(super) fn at(&self, position: u64, token: u64) -> bool {
+    pub(super) fn may_be_parked_at(&self, position: u64, token: u64) -> bool {
         self.intervals(position)
             .any(|interval| interval.contains(&token))
     }

@@ -19,7 +19,7 @@ impl Tokens {
     }
 
     /// Counts the unobserved leases strictly between two tokens.
-    pub(super) fn unseen(&self, after: u64, before: u64) -> u64 {
+    pub(super) fn count_unseen_between(&self, after: u64, before: u64) -> u64 {
         let from = self.0.partition_point(|token| *token <= after);
         let to = self.0.partition_point(|token| *token < before);
         before.saturating_sub(after + 1) - (to.saturating_sub(from)) as u64
@@ -35,10 +35,10 @@ mod tests {
         let tokens = Tokens(vec![2, 3, 7]);
         assert_eq!(
             (
-                tokens.unseen(0, 2),
-                tokens.unseen(0, 8),
-                tokens.unseen(2, 3),
-                tokens.unseen(3, 7)
+                tokens.count_unseen_between(0, 2),
+                tokens.count_unseen_between(0, 8),
+                tokens.count_unseen_between(2, 3),
+                tokens.count_unseen_between(3, 7)
             ),
             (1, 4, 0, 3)
         );

@@ -79,7 +79,7 @@ pub(super) fn check<'a>(
         checked: Checked::default(),
     };
     witness.process_events();
-    witness.log_follows_history();
+    witness.check_log_against_history();
     (witness.asked, witness.checked)
 }
 
@@ -202,7 +202,7 @@ impl<'a> Witness<'a, '_> {
         let (from, to) = self.read_index_range(op, at);
         if !self
             .facts
-            .listed(from, to, |queues| !queues.contains_key(queue))
+            .any_listing_between(from, to, |queues| !queues.contains_key(queue))
         {
             let what = format!(
                 "#{}: {queue} was reported as unknown, but existed from index {from} to {to}",
@@ -216,7 +216,7 @@ impl<'a> Witness<'a, '_> {
         let (from, to) = self.read_index_range(op, at);
         if !self
             .facts
-            .listed(from, to, |queues| reads::same_listing(given, queues))
+            .any_listing_between(from, to, |queues| reads::same_listing(given, queues))
         {
             let names: Vec<&str> = given.iter().map(|queue| queue.name.as_str()).collect();
             let what = format!(

@@ -206,7 +206,7 @@ impl<'a> Witness<'a, '_> {
 
     /// Checks the reverse direction: each effect in the log was requested, happened once, and was
     /// not reported to the client as failed.
-    pub(super) fn log_follows_history(&mut self) {
+    pub(super) fn check_log_against_history(&mut self) {
         self.check_published_once();
         self.check_publishes_requested();
         self.check_failed_settles();

@@ -29,7 +29,7 @@ pub(super) fn group(name: &str) -> GroupId {
 
 impl Member {
     /// A client that commits without joining.
-    pub(super) fn outside() -> Self {
+    pub(super) fn non_member() -> Self {
         Self {
             generation: -1,
             ..Self::default()

@@ -55,7 +55,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 
 fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     operator_call(stage, "commit an offset", move |mut peer| async move {
-        Member::outside()
+        Member::non_member()
             .commit(&mut peer, offset)
             .await
             .map_err(describe_error)

@@ -48,7 +48,7 @@ impl Abuse {
             Self::UnfinishedRequests => {
                 open(
                     2,
-                    &calls("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99]),
+                    &call_frames("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99]),
                 )
                 .await?
             }
@@ -80,9 +80,11 @@ impl Abuse {
                     futures::join!(open(1, &frames), sleep(ms(10))).0?;
                 }
             }
-            Self::UnreadStreams => open(20, &reads("/quorate.v1.Queues/Read", "many")).await?,
+            Self::UnreadStreams => {
+                open(20, &read_request_frames("/quorate.v1.Queues/Read", "many")).await?
+            }
             Self::UnreadLargeMessages => {
-                open(20, &reads("/quorate.v1.Queues/Peek", "large")).await?
+                open(20, &read_request_frames("/quorate.v1.Queues/Peek", "large")).await?
             }
         };
         std::future::pending().await
@@ -90,14 +92,14 @@ impl Abuse {
 }
 
 /// Both requests have the queue's name in field 2.
-fn reads(path: &str, queue: &str) -> Vec<u8> {
+fn read_request_frames(path: &str, queue: &str) -> Vec<u8> {
     let mut request = Vec::new();
     prost::encoding::string::encode(2, &queue.to_owned(), &mut request);
-    calls(path, request.len(), &request)
+    call_frames(path, request.len(), &request)
 }
 
 /// Fifty calls, each of which announces a request of `length` bytes and sends `sent`.
-fn calls(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
+fn call_frames(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
     let body = [&[0][..], &(length as u32).to_be_bytes(), sent].concat();
     let flags = if sent.len() == length { END_STREAM } else { 0 };
     let call = |stream| {

@@ -43,7 +43,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         );
     }
     settle(stage)?;
-    let before = places(stage);
+    let before = shard_placements(stage);
     let is_paused = Rc::new(Cell::new(false));
     for (nth, name) in NAMES.into_iter().enumerate() {
         let bytes = if nth == 0 { 200_000 } else { 20_000 };
@@ -55,7 +55,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
 
     // The leader of the busy shard is overloaded until it has nothing else.
     let is_alone = |stage: &Stage| {
-        let all = places(stage);
+        let all = shard_placements(stage);
         let leader = all
             .iter()
             .find(|(id, ..)| *id == shards[0])
@@ -67,15 +67,22 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         return Err(format!("there is nothing to balance in {before:?}"));
     }
     if let Err(why) = stage.until("the busy leader has no other shard", is_alone) {
-        return Err(format!("{why}; {:?}; {:?}", places(stage), load(stage)?));
+        return Err(format!(
+            "{why}; {:?}; {:?}",
+            shard_placements(stage),
+            load(stage)?
+        ));
     }
     stage.wait(ms(STILL_MS))?;
-    let settled = places(stage);
+    let settled = shard_placements(stage);
     let stays = |stage: &mut Stage| {
         for _ in 0..STILL_MS / 250 {
             stage.wait(ms(250))?;
-            if places(stage) != settled {
-                return Err(format!("{settled:?} has become {:?}", places(stage)));
+            if shard_placements(stage) != settled {
+                return Err(format!(
+                    "{settled:?} has become {:?}",
+                    shard_placements(stage)
+                ));
             }
         }
         Ok(())
@@ -106,7 +113,7 @@ async fn publish(client: Client, bytes: usize, is_paused: Rc<Cell<bool>>) {
 }
 
 /// The nodes and the leader of each data shard.
-fn places(stage: &Stage) -> Vec<(u32, Vec<String>, Option<String>)> {
+fn shard_placements(stage: &Stage) -> Vec<(u32, Vec<String>, Option<String>)> {
     let leader = |id| {
         let mut nodes = 0..stage.world.nodes.len();
         let leads = |node: &usize| replica(stage, *node, id).is_some_and(|it| it.leads());

@@ -122,7 +122,7 @@ pub(in crate::drills) fn restore_all(
         books.settled.set(*settled);
         books.is_closed.set(false);
     }
-    restore::from(stage, backup)?;
+    restore::restore_from(stage, backup)?;
     stage.invariants = Some(Invariants::default());
     Ok(())
 }

@@ -164,7 +164,7 @@ fn has_converged(stage: &Stage) -> bool {
             && entry.nodes.len() == 3
             && (0..stage.world.nodes.len()).all(holds)
     };
-    stage.is_whole() && layout.shards.iter().all(is_met)
+    stage.are_all_voters_up() && layout.shards.iter().all(is_met)
 }
 
 /// Waits until all shards have their assigned members and the planner has nothing left to do.
@@ -251,7 +251,7 @@ pub(super) fn set_partitioned(stage: &mut Stage, some: &[usize], others: &[usize
         if is_cut {
             world.net.cut(&mut world.sim, from, to)
         } else {
-            world.net.mend(&mut world.sim, from, to)
+            world.net.heal(&mut world.sim, from, to)
         }
     }
 }

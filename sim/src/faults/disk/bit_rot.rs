@@ -31,13 +31,13 @@ impl Injector for Rot {
         for path in paths(&replica, self.victim, |path| {
             medium.root.join(path).exists()
         }) {
-            let Some(mut file) = medium.look(&path) else {
+            let Some(mut file) = medium.read_file(&path) else {
                 continue;
             };
             let parts = parts(&path, &file);
             for _ in 0..self.bits {
                 if let Some((at, byte)) = flip(&mut file, &parts, site.rng) {
-                    medium.rot(&path, at as u64, &[byte]);
+                    medium.inject_bit_rot(&path, at as u64, &[byte]);
                 }
             }
         }

@@ -24,7 +24,7 @@ impl Injector for Gone {
             return format!("{}, which is down", node.name());
         }
         node.remove_files();
-        site.ledger.require_exit(self.node, node.lives());
+        site.ledger.require_exit(self.node, node.start_count());
         node.name()
     }
 

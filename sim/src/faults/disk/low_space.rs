@@ -19,7 +19,7 @@ impl Scarce {
 impl Injector for Scarce {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         for (node, left) in site.world.nodes.iter().zip(&self.left) {
-            node.space.leave(*left);
+            node.space.limit_free_bytes(*left);
         }
         format!(
             "free space per node: {:?} KiB",
@@ -37,6 +37,6 @@ impl Injector for Scarce {
         site.world
             .nodes
             .iter()
-            .for_each(|node| node.space.relieve());
+            .for_each(|node| node.space.remove_limit());
     }
 }

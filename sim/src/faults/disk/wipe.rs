@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::FaultContext;
 use crate::disk::{Image, Loss};
 use crate::faults::Injector;
-use crate::faults::network::{cut, mend};
+use crate::faults::network::{cut, heal_links};
 
 /// Replacement of a node's disk with an empty one.
 pub(in crate::faults) struct Lost {
@@ -41,7 +41,7 @@ impl Lost {
 
     fn wipe_disk(&mut self, site: &mut FaultContext<'_>) {
         self.is_lost = true;
-        mend(site, &self.cuts);
+        heal_links(site, &self.cuts);
         for node in std::iter::once(self.node).chain(self.down.iter().copied()) {
             site.ledger.keep_down(node);
             site.world.crash(node, self.loss);

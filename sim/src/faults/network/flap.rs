@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::shape::cuts;
-use super::{FaultContext, cut, mend};
+use super::{FaultContext, cut, heal_links};
 use crate::faults::Injector;
 use crate::plan::Shape;
 
@@ -41,11 +41,11 @@ impl Injector for Flap {
             (self.cuts, _) = cuts(&self.shape, site);
             cut(site, &self.cuts);
         } else {
-            mend(site, &std::mem::take(&mut self.cuts));
+            heal_links(site, &std::mem::take(&mut self.cuts));
         }
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        mend(site, &self.cuts);
+        heal_links(site, &self.cuts);
     }
 }

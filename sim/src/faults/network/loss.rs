@@ -17,7 +17,7 @@ impl Loss {
         for pair in pairs(site) {
             site.world
                 .net
-                .lose(&mut site.world.sim, pair, site.number, rate);
+                .set_loss_rate(&mut site.world.sim, pair, site.number, rate);
         }
     }
 }

@@ -39,8 +39,8 @@ pub(super) fn cut(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
     }
 }
 
-pub(super) fn mend(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
+pub(super) fn heal_links(site: &mut FaultContext<'_>, cuts: &[(usize, usize)]) {
     for (from, to) in cuts {
-        site.world.net.mend(&mut site.world.sim, *from, *to);
+        site.world.net.heal(&mut site.world.sim, *from, *to);
     }
 }

@@ -1,7 +1,7 @@
 //! Partitions the network by cutting links between hosts.
 
 use super::shape::cuts;
-use super::{FaultContext, cut, mend};
+use super::{FaultContext, cut, heal_links};
 use crate::faults::Injector;
 use crate::plan::Shape;
 
@@ -29,6 +29,6 @@ impl Injector for Partition {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        mend(site, &self.cuts);
+        heal_links(site, &self.cuts);
     }
 }

@@ -29,7 +29,7 @@ impl Injector for Slow {
         for pair in &self.pairs {
             site.world
                 .net
-                .slow(&mut site.world.sim, *pair, site.number, Some(self.latency));
+                .set_latency(&mut site.world.sim, *pair, site.number, Some(self.latency));
         }
         format!(
             "{}, {:?} to {:?}",
@@ -43,7 +43,7 @@ impl Injector for Slow {
         for pair in &self.pairs {
             site.world
                 .net
-                .slow(&mut site.world.sim, *pair, site.number, None);
+                .set_latency(&mut site.world.sim, *pair, site.number, None);
         }
     }
 }

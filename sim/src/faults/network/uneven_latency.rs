@@ -27,7 +27,7 @@ impl Injector for Spread {
             );
             site.world
                 .net
-                .slow(&mut site.world.sim, pair, site.number, Some(latency));
+                .set_latency(&mut site.world.sim, pair, site.number, Some(latency));
         }
         format!("up to {:?}", self.greatest)
     }
@@ -36,7 +36,7 @@ impl Injector for Spread {
         for pair in pairs(site) {
             site.world
                 .net
-                .slow(&mut site.world.sim, pair, site.number, None);
+                .set_latency(&mut site.world.sim, pair, site.number, None);
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Kills a node or cuts its power at a random disk operation, and restarts it later.
 
-use super::{FaultContext, fail_at};
+use super::{FaultContext, schedule_crash};
 use crate::disk::Loss;
 use crate::faults::Injector;
 use crate::plan::Target;
@@ -34,7 +34,7 @@ impl Injector for Crash {
         if self.ops == 0 && self.loss != Loss::Torn {
             site.world.crash(self.node, self.loss);
         } else {
-            fail_at(
+            schedule_crash(
                 site,
                 self.node,
                 self.ops.saturating_sub(1),

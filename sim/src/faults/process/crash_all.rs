@@ -1,6 +1,6 @@
 //! Cuts the power to all nodes, each at a different, randomly chosen point in its disk I/O.
 
-use super::{FaultContext, fail_at};
+use super::{FaultContext, schedule_crash};
 use crate::disk::Loss;
 use crate::faults::Injector;
 
@@ -22,7 +22,7 @@ impl Injector for CrashAll {
             site.ledger.keep_down(node);
             let ops = site.rng.below(self.ops_max);
             let after = site.rng.percent(50);
-            fail_at(site, node, ops, after, self.loss);
+            schedule_crash(site, node, ops, after, self.loss);
         }
         format!(
             "within {} disk operations, losing {:?}",

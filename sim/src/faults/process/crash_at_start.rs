@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{FaultContext, fail_at};
+use super::{FaultContext, schedule_crash};
 use crate::disk::Loss;
 use crate::faults::Injector;
 use crate::plan::Target;
@@ -48,7 +48,7 @@ impl Injector for CrashAtStart {
         site.world.start(self.node);
         let ops = site.rng.below(self.ops_max);
         let after = site.rng.percent(50);
-        fail_at(site, self.node, ops, after, self.loss);
+        schedule_crash(site, self.node, ops, after, self.loss);
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {

@@ -7,7 +7,7 @@
 use super::FaultContext;
 use crate::disk::Loss;
 use crate::faults::Injector;
-use crate::faults::network::{cut, mend};
+use crate::faults::network::{cut, heal_links};
 use crate::plan::Target;
 
 /// Replacement of a leader that clients can still reach.
@@ -56,6 +56,6 @@ impl Injector for Depose {
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
         self.set_links_rejected(site, false);
-        mend(site, &self.cuts);
+        heal_links(site, &self.cuts);
     }
 }

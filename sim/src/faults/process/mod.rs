@@ -27,7 +27,7 @@ use crate::disk::{Failure, Loss};
 
 /// Schedules a crash `ops` disk operations from now. A tearing crash always happens during the
 /// operation.
-fn fail_at(site: &FaultContext<'_>, node: usize, ops: u64, after: bool, loss: Loss) {
+fn schedule_crash(site: &FaultContext<'_>, node: usize, ops: u64, after: bool, loss: Loss) {
     let medium = site.world.nodes[node].medium();
     let mut medium = medium.borrow_mut();
     let op = medium.ops() + ops;

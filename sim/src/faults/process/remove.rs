@@ -34,7 +34,7 @@ impl Remove {
 impl Injector for Remove {
     fn begin(&mut self, site: &mut FaultContext<'_>) -> String {
         self.node = site.find(self.whom);
-        site.ledger.may_be_removed(self.node);
+        site.ledger.allow_removal(self.node);
         if let Some(loss) = self.dead {
             site.ledger.keep_down(self.node);
             site.world.crash(self.node, loss);
@@ -51,7 +51,7 @@ impl Injector for Remove {
         };
         self.next = site.elapsed() + RETRY_EVERY;
         let name = site.world.nodes[self.node].name();
-        site.world.nodes[leader].order(Order::Remove(name));
+        site.world.nodes[leader].send_order(Order::Remove(name));
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {

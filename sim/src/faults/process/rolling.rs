@@ -45,7 +45,7 @@ impl Rolling {
     }
 
     /// Lets a stopped node restart, with the next version if this is an upgrade.
-    fn bring_back(&self, site: &mut FaultContext<'_>, node: usize) {
+    fn restart_node(&self, site: &mut FaultContext<'_>, node: usize) {
         if self.upgrade && !site.world.nodes[node].is_up() {
             site.world.nodes[node].install(NEXT);
         }
@@ -60,7 +60,7 @@ impl Rolling {
             return;
         };
         self.next_raise = site.elapsed() + RETRY_EVERY;
-        site.world.nodes[leader].order(Order::Raise);
+        site.world.nodes[leader].send_order(Order::Raise);
     }
 }
 
@@ -81,7 +81,7 @@ impl Injector for Rolling {
         self.request_version_raise(site);
         if let Some(node) = self.stopping {
             if !site.world.nodes[node].is_up() {
-                self.bring_back(site, node);
+                self.restart_node(site, node);
                 self.stopping = None;
                 self.next = site.elapsed() + self.apart;
             }
@@ -97,7 +97,7 @@ impl Injector for Rolling {
     fn end(&mut self, site: &mut FaultContext<'_>) {
         // The node may still be shutting down. The supervisor then restarts it later.
         if let Some(node) = self.stopping.take() {
-            self.bring_back(site, node);
+            self.restart_node(site, node);
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::workload::site::Site;
 const WAIT: Duration = Duration::from_millis(300);
 
 pub(super) async fn run(cx: Cx, plan: AdminPlan, mut rng: Rng) {
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let name = format!("scratch-{}", rng.between(1, plan.scratch));
         // Results are dropped here, because the history records them.
         match rng.below(16) {

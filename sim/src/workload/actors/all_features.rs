@@ -37,14 +37,14 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
     // Create this queue first, since the others forward to it.
     let queues = cx.client.queues();
     drop(
-        Box::pin(cx.manage(
+        Box::pin(cx.management_call(
             DEAD,
             "create_queue",
             queues.create(DEAD, SubscriptionSettings::default()),
         ))
         .await,
     );
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let queue = if rng.percent(10) { DEAD } else { &plan.queue };
         let other = if queue == DEAD { &plan.queue } else { DEAD };
         // Results are dropped here, because the history records them.
@@ -204,7 +204,7 @@ fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
 /// take the local KV keys away from the workflows.
 async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
-    cx.manage(
+    cx.management_call(
         queue,
         "repartition",
         queues.repartition(queue, cx.shared.plan.layout.partitions, 0, true),
@@ -309,7 +309,7 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
             .producer()
             .batch_messages(8)
             .open();
-        *open = cx.bounded(opening).await.ok();
+        *open = cx.with_hang_timeout(opening).await.ok();
     }
     let Some(producer) = open else { return };
     let mut failed = false;
@@ -332,9 +332,9 @@ async fn publish(cx: &Cx, rng: &mut Rng, queue: &str, open: &mut Option<Producer
         if rng.percent(5) {
             message = message.priority(rng.below(10) as u8);
         }
-        let sent = cx.bounded(producer.send(message)).await;
+        let sent = cx.with_hang_timeout(producer.send(message)).await;
         failed |= match sent {
-            Ok(pending) => rng.percent(50) && cx.bounded(pending).await.is_err(),
+            Ok(pending) => rng.percent(50) && cx.with_hang_timeout(pending).await.is_err(),
             Err(_) => true,
         };
     }
@@ -353,7 +353,7 @@ async fn consume_and_settle(cx: &Cx, rng: &mut Rng, queue: &str) {
         .credit(rng.between(1, 12) as u32)
         .session_timeout(Duration::from_millis(rng.magnitude(1000, 8000)))
         .attach();
-    let Ok(mut consumer) = cx.bounded(attaching).await else {
+    let Ok(mut consumer) = cx.with_hang_timeout(attaching).await else {
         return;
     };
     let mut hand = Vec::new();
@@ -405,16 +405,16 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
         .then(|| Duration::from_millis(rng.magnitude(1, 1000)));
     // Results are dropped here, because the replay checks them.
     match rng.below(10) {
-        0..=2 => drop(cx.bounded(delivery.ack()).await),
+        0..=2 => drop(cx.with_hang_timeout(delivery.ack()).await),
         3..=5 => {
             let again = Outcome::Retry {
                 after,
                 reason: "again".into(),
             };
-            drop(cx.bounded(delivery.settle(again)).await);
+            drop(cx.with_hang_timeout(delivery.settle(again)).await);
         }
-        6 => drop(cx.bounded(delivery.release()).await),
-        7 => drop(cx.bounded(delivery.extend(after)).await),
+        6 => drop(cx.with_hang_timeout(delivery.release()).await),
+        7 => drop(cx.with_hang_timeout(delivery.extend(after)).await),
         8 => delivery.settle_later(Outcome::Retry {
             after,
             reason: String::new(),
@@ -425,6 +425,6 @@ async fn settle(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
 
 async fn end_consumer_session(cx: &Cx, rng: &mut Rng, consumer: Consumer) {
     if rng.percent(70) {
-        let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
+        let _ = cx.with_hang_timeout(consumer.detach()).await; // otherwise the session times out
     }
 }

@@ -30,7 +30,7 @@ const LARGE_BYTES: usize = 60 << 10;
 const LARGE_KEYS: u64 = 8;
 
 pub(super) async fn run(cx: Cx, plan: BulkPlan, mut rng: Rng) {
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         cx.think(&mut rng, plan.every_ms).await;
         if rng.percent(plan.long_percent) {
             large_requests(&cx, &plan, &mut rng).await;
@@ -94,7 +94,7 @@ async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
 async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let queues = cx.client.queues();
     // An existing queue is fine.
-    let _ = Box::pin(cx.manage(
+    let _ = Box::pin(cx.management_call(
         DEAD,
         "create_queue",
         queues.create(DEAD, QueueSettings::default()),
@@ -119,7 +119,7 @@ async fn publish(
         .batch_messages(batch)
         .window(1024)
         .open();
-    let Ok(producer) = cx.bounded(opening).await else {
+    let Ok(producer) = cx.with_hang_timeout(opening).await else {
         return;
     };
     let keys = rng.magnitude(1, 1000);
@@ -129,11 +129,11 @@ async fn publish(
             message = message.key(rng.below(keys).to_string());
         }
         // Do not wait for each receipt.
-        if cx.stopping() || cx.bounded(producer.send(message)).await.is_err() {
+        if cx.is_stopping() || cx.with_hang_timeout(producer.send(message)).await.is_err() {
             return;
         }
     }
-    let _ = cx.bounded(producer.close()).await; // the replay checks the result
+    let _ = cx.with_hang_timeout(producer.close()).await; // the replay checks the result
 }
 
 /// Receives messages until none arrives in time, and parks most of them.
@@ -144,7 +144,7 @@ async fn consume_and_park(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
         .consumer()
         .credit(plan.messages as u32)
         .attach();
-    let Ok(mut consumer) = cx.bounded(attaching).await else {
+    let Ok(mut consumer) = cx.with_hang_timeout(attaching).await else {
         return;
     };
     while let Ok(Some(Ok(delivery))) = tokio::time::timeout(WAIT, consumer.next()).await {
@@ -154,7 +154,7 @@ async fn consume_and_park(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
             _ => delivery.settle_later(Outcome::park("one of many")),
         }
     }
-    let _ = cx.bounded(consumer.detach()).await; // otherwise the session times out
+    let _ = cx.with_hang_timeout(consumer.detach()).await; // otherwise the session times out
 }
 
 /// Sends large requests concurrently: messages with headers, and transactions with values, close to
@@ -188,16 +188,16 @@ async fn large_requests(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
         .window(1024)
         .open();
     let sends = async {
-        let Ok(producer) = cx.bounded(opening).await else {
+        let Ok(producer) = cx.with_hang_timeout(opening).await else {
             return;
         };
         for _ in 0..2 * plan.long_max {
             let message = Message::new(Bytes::from_static(b"long")).header("h", value.clone());
-            if cx.bounded(producer.send(message)).await.is_err() {
+            if cx.with_hang_timeout(producer.send(message)).await.is_err() {
                 return;
             }
         }
-        let _ = cx.bounded(producer.close()).await; // the replay checks the result
+        let _ = cx.with_hang_timeout(producer.close()).await; // the replay checks the result
     };
     futures::join!(join_all(transactions), sends);
     drop(simple::purge(cx, QUEUE).await);

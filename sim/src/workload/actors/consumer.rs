@@ -21,7 +21,7 @@ enum SessionEnd {
 
 pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
     let queue = cx.shared.plan.queues[plan.queue].clone();
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         if let Some(mut consumer) = attach_consumer(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
@@ -64,7 +64,7 @@ async fn session(
 ) -> SessionEnd {
     let mut stay = rng.between(plan.stay.0, plan.stay.1);
     let mut kept = Vec::new();
-    while stay > 0 && !cx.stopping() {
+    while stay > 0 && !cx.is_stopping() {
         let mut hand = match next(cx, &queue.name, consumer, STOP_CHECK_INTERVAL).await {
             Ok(delivery) => vec![delivery],
             Err(NoDelivery::Nothing) => {

@@ -13,7 +13,7 @@ use crate::seed::Rng;
 use crate::workload::context::Cx;
 use crate::workload::operations::{Consumer, Delivery, ack, extend, release, retry};
 use crate::workload::plan::{Mix, QueuePlan};
-use crate::workload::settle::{is_certain, settled};
+use crate::workload::settle::{await_batched, is_certain};
 
 /// The longest lease that a consumer waits out in order to acknowledge late.
 const LATE_MAX: Duration = Duration::from_secs(8);
@@ -111,14 +111,14 @@ impl BatchProcessor<'_> {
         let mut other = None;
         for delivery in rest.by_ref() {
             match self.choose_action(&delivery) {
-                Action::Ack => batched.push(ack::later(self.cx, &self.queue.name, delivery)),
+                Action::Ack => batched.push(ack::enqueue(self.cx, &self.queue.name, delivery)),
                 action => {
                     other = Some((delivery, action));
                     break;
                 }
             }
         }
-        if !settled(self.cx, self.consumer, batched).await {
+        if !await_batched(self.cx, self.consumer, batched).await {
             return false;
         }
         if let Some((delivery, action)) = other {
@@ -137,19 +137,19 @@ impl BatchProcessor<'_> {
         let queue = &self.queue.name;
         for delivery in hand {
             match self.choose_action(&delivery) {
-                Action::Ack => batched.push(ack::later(self.cx, queue, delivery)),
+                Action::Ack => batched.push(ack::enqueue(self.cx, queue, delivery)),
                 Action::Retry => {
                     let after_ms = retry::sample(self.rng);
-                    batched.push(retry::later(self.cx, queue, delivery, after_ms));
+                    batched.push(retry::enqueue(self.cx, queue, delivery, after_ms));
                 }
                 Action::Release => {
                     let after_ms = release::sample(self.rng);
-                    batched.push(release::later(self.cx, queue, delivery, after_ms));
+                    batched.push(release::enqueue(self.cx, queue, delivery, after_ms));
                 }
                 action => others.push((delivery, action)),
             }
         }
-        settled(self.cx, self.consumer, batched).await;
+        await_batched(self.cx, self.consumer, batched).await;
         for (delivery, action) in others {
             self.perform(delivery, action).await;
         }

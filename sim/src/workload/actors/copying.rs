@@ -15,7 +15,7 @@ pub(crate) const FROM: &str = "model-copied";
 pub(crate) const TO: &str = "model-copies";
 
 pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         match rng.below(10) {
             0 => create(&cx).await,
             1..=4 => publish(&cx, &mut rng).await,
@@ -32,7 +32,7 @@ async fn create(cx: &Cx) {
         let queues = cx.client.queues();
         // An existing queue is fine.
         drop(
-            cx.manage(
+            cx.management_call(
                 queue,
                 "create_queue",
                 queues.create(queue, QueueSettings::default()),
@@ -73,5 +73,5 @@ async fn copy(cx: &Cx, rng: &mut Rng) {
                 .unwrap_or(Ok(())),
         }
     };
-    drop(Box::pin(cx.manage(FROM, "copy", work)).await);
+    drop(Box::pin(cx.management_call(FROM, "copy", work)).await);
 }

@@ -11,7 +11,7 @@ use super::{NoDelivery, fill, next};
 use crate::workload::context::Cx;
 use crate::workload::flows;
 use crate::workload::operations::{ack, attach, peek, simple, unpark};
-use crate::workload::settle::settled;
+use crate::workload::settle::await_batched;
 use crate::workload::site::Site;
 
 const CREDIT: u32 = 200;
@@ -70,9 +70,9 @@ async fn drain_queue(cx: &Cx, queue: &str) {
                 fill(cx, queue, &mut consumer, &mut hand, BATCH_MAX);
                 let batched = hand
                     .into_iter()
-                    .map(|delivery| ack::later(cx, queue, delivery))
+                    .map(|delivery| ack::enqueue(cx, queue, delivery))
                     .collect();
-                if !settled(cx, &consumer, batched).await {
+                if !await_batched(cx, &consumer, batched).await {
                     return;
                 }
             }

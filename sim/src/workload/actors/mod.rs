@@ -34,7 +34,7 @@ use crate::history::What;
 use crate::seed::Rng;
 
 /// Runs an actor for the lifetime of its process.
-pub(crate) fn live(
+pub(crate) fn run_actor(
     cx: Cx,
     role: Role,
     outbox: Rc<RefCell<Outbox>>,
@@ -73,7 +73,7 @@ async fn next(
 ) -> Result<Delivery, NoDelivery> {
     match tokio::time::timeout(wait, consumer.next()).await {
         Ok(Some(Ok(delivery))) => {
-            saw(cx, queue, &delivery);
+            record_delivery(cx, queue, &delivery);
             Ok(delivery)
         }
         Ok(None) => Err(NoDelivery::Over),
@@ -86,14 +86,14 @@ fn fill(cx: &Cx, queue: &str, consumer: &mut Consumer, hand: &mut Vec<Delivery>,
     while hand.len() < most
         && let Some(Ok(delivery)) = consumer.try_next()
     {
-        saw(cx, queue, &delivery);
+        record_delivery(cx, queue, &delivery);
         hand.push(delivery);
     }
 }
 
-fn saw(cx: &Cx, queue: &str, delivery: &Delivery) {
+fn record_delivery(cx: &Cx, queue: &str, delivery: &Delivery) {
     let (body, bytes) = body::check(queue, &delivery.value, &delivery.meta);
-    cx.saw(What::Delivered {
+    cx.record_event(What::Delivered {
         queue: queue.to_owned(),
         position: delivery.position,
         token: delivery.token,

@@ -56,7 +56,7 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
     };
     let mut last_tries = 0;
     loop {
-        if producer.cx.stopping() {
+        if producer.cx.is_stopping() {
             if !producer.has_resolvable_messages() || last_tries == FINAL_ATTEMPTS {
                 return;
             }
@@ -85,12 +85,12 @@ impl Producer {
             self.created = true;
         }
         if !self.resolves {
-            self.outbox.borrow_mut().closed();
+            self.outbox.borrow_mut().on_closed();
         }
         let open = open_producer::call(&self.cx, &self.queue.name, &self.plan)
             .await
             .ok()?;
-        let told = self.outbox.borrow_mut().opened(open.producer.last_seq());
+        let told = self.outbox.borrow_mut().on_opened(open.producer.last_seq());
         let again = match told {
             Reopened::Resolved { stored, again } => {
                 if !stored.is_empty() || !again.is_empty() {
@@ -114,7 +114,7 @@ impl Producer {
     }
 
     fn note(&self, note: String) {
-        self.cx.saw(What::Note(note));
+        self.cx.record_event(What::Note(note));
     }
 
     /// Publishes until an error, a planned reopen or the end of the workload.
@@ -130,7 +130,7 @@ impl Producer {
         loop {
             let burst = self.rng.between(self.plan.burst.0, self.plan.burst.1);
             for _ in 0..burst {
-                if self.cx.stopping() {
+                if self.cx.is_stopping() {
                     return SessionEnd::Over;
                 }
                 let sent_message = publish::sample(&self.cx, &mut self.rng, self.plan.bytes);
@@ -142,7 +142,11 @@ impl Producer {
                 }
             }
             if self.rng.percent(self.plan.flush_percent)
-                && self.cx.bounded(open.producer.flush()).await.is_err()
+                && self
+                    .cx
+                    .with_hang_timeout(open.producer.flush())
+                    .await
+                    .is_err()
             {
                 return SessionEnd::Failed;
             }
@@ -160,7 +164,11 @@ impl Producer {
             SessionEnd::Reopen if self.rng.percent(50) => drop(open),
             SessionEnd::Reopen => self.close(open).await,
             SessionEnd::Over => {
-                let flushed = self.cx.bounded(open.producer.flush()).await.is_ok();
+                let flushed = self
+                    .cx
+                    .with_hang_timeout(open.producer.flush())
+                    .await
+                    .is_ok();
                 if flushed && self.rng.percent(50) {
                     self.close(open).await;
                 }
@@ -170,7 +178,7 @@ impl Producer {
         let pause = Duration::from_millis(self.rng.between(10, most));
         // Dropping the producer fails the pending receipts. Wait so that those results get
         // recorded.
-        if self.cx.stopping() {
+        if self.cx.is_stopping() {
             tokio::time::sleep(pause).await
         } else {
             self.cx.pause(pause).await
@@ -179,7 +187,7 @@ impl Producer {
 
     async fn close(&mut self, open: Open) {
         if simple::close_producer(&self.cx, open).await.is_ok() {
-            self.outbox.borrow_mut().closed();
+            self.outbox.borrow_mut().on_closed();
         }
     }
 }

@@ -18,7 +18,7 @@ pub(super) async fn run(cx: Cx, plan: ReaderPlan, mut rng: Rng) {
         .map(|queue| queue.name.clone())
         .collect();
     let mut seen: BTreeMap<String, QueueStat> = BTreeMap::new();
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let queue = match rng.percent(3) {
             true => "not-there".to_owned(),
             false => rng.pick(&names).clone(),

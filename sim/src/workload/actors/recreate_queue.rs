@@ -42,7 +42,7 @@ struct Sessions {
 
 pub(super) async fn run(cx: Cx, plan: RecreatePlan, mut rng: Rng) {
     let mut own = Sessions::default();
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let queue = *rng.pick(&ALL);
         if rng.percent(plan.delete_percent) {
             recreate(&cx, &mut rng).await;
@@ -202,7 +202,7 @@ async fn step(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
         .iter()
         .map(|(queue, delivery)| (*queue, delivery))
         .collect();
-    let done = transact::whole(cx, rng, transaction, &held, &queues).await;
+    let done = transact::call_with_acks_and_publishes(cx, rng, transaction, &held, &queues).await;
     // After a rejection the leases are untouched and may be kept. Otherwise they are settled or
     // expire.
     if matches!(done, Err(Answer::Refused(_))) && rng.percent(50) {

@@ -16,7 +16,7 @@ const CREDIT: u32 = 4;
 const SETTLES_MAX: u64 = 8;
 
 pub(super) async fn run(cx: Cx, every_ms: (u64, u64), mut rng: Rng) {
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let queue = *rng.pick(&QUEUES);
         let _ = match rng.below(10) {
             0..=4 => topology::call(&cx, queue, &mut rng).await,

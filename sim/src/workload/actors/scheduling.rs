@@ -14,7 +14,7 @@ const SCHEDULES_MAX: usize = 3;
 
 pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     let mut names: Vec<String> = Vec::new();
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         match rng.below(10) {
             // Firings that fall due before the queue exists wait for it.
             0 => drop(

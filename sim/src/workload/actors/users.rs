@@ -38,7 +38,7 @@ pub(super) async fn run(cx: Cx, plan: UsersPlan, mut rng: Rng) {
         client,
         ..cx.clone()
     };
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         match rng.below(32) {
             // Once the first user exists, the cluster requires a token.
             0 | 1 => drop(simple::create_user(&cx, ROOT, vec![Grant::admin()]).await),
@@ -117,7 +117,7 @@ fn random_quotas(rng: &mut Rng) -> Quotas {
 async fn delete_shop(cx: &Cx) -> Result<(), Answer> {
     let there = cx.client.in_namespace(SHOP);
     let gone = cx
-        .manage(
+        .management_call(
             SHOP_QUEUE,
             "delete_queue",
             there.queues().delete(SHOP_QUEUE),
@@ -133,7 +133,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);
     drop(simple::create_user(cx, GUEST, Vec::new()).await);
     update_user::call(cx, GUEST, tap_grant(cx, &needed), true).await?;
-    cx.manage(
+    cx.management_call(
         COPIES,
         "create_queue",
         cx.client.queues().create(COPIES, QueueSettings::default()),
@@ -156,7 +156,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
         },
     };
     guest
-        .manage(
+        .management_call(
             TAPPED,
             "create_queue",
             guest.client.queues().create(TAPPED, new),
@@ -170,7 +170,7 @@ async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), A
             .client
             .transaction()
             .publish(&cx.client.raw_queue(TAPPED), Bytes::from_static(b"tapped"));
-        cx.manage(TAPPED, "transact", Box::pin(publish.commit()))
+        cx.management_call(TAPPED, "transact", Box::pin(publish.commit()))
             .await?;
     }
     Ok(())
@@ -189,17 +189,21 @@ async fn run_guest_operation(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(
     match rng.below(7) {
         0 => {
             guest
-                .manage(
+                .management_call(
                     queue,
                     "create_queue",
                     queues.create(queue, QueueSettings::default()),
                 )
                 .await
         }
-        1 => guest.manage(queue, "purge", queues.purge(queue)).await,
+        1 => {
+            guest
+                .management_call(queue, "purge", queues.purge(queue))
+                .await
+        }
         2 => {
             guest
-                .manage(queue, "stat", queues.stat(queue, "default"))
+                .management_call(queue, "stat", queues.stat(queue, "default"))
                 .await
         }
         3 => {
@@ -212,14 +216,14 @@ async fn run_guest_operation(guest: &Cx, queue: &str, rng: &mut Rng) -> Result<(
                 }
                 Ok(())
             };
-            guest.manage(queue, "attach", work).await
+            guest.management_call(queue, "attach", work).await
         }
         _ => {
             let work = async {
                 let producer = guest.client.raw_queue(queue).producer().open().await?;
                 producer.send(Bytes::from_static(b"guest")).await?.await
             };
-            guest.manage(queue, "publish", work).await
+            guest.management_call(queue, "publish", work).await
         }
     }
 }

@@ -66,7 +66,9 @@ impl Outcome {
         match result {
             Ok(_) => Self::ConfirmedAt(interpose::elapsed()),
             Err(error) if error.reason() == Some(&Reason::InTransit) => Self::InTransit,
-            Err(error) if matches!(context::answer(error), Answer::Unknown(_)) => Self::Unknown,
+            Err(error) if matches!(context::classify_error(error), Answer::Unknown(_)) => {
+                Self::Unknown
+            }
             Err(_) => Self::Refused,
         }
     }
@@ -189,22 +191,22 @@ impl Pages {
         self.items[item].kind
     }
 
-    pub(super) fn submitted<T>(&mut self, item: usize, result: &Result<T, Error>) {
+    pub(super) fn record_submit_result<T>(&mut self, item: usize, result: &Result<T, Error>) {
         self.items[item].outcome = Outcome::of(result);
         tracing::debug!(target: "history", "{item}: {:?} {:?}", self.items[item], result.as_ref().err());
         self.check_not_refused(item);
     }
 
-    pub(super) fn signalling(&mut self, item: usize) {
+    pub(super) fn record_signal_sent(&mut self, item: usize) {
         self.items[item].signal = Some(Outcome::Unknown);
     }
 
-    pub(super) fn signalled<T>(&mut self, item: usize, result: &Result<T, Error>) {
+    pub(super) fn record_signal_result<T>(&mut self, item: usize, result: &Result<T, Error>) {
         self.items[item].signal = Some(Outcome::of(result));
     }
 
     /// Records and checks a delivery to a worker or consumer.
-    pub(super) fn delivered(&mut self, delivery: &Delivery<Note>) {
+    pub(super) fn record_delivery(&mut self, delivery: &Delivery<Note>) {
         let Note {
             item: number,
             child,
@@ -250,7 +252,7 @@ impl Pages {
     }
 
     /// Records that the acknowledgement of an item's last message was confirmed.
-    pub(super) fn acknowledged(&mut self, item: usize) {
+    pub(super) fn record_ack(&mut self, item: usize) {
         if std::mem::replace(&mut self.items[item].is_acknowledged, true) {
             self.record_violation(
                 "P4",
@@ -369,17 +371,16 @@ impl Pages {
         has_started && can_finish && !item.is_void
     }
 
-    /// How many items have finished.
-    pub(crate) fn finished(&self, before: Duration) -> usize {
+    pub(crate) fn finished_count(&self, before: Duration) -> usize {
         self.items
             .iter()
             .filter(|item| item.began < before && item.output.is_some())
             .count()
-            + self.runs.finished(before)
+            + self.runs.finished_count(before)
     }
 
     /// Reports items that began before `before` and must still finish, at most one per check.
-    pub(crate) fn unfinished(&self, before: Duration) -> Vec<Violation> {
+    pub(crate) fn unfinished_violations(&self, before: Duration) -> Vec<Violation> {
         let mut first = BTreeMap::new();
         for (number, item) in self
             .items
@@ -396,7 +397,7 @@ impl Pages {
         first
             .into_iter()
             .map(describe)
-            .chain(self.runs.unfinished(before))
+            .chain(self.runs.unfinished_violation(before))
             .collect()
     }
 
@@ -415,7 +416,7 @@ impl Pages {
     }
 
     /// Reports the first healthy item that has not finished, and the first that is unconfirmed.
-    pub(crate) fn held_up(
+    pub(crate) fn progress_violations(
         &mut self,
         period: &Range<Duration>,
         impaired: &BTreeSet<u32>,
@@ -455,28 +456,28 @@ impl Pages {
         unfinished.for_each(|item| item.route = None);
     }
 
-    /// Marks these partitions as losing data until [`Pages::repaired`]. Items that use them may be
-    /// lost or repeated.
-    pub(crate) fn lose(&mut self, partitions: BTreeSet<u32>) {
+    /// Marks these partitions as losing data until [`Pages::end_data_loss`]. Items that use them
+    /// may be lost or repeated.
+    pub(crate) fn begin_data_loss(&mut self, partitions: BTreeSet<u32>) {
         self.items
             .iter_mut()
             .for_each(|item| item.is_void |= item.touches(&partitions));
         self.losing = partitions;
-        self.runs.lose();
+        self.runs.begin_data_loss();
     }
 
-    pub(crate) fn repaired(&mut self) {
+    pub(crate) fn end_data_loss(&mut self) {
         self.losing.clear();
-        self.runs.repaired();
+        self.runs.end_data_loss();
     }
 
     /// The number of items that each check examined.
-    pub(crate) fn by_check(&self) -> Counts {
+    pub(crate) fn counts_by_check(&self) -> Counts {
         let mut counts = Counts::from([("flow-progress".to_owned(), self.checked_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));
         counts.insert(
             "run-replay".into(),
-            self.runs.finished(Duration::MAX) as u64,
+            self.runs.finished_count(Duration::MAX) as u64,
         );
         for item in self
             .items

@@ -72,7 +72,7 @@ async fn work(client: &Client, book: &Book, queue: &str) {
 }
 
 fn handle(job: &Job<Note>, book: &Book) -> Transaction {
-    book.open().delivered(job);
+    book.open().record_delivery(job);
     let note = job.value;
     let name = book.open().name(note.item);
     let results = job.client().queue::<Note>(RESULTS);
@@ -167,9 +167,9 @@ impl Sink<'_> {
             match timeout(STOP_CHECK_INTERVAL, consumer.next()).await {
                 Ok(Some(Ok(delivery))) => {
                     let item = delivery.value.item;
-                    self.book.open().delivered(&delivery);
+                    self.book.open().record_delivery(&delivery);
                     if delivery.ack().await.is_ok() {
-                        self.book.open().acknowledged(item);
+                        self.book.open().record_ack(item);
                         self.free_name(item).await;
                     }
                 }

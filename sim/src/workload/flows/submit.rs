@@ -40,7 +40,7 @@ pub(super) async fn run(cx: &Cx, mut rng: Rng) {
     };
     let journal = Box::pin(submitter.keep_journal(cx, rng.fork()));
     let items = async {
-        while !cx.stopping() {
+        while !cx.is_stopping() {
             tokio::task::spawn_local(Box::pin(submitter.clone().submit_random_item(rng.fork())));
             cx.think(&mut rng, ITEM_EVERY_MS).await;
         }
@@ -90,7 +90,7 @@ impl Submitter {
             .publish(&client.queue::<Note>(LEDGER), message)
             .commit()
             .await;
-        self.book.open().submitted(item, &result);
+        self.book.open().record_submit_result(item, &result);
     }
 
     async fn step(&self, rng: &mut Rng) {
@@ -110,7 +110,7 @@ impl Submitter {
             .publish(&client.queue::<Note>(ORDERS), message)
             .commit()
             .await;
-        self.book.open().submitted(item, &result);
+        self.book.open().record_submit_result(item, &result);
     }
 
     async fn fan_in(&self, rng: &mut Rng) {
@@ -126,7 +126,7 @@ impl Submitter {
             transaction = transaction.publish(&queue, Message::new(note).key(name.clone()));
         }
         let result = transaction.commit().await;
-        self.book.open().submitted(item, &result);
+        self.book.open().record_submit_result(item, &result);
     }
 
     /// The signal comes before the wait, during it or after its timeout.
@@ -151,18 +151,18 @@ impl Submitter {
                 .publish(&self.client.queue::<Note>(PARTS), message)
                 .commit()
                 .await;
-            self.book.open().submitted(item, &result);
+            self.book.open().record_submit_result(item, &result);
         };
         let signal = async {
             before_signal.await;
-            self.book.open().signalling(item);
+            self.book.open().record_signal_sent(item);
             let result = self
                 .client
                 .transaction()
                 .signal(&name, &item)
                 .commit()
                 .await;
-            self.book.open().signalled(item, &result);
+            self.book.open().record_signal_result(item, &result);
         };
         futures::join!(Box::pin(start), Box::pin(signal));
     }
@@ -171,7 +171,7 @@ impl Submitter {
     async fn keep_journal(&self, cx: &Cx, mut rng: Rng) {
         let mut direct = None;
         let mut named = None;
-        while !cx.stopping() {
+        while !cx.is_stopping() {
             let key = rng.below(JOURNAL_KEYS);
             match rng.percent(25) {
                 true => self.produce(&mut named, Some("flow-journal"), key).await,
@@ -210,7 +210,7 @@ impl Submitter {
                 .publish(&client.queue::<Note>(JOURNAL), message),
         };
         let result = Box::pin(transaction.commit()).await;
-        self.book.open().submitted(item, &result);
+        self.book.open().record_submit_result(item, &result);
     }
 
     /// A producer is opened again after an error. A named one publishes through partition 0.
@@ -227,7 +227,7 @@ impl Submitter {
         let message = self.begin_entry(session.map(|_| 0), number);
         let item = message.value.item;
         let result = producer.publish(message).await;
-        self.book.open().submitted(item, &result);
+        self.book.open().record_submit_result(item, &result);
         if result.is_err() {
             *open = None;
         }

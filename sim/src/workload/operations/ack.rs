@@ -14,7 +14,7 @@ pub(crate) async fn call(cx: &Cx, queue: &str, delivery: Delivery) -> Answer {
 }
 
 /// Queues the acknowledgement to be sent in a batch.
-pub(crate) fn later(cx: &Cx, queue: &str, delivery: Delivery) -> BatchedSettle {
+pub(crate) fn enqueue(cx: &Cx, queue: &str, delivery: Delivery) -> BatchedSettle {
     let later = BatchedSettle::new(cx, queue, &delivery, How::Ack);
     delivery.ack_later();
     later

@@ -37,7 +37,7 @@ pub(crate) async fn call(
         .session_timeout(Duration::from_millis(session_timeout_ms))
         .name(format!("op{}", op.0))
         .attach();
-    let result = cx.bounded(attaching).await;
+    let result = cx.with_hang_timeout(attaching).await;
     cx.complete(
         op,
         result.as_ref().map_or_else(Clone::clone, |_| Answer::Done),

@@ -13,18 +13,18 @@ pub(crate) async fn call(cx: &Cx, bytes_per_second: Option<u64>) {
     let op = cx.invoke(Call::Backup);
     let read = async {
         let mut backup = cx
-            .bounded(cx.client.cluster().backup(bytes_per_second))
+            .with_hang_timeout(cx.client.cluster().backup(bytes_per_second))
             .await?;
         let bad = |why: quorate_storage::Error| Answer::BadBackup(why.to_string());
         let mut reader = Reader::default();
         let mut sections = Vec::new();
-        while let Some(bytes) = cx.bounded(backup.next()).await? {
+        while let Some(bytes) = cx.with_hang_timeout(backup.next()).await? {
             for piece in reader.pieces(&bytes).map_err(bad)? {
                 if let Piece::End(section) = piece {
                     sections.push(section.head);
                 }
             }
-            if cx.stopping() {
+            if cx.is_stopping() {
                 return Err(Answer::NotDone("the workload is stopping".into()));
             }
         }

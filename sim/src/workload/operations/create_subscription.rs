@@ -17,7 +17,7 @@ pub(crate) async fn call(
     // Avoid `Earliest`: messages that other subscriptions have finished are deleted by ticks, so
     // the earliest position depends on timing.
     let start = Start::Latest;
-    cx.manage(
+    cx.management_call(
         queue,
         "create_subscription",
         subs.create(name, settings, start),

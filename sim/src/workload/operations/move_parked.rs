@@ -27,5 +27,5 @@ pub(crate) async fn call(
             .await
             .unwrap_or(Ok(()))
     };
-    cx.manage(queue, "move_parked", work).await
+    cx.management_call(queue, "move_parked", work).await
 }

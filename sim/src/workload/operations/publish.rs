@@ -39,7 +39,7 @@ pub(crate) async fn call(
     let place = outbox.borrow_mut().push(sent_message);
     let mut message = body::message(&open.queue, body, bytes);
     message.meta.set_partition(cx.site.partition);
-    let pending = match cx.bounded(open.producer.send(message)).await {
+    let pending = match cx.with_hang_timeout(open.producer.send(message)).await {
         Ok(pending) => pending,
         Err(answer) => {
             // The producer had already failed, so this message was never sent. A rejection refers
@@ -48,7 +48,9 @@ pub(crate) async fn call(
                 Answer::Refused(reason) => Answer::NotDone(reason),
                 other => other,
             };
-            outbox.borrow_mut().answered(place, body, fate(&answer));
+            outbox
+                .borrow_mut()
+                .record_response(place, body, fate(&answer));
             cx.complete(op, answer.clone());
             return Err(answer);
         }
@@ -56,14 +58,16 @@ pub(crate) async fn call(
     let cx = cx.clone();
     let outbox = Rc::clone(outbox);
     tokio::task::spawn_local(async move {
-        let answer = match cx.bounded(pending).await {
+        let answer = match cx.with_hang_timeout(pending).await {
             Ok(receipt) => Answer::Receipt {
                 position: receipt.position,
                 duplicate: receipt.duplicate,
             },
             Err(answer) => answer,
         };
-        outbox.borrow_mut().answered(place, body, fate(&answer));
+        outbox
+            .borrow_mut()
+            .record_response(place, body, fate(&answer));
         cx.complete(op, answer);
     });
     Ok(())

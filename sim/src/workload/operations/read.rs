@@ -24,5 +24,5 @@ pub(crate) async fn call(cx: &Cx, queue: &str, from: u64, count: u64) -> Result<
         }
         Ok::<_, Error>(())
     };
-    cx.manage(queue, "read", work).await
+    cx.management_call(queue, "read", work).await
 }

@@ -33,7 +33,7 @@ pub(crate) async fn call(
 }
 
 /// Queues the release to be sent in a batch.
-pub(crate) fn later(
+pub(crate) fn enqueue(
     cx: &Cx,
     queue: &str,
     delivery: Delivery,

@@ -28,5 +28,5 @@ pub(crate) async fn call(
             None => queues.cancel(queue, message).await,
         }
     };
-    cx.manage(queue, "reschedule", work).await
+    cx.management_call(queue, "reschedule", work).await
 }

@@ -31,7 +31,7 @@ pub(crate) async fn call(
 }
 
 /// Queues the retry to be sent in a batch.
-pub(crate) fn later(
+pub(crate) fn enqueue(
     cx: &Cx,
     queue: &str,
     delivery: Delivery,

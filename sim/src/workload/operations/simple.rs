@@ -17,7 +17,7 @@ use crate::world::{NEXT, token_of};
 
 /// Reads the audit log.
 pub(crate) async fn audit(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "audit", cx.client.cluster().audit(0, None))
+    cx.management_call("", "audit", cx.client.cluster().audit(0, None))
         .await
 }
 
@@ -28,7 +28,7 @@ pub(crate) async fn await_kv(
     version: u64,
     at_most: Duration,
 ) -> Result<(), Answer> {
-    cx.manage("", "await_kv", cx.client.kv().wait(key, version, at_most))
+    cx.management_call("", "await_kv", cx.client.kv().wait(key, version, at_most))
         .await
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn can(cx: &Cx, user: &str, queue: &str) -> Result<(), Answer> 
             .can(user, Permission::Publish, Resource::Queue, queue)
             .await
     };
-    cx.manage(queue, "can", work).await
+    cx.management_call(queue, "can", work).await
 }
 
 /// Ends a producer session. The checks match it to the session last opened under its name.
@@ -59,7 +59,7 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
     let namespaces = cx.client.namespaces();
     match cx.shared.plan.layout.spread {
         Spread::DataShards => {
-            cx.manage(
+            cx.management_call(
                 "",
                 "create_namespace",
                 namespaces.create_partitioned(name, quotas, 1),
@@ -67,7 +67,7 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
             .await
         }
         _ => {
-            cx.manage("", "create_namespace", namespaces.create(name, quotas))
+            cx.management_call("", "create_namespace", namespaces.create(name, quotas))
                 .await
         }
     }
@@ -75,7 +75,7 @@ pub(crate) async fn create_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Res
 
 /// Adds the user's well-known token again, under another name.
 pub(crate) async fn create_token(cx: &Cx, user: &str, ttl: Option<Duration>) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         "",
         "create_token",
         cx.client
@@ -92,13 +92,13 @@ pub(crate) async fn create_user(cx: &Cx, user: &str, grants: Vec<Grant>) -> Resu
         token: Some(("known".into(), token_of(user))),
         grants,
     };
-    cx.manage("", "create_user", cx.client.users().create(user, new))
+    cx.management_call("", "create_user", cx.client.users().create(user, new))
         .await
 }
 
 /// Deletes a namespace.
 pub(crate) async fn delete_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_namespace", cx.client.namespaces().delete(name))
+    cx.management_call("", "delete_namespace", cx.client.namespaces().delete(name))
         .await
 }
 
@@ -117,13 +117,13 @@ pub(crate) async fn delete_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
 
 /// Deletes a schedule.
 pub(crate) async fn delete_schedule(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_schedule", cx.client.schedules().delete(name))
+    cx.management_call("", "delete_schedule", cx.client.schedules().delete(name))
         .await
 }
 
 /// Deletes a subscription.
 pub(crate) async fn delete_subscription(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         queue,
         "delete_subscription",
         cx.client.subscriptions(queue).delete(name),
@@ -133,7 +133,7 @@ pub(crate) async fn delete_subscription(cx: &Cx, queue: &str, name: &str) -> Res
 
 /// Deletes a user.
 pub(crate) async fn delete_user(cx: &Cx, user: &str) -> Result<(), Answer> {
-    cx.manage("", "delete_user", cx.client.users().delete(user))
+    cx.management_call("", "delete_user", cx.client.users().delete(user))
         .await
 }
 
@@ -151,7 +151,7 @@ pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(
 
 /// Asks why a subscription delivers no messages, or no more.
 pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         queue,
         "explain",
         cx.client.subscriptions(queue).explain(name),
@@ -177,7 +177,7 @@ pub(crate) async fn get_kv(cx: &Cx, key: &str) -> Result<Snapshot, Answer> {
 
 /// Lists the consumers of a subscription.
 pub(crate) async fn list_consumers(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         queue,
         "list_consumers",
         cx.client.subscriptions(queue).consumers(name),
@@ -187,26 +187,26 @@ pub(crate) async fn list_consumers(cx: &Cx, queue: &str, name: &str) -> Result<(
 
 /// Lists keys of the KV.
 pub(crate) async fn list_kv(cx: &Cx, prefix: &str) -> Result<(), Answer> {
-    cx.manage("", "list_kv", cx.client.kv().list(prefix, ""))
+    cx.management_call("", "list_kv", cx.client.kv().list(prefix, ""))
         .await
 }
 
 /// Lists the namespaces.
 pub(crate) async fn list_namespaces(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_namespaces", cx.client.namespaces().list())
+    cx.management_call("", "list_namespaces", cx.client.namespaces().list())
         .await
 }
 
 /// Lists the producer sessions.
 pub(crate) async fn list_producers(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_producers", cx.client.queues().producers())
+    cx.management_call("", "list_producers", cx.client.queues().producers())
         .await
 }
 
 /// Lists the queues. The response has no log index, so it may match any state between invocation
 /// and return.
 pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
-    let cx = cx.exact();
+    let cx = cx.for_consistent_reads();
     let queues = cx.client.queues();
     cx.call(Call::ListQueues, queues.list(), |queues| {
         Answer::Listed(queues.clone())
@@ -216,13 +216,13 @@ pub(crate) async fn list_queues(cx: &Cx) -> Result<Vec<QueueInfo>, Answer> {
 
 /// Lists the schedules.
 pub(crate) async fn list_schedules(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_schedules", cx.client.schedules().list())
+    cx.management_call("", "list_schedules", cx.client.schedules().list())
         .await
 }
 
 /// Lists the subscriptions of a queue.
 pub(crate) async fn list_subscriptions(cx: &Cx, queue: &str) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         queue,
         "list_subscriptions",
         cx.client.subscriptions(queue).list(),
@@ -232,7 +232,8 @@ pub(crate) async fn list_subscriptions(cx: &Cx, queue: &str) -> Result<(), Answe
 
 /// Lists the users.
 pub(crate) async fn list_users(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "list_users", cx.client.users().list()).await
+    cx.management_call("", "list_users", cx.client.users().list())
+        .await
 }
 
 /// Lists the members. One node answers from local state, without a log entry.
@@ -248,7 +249,8 @@ pub(crate) async fn members(cx: &Cx) -> Result<(), Answer> {
 
 /// Parks a delivery.
 pub(crate) async fn park(cx: &Cx, queue: &str, delivery: Delivery) -> Result<(), Answer> {
-    cx.manage(queue, "park", delivery.park("out of luck")).await
+    cx.management_call(queue, "park", delivery.park("out of luck"))
+        .await
 }
 
 /// Pauses or resumes a subscription.
@@ -261,12 +263,12 @@ pub(crate) async fn pause(cx: &Cx, queue: &str, name: &str, paused: bool) -> Res
             subs.resume(name).await
         }
     };
-    cx.manage(queue, "pause", work).await
+    cx.management_call(queue, "pause", work).await
 }
 
 /// Deletes a queue's unleased messages.
 pub(crate) async fn purge(cx: &Cx, queue: &str) -> Result<(), Answer> {
-    cx.manage(queue, "purge", cx.client.queues().purge(queue))
+    cx.management_call(queue, "purge", cx.client.queues().purge(queue))
         .await
 }
 
@@ -279,7 +281,7 @@ pub(crate) async fn put_schedule(
 ) -> Result<(), Answer> {
     let cron = Cron::new("* * * * * *");
     let queue = cx.client.queue::<String>(queue);
-    cx.manage(
+    cx.management_call(
         "",
         "put_schedule",
         cx.client.schedules().put(name, &cron, &queue, text),
@@ -313,7 +315,7 @@ pub(crate) async fn remove_member(cx: &Cx, name: &str) -> Result<(), Answer> {
 
 /// Revokes a token of a user.
 pub(crate) async fn revoke_token(cx: &Cx, user: &str, name: &str) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         "",
         "revoke_token",
         cx.client.users().revoke_token(user, name),
@@ -324,13 +326,13 @@ pub(crate) async fn revoke_token(cx: &Cx, user: &str, name: &str) -> Result<(), 
 /// Moves a subscription to the end of its queue.
 pub(crate) async fn seek(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
     let subs = cx.client.subscriptions(queue);
-    cx.manage(queue, "seek", subs.seek(name, Start::Latest))
+    cx.management_call(queue, "seek", subs.seek(name, Start::Latest))
         .await
 }
 
 /// Shows a namespace.
 pub(crate) async fn show_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
-    cx.manage("", "show_namespace", cx.client.namespaces().show(name))
+    cx.management_call("", "show_namespace", cx.client.namespaces().show(name))
         .await
 }
 
@@ -371,7 +373,7 @@ pub(crate) async fn status(cx: &Cx) -> Result<(), Answer> {
 
 /// Reads a message's trace. The replay compares traces with the model's.
 pub(crate) async fn trace(cx: &Cx, queue: &str, position: u64) -> Result<(), Answer> {
-    cx.manage(queue, "trace", cx.client.queues().trace(queue, position))
+    cx.management_call(queue, "trace", cx.client.queues().trace(queue, position))
         .await
 }
 
@@ -386,7 +388,7 @@ pub(crate) async fn transfer_leader(cx: &Cx) -> Result<(), Answer> {
 
 /// Changes a namespace's quotas.
 pub(crate) async fn update_namespace(cx: &Cx, name: &str, quotas: Quotas) -> Result<(), Answer> {
-    cx.manage(
+    cx.management_call(
         "",
         "update_namespace",
         cx.client.namespaces().update(name, quotas, None),
@@ -406,6 +408,6 @@ pub(crate) async fn version(cx: &Cx) -> Result<(), Answer> {
 
 /// Asks for the caller's identity.
 pub(crate) async fn who_am_i(cx: &Cx) -> Result<(), Answer> {
-    cx.manage("", "who_am_i", cx.client.users().who_am_i())
+    cx.management_call("", "who_am_i", cx.client.users().who_am_i())
         .await
 }

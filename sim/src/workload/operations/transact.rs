@@ -23,7 +23,7 @@ pub(crate) async fn call(cx: &Cx, transaction: Transaction) -> Result<(), Answer
 
 /// Like [`call`], but first adds an ack for each delivery in `hand` and a message for each of
 /// `queues`, and records those in the history.
-pub(crate) async fn whole(
+pub(crate) async fn call_with_acks_and_publishes(
     cx: &Cx,
     rng: &mut Rng,
     mut transaction: Transaction,

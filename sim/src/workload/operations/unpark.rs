@@ -21,5 +21,5 @@ pub(crate) async fn call(
             false => subs.discard(name, which, per_second).await,
         }
     };
-    cx.manage(queue, "unpark", work).await
+    cx.management_call(queue, "unpark", work).await
 }

@@ -32,5 +32,5 @@ pub(crate) async fn call(
         }
         queues.update(queue, &settings, revision).await
     };
-    cx.manage(queue, "update_queue", work).await
+    cx.management_call(queue, "update_queue", work).await
 }

@@ -23,5 +23,5 @@ pub(crate) async fn call(cx: &Cx, queue: &str, name: &str, lease_ms: u64) -> Res
         };
         subs.update(name, &settings, sub.revision).await
     };
-    cx.manage(queue, "update_subscription", work).await
+    cx.management_call(queue, "update_subscription", work).await
 }

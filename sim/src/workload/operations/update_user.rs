@@ -14,5 +14,5 @@ pub(crate) async fn call(cx: &Cx, user: &str, grant: Grant, gives: bool) -> Resu
             false => users.revoke(user, grant).await,
         }
     };
-    cx.manage("", "update_user", work).await
+    cx.management_call("", "update_user", work).await
 }

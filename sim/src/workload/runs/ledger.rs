@@ -147,7 +147,7 @@ impl Ledger {
         RunId::from(format!("r{run}")).key(self.runs[run].key.clone())
     }
 
-    pub(super) fn started(&mut self, run: usize, is_duplicate: bool) {
+    pub(super) fn record_start(&mut self, run: usize, is_duplicate: bool) {
         if self.runs[run].confirmed_at.is_some() && !is_duplicate {
             self.record_violation("run-once", run, "is started a second time");
         }
@@ -156,26 +156,26 @@ impl Ledger {
             .get_or_insert_with(interpose::elapsed);
     }
 
-    pub(super) fn signalled(&mut self, run: usize, nth: usize) {
+    pub(super) fn record_signal_confirmed(&mut self, run: usize, nth: usize) {
         self.runs[run].confirmed_signals.insert(nth);
     }
 
-    pub(super) fn cancelled(&mut self, run: usize) {
+    pub(super) fn record_cancel_confirmed(&mut self, run: usize) {
         self.runs[run].is_cancel_confirmed = true;
     }
 
-    pub(super) fn cancelling(&mut self, run: usize) -> RunId {
+    pub(super) fn record_cancel_sent(&mut self, run: usize) -> RunId {
         self.runs[run].is_cancel_sent = true;
         self.id(run)
     }
 
-    pub(super) fn starting_child(&mut self, parent: usize, child: usize) -> RunId {
+    pub(super) fn record_child_start(&mut self, parent: usize, child: usize) -> RunId {
         self.runs[child].parent = Some(parent);
         self.id(child)
     }
 
     /// Records that an execution of the run's code begins.
-    pub(super) fn executes(&mut self, run: usize, identity: String) {
+    pub(super) fn record_execution(&mut self, run: usize, identity: String) {
         match self.runs[run].identity.replace(identity.clone()) {
             Some(known) if known != identity => {
                 self.record_violation("run-once", run, "runs twice")
@@ -204,7 +204,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn saw(&mut self, run: usize, action: usize, seen: String) {
+    pub(super) fn record_action_result(&mut self, run: usize, action: usize, seen: String) {
         if *self.runs[run]
             .seen
             .entry(action)
@@ -219,13 +219,13 @@ impl Ledger {
         }
     }
 
-    pub(super) fn answered(&mut self, run: usize, found: usize) {
+    pub(super) fn check_result(&mut self, run: usize, found: usize) {
         if found != run {
             self.record_violation("run-result", run, format!("gets the result of run {found}"));
         }
     }
 
-    pub(super) fn received(&mut self, run: usize, action: usize, signal: Note) {
+    pub(super) fn record_signal_received(&mut self, run: usize, action: usize, signal: Note) {
         let record = &mut self.runs[run];
         let is_own = matches!(signal, Note::Signal { run: addressee, .. } if addressee == run);
         let is_repeat = *record.received.entry(signal).or_insert(action) != action;
@@ -234,7 +234,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn attempts(&mut self, run: usize, step: usize, is_undo: bool, id: &str) {
+    pub(super) fn record_attempt(&mut self, run: usize, step: usize, is_undo: bool, id: &str) {
         let record = &mut self.runs[run];
         match record.attempted.insert((step, is_undo), id.into()) {
             Some(known) if known != id => {
@@ -245,13 +245,13 @@ impl Ledger {
         }
     }
 
-    pub(super) fn succeeded(&mut self, run: usize, step: usize) {
+    pub(super) fn record_step_success(&mut self, run: usize, step: usize) {
         if !self.runs[run].succeeded.contains(&step) {
             self.runs[run].succeeded.push(step);
         }
     }
 
-    pub(super) fn code_ended(&mut self, run: usize, result: &Result<usize, RunError>) {
+    pub(super) fn record_code_result(&mut self, run: usize, result: &Result<usize, RunError>) {
         let state = match result {
             Ok(_) => RunState::Completed,
             Err(RunError::Cancelled) => RunState::Cancelled,
@@ -264,7 +264,7 @@ impl Ledger {
     }
 
     /// Records that a message of a run has reached a worker.
-    pub(super) fn delivered(&mut self, note: Note, place: (u32, u64)) {
+    pub(super) fn record_delivery(&mut self, note: Note, place: (u32, u64)) {
         let (Note::Effect { run, .. } | Note::Call { run, .. } | Note::Signal { run, .. }) = note;
         let record = &mut self.runs[run];
         // A relayed repeat of a signal is reported as unread if it arrives after the run's end.
@@ -297,7 +297,7 @@ impl Ledger {
         found.into_iter().map(|run| (run, self.id(run))).collect()
     }
 
-    pub(super) fn shown(&mut self, run: usize, found: &RunDetails) {
+    pub(super) fn record_run_details(&mut self, run: usize, found: &RunDetails) {
         let state = found.run.state;
         if !state.is_finished() {
             return;
@@ -311,12 +311,12 @@ impl Ledger {
             self.record_violation(check, run, what);
         }
         if let Some(result) = &found.result {
-            self.answered(run, serde_json::from_slice(result).unwrap_or(usize::MAX));
+            self.check_result(run, serde_json::from_slice(result).unwrap_or(usize::MAX));
         }
         self.check_effects(run);
     }
 
-    pub(super) fn parked(&mut self, info: &RunInfo) {
+    pub(super) fn report_parked(&mut self, info: &RunInfo) {
         let run = info.id[1..].parse().expect("the id of a run");
         self.record_violation("run-lost", run, format!("is parked: {:?}", info.error));
     }
@@ -349,29 +349,29 @@ impl Ledger {
     }
 
     /// How many runs that began before `before` are complete.
-    pub(crate) fn finished(&self, before: Duration) -> usize {
+    pub(crate) fn finished_count(&self, before: Duration) -> usize {
         self.missing(before)
             .filter(|(_, missing)| missing.is_none())
             .count()
     }
 
     /// Reports the first run that began before `before`, and is incomplete.
-    pub(crate) fn unfinished(&self, before: Duration) -> Option<Violation> {
+    pub(crate) fn unfinished_violation(&self, before: Duration) -> Option<Violation> {
         let (run, (check, what)) = self
             .missing(before)
             .find_map(|(run, missing)| Some((run, missing?)))?;
         Some(self.violation(check, run, what))
     }
 
-    /// Exempts all runs until [`Ledger::repaired`], because each may use any partition.
-    pub(crate) fn lose(&mut self) {
+    /// Exempts all runs until [`Ledger::end_data_loss`], because each may use any partition.
+    pub(crate) fn begin_data_loss(&mut self) {
         self.runs
             .iter_mut()
             .for_each(|record| record.is_void = true);
         self.is_losing = true;
     }
 
-    pub(crate) fn repaired(&mut self) {
+    pub(crate) fn end_data_loss(&mut self) {
         self.losses += 1;
         self.is_losing = false;
     }

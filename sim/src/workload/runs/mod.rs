@@ -108,7 +108,7 @@ async fn read_mail(client: &Client, book: &Book) {
 
 async fn handle_mail(job: Job<Note>, book: Book) -> Transaction {
     let place = (job.partition().unwrap_or(0), job.position);
-    book.open().runs.delivered(job.value, place);
+    book.open().runs.record_delivery(job.value, place);
     match job.value {
         Note::Call { fails: true, .. } => job.fail("declined"),
         Note::Call { run, is_slow, .. } => {
@@ -127,12 +127,12 @@ async fn watch(client: &Client, book: &Book) {
         let watched = book.open().runs.next_to_watch(WATCHED_MAX);
         for (number, id) in watched {
             if let Ok(found) = workflow.wait(id, Duration::ZERO).await {
-                book.open().runs.shown(number, &found);
+                book.open().runs.record_run_details(number, &found);
             }
         }
         let parked = workflow.list(Some(RunState::Parked), "", 10).await;
         for run in parked.iter().flat_map(|page| &page.runs) {
-            book.open().runs.parked(run);
+            book.open().runs.report_parked(run);
         }
     }
 }

@@ -143,9 +143,9 @@ impl Context {
     /// replay.
     pub(super) async fn execute(self, run: Run, script: Script) -> Result<usize, RunError> {
         let number = script.run;
-        self.book.open().runs.executes(number, run.uuid());
+        self.book.open().runs.record_execution(number, run.uuid());
         let result = self.interpret(&run, &script).await;
-        self.book.open().runs.code_ended(number, &result);
+        self.book.open().runs.record_code_result(number, &result);
         result
     }
 
@@ -157,7 +157,10 @@ impl Context {
                 other => other,
             };
             let seen = format!("{result:?} at {:?}, then {}", run.now(), run.random());
-            self.book.open().runs.saw(script.run, index, seen);
+            self.book
+                .open()
+                .runs
+                .record_action_result(script.run, index, seen);
             result?;
         }
         match script.fails {
@@ -192,14 +195,20 @@ impl Context {
         };
         let event = |timeout| async move {
             let signal: Note = run.event(EVENT, timeout).await?;
-            self.book.open().runs.received(number, index, signal);
+            self.book
+                .open()
+                .runs
+                .record_signal_received(number, index, signal);
             Ok(format!("{signal:?}"))
         };
         match action {
             Action::Steps(steps) => {
                 let steps = steps.iter().map(|local| async {
                     self.local_step(run, *local).await?;
-                    self.book.open().runs.succeeded(number, local.step);
+                    self.book
+                        .open()
+                        .runs
+                        .record_step_success(number, local.step);
                     Ok(run.now())
                 });
                 Ok(format!("{:?}", run.all(Vec::from_iter(steps)).await?))
@@ -211,7 +220,12 @@ impl Context {
             }
             Action::Child(script) => {
                 let workflow = self.client.workflow_ref::<Script, usize>(WORKFLOW);
-                let id = self.book.open().runs.starting_child(number, script.run).id;
+                let id = self
+                    .book
+                    .open()
+                    .runs
+                    .record_child_start(number, script.run)
+                    .id;
                 self.answer(script.run, run.child(&workflow, &**script).id(id).await?)
             }
             Action::Sleep { ms } => sleep(*ms).await,
@@ -232,7 +246,7 @@ impl Context {
     }
 
     fn answer(&self, expected: usize, found: usize) -> Result<String, RunError> {
-        self.book.open().runs.answered(expected, found);
+        self.book.open().runs.check_result(expected, found);
         Ok("answered".into())
     }
 
@@ -258,7 +272,7 @@ impl Context {
         self.book
             .open()
             .runs
-            .attempts(run, step, is_undo, current.id());
+            .record_attempt(run, step, is_undo, current.id());
         tokio::time::sleep(Duration::from_millis(takes_ms)).await;
         let effect = Message::new(Note::Effect { run, step, is_undo }).key(format!("s{step}"));
         current

@@ -23,7 +23,7 @@ const FOLLOW_UP_MS: u64 = 1500;
 
 pub(in crate::workload) async fn submit(cx: &Cx, mut rng: Rng) {
     let client = cx.client.with_timeout(TIMEOUT);
-    while !cx.stopping() {
+    while !cx.is_stopping() {
         let submitter = Submitter {
             workflow: client.workflow_ref(WORKFLOW),
             client: client.clone(),
@@ -57,9 +57,9 @@ impl Submitter {
         let repeat_after = delay(30);
         let cancel = async {
             sleep(cancel_after?).await;
-            let id = self.book.open().runs.cancelling(number);
+            let id = self.book.open().runs.record_cancel_sent(number);
             self.workflow.cancel(id).await.ok()?;
-            self.book.open().runs.cancelled(number);
+            self.book.open().runs.record_cancel_confirmed(number);
             Some(())
         };
         let repeat = async {
@@ -74,7 +74,10 @@ impl Submitter {
         let id = self.book.open().runs.id(script.run);
         let message = Message::new(script.clone()).id(id.id).key(id.key);
         if let Ok(started) = self.workflow.start(message).await {
-            self.book.open().runs.started(script.run, started.duplicate);
+            self.book
+                .open()
+                .runs
+                .record_start(script.run, started.duplicate);
         }
     }
 
@@ -103,7 +106,7 @@ impl Submitter {
                 (both, all.commit().await.is_ok())
             };
             for nth in sent.into_iter().filter(|_| is_confirmed) {
-                self.book.open().runs.signalled(run, nth);
+                self.book.open().runs.record_signal_confirmed(run, nth);
             }
         }
     }
