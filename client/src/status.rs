@@ -294,11 +294,7 @@ mod tests {
         assert_eq!(leader.as_str(), "n2:7400");
         assert_eq!(answer, "is not the leader; redirects to n2 at n2:7400");
         let verdict = classify(&status("NOT_LEADER", &[("leader_addr", "")]));
-        assert_matches!(
-            verdict,
-            Verdict::Redirect { leader: None, .. },
-            "{verdict:?}"
-        );
+        assert_matches!(verdict, Verdict::Redirect { leader: None, .. });
     }
 
     #[test]
@@ -325,8 +321,7 @@ mod tests {
             ("ACCESS_CHANGED", false),
         ] {
             let verdict = classify(&status(reason, &[]));
-            assert_matches!(verdict, Verdict::Retry { applied: a, .. } if a == applied,
-                "{verdict:?}");
+            assert_matches!(verdict, Verdict::Retry { applied: a, .. } if a == applied);
         }
     }
 
@@ -341,8 +336,7 @@ mod tests {
                 applied: true,
                 busy: true,
                 ..
-            },
-            "{verdict:?}"
+            }
         );
     }
 

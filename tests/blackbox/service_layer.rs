@@ -164,11 +164,7 @@ async fn consume(service: &Service, context: &Context) {
         .await;
     let mut events = events.expect("a session");
     let attached = events.next().await.expect("an event");
-    assert_matches!(
-        attached,
-        Ok(Event::Attached { resumed: false, .. }),
-        "{attached:?}"
-    );
+    assert_matches!(attached, Ok(Event::Attached { resumed: false, .. }));
     let Some(Ok(Event::Deliveries { deliveries, .. })) = events.next().await else {
         panic!("nothing comes")
     };

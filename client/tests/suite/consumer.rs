@@ -68,7 +68,7 @@ async fn stale_lease_fails_only_its_own_ack() {
     let first = taken.next().unwrap();
     let second = taken.next().unwrap();
     let answer = first.ack().await;
-    assert_matches!(answer, Err(Error::StaleLease { position: 1 }), "{answer:?}");
+    assert_matches!(answer, Err(Error::StaleLease { position: 1 }));
     second.extend(Some(Duration::from_secs(60))).await.unwrap();
     second.ack().await.unwrap();
 }
@@ -132,11 +132,7 @@ async fn ack_whose_response_is_lost_reports_an_unknown_outcome() {
     let delivery = take(&mut consumer, 1).await.remove(0);
     fake.state.lock().cut_settle = Some(true); // applied, but the response is lost
     let answer = delivery.ack().await;
-    assert_matches!(
-        answer,
-        Err(Error::SettleUnknown { position: 1 }),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(Error::SettleUnknown { position: 1 }));
 }
 
 #[tokio::test]
@@ -218,7 +214,7 @@ async fn detaching_a_consumer_reports_an_unknown_outcome_if_the_server_never_ans
     let consumer = client.raw_queue("q").consumer().attach().await.unwrap();
     fake.state.lock().lose_ends = usize::MAX;
     let answer = consumer.detach().await;
-    assert_matches!(answer, Err(Error::Unknown { .. }), "{answer:?}");
+    assert_matches!(answer, Err(Error::Unknown { .. }));
 }
 
 /// With no pending settles, `settled` returns without a leader.

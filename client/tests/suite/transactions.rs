@@ -60,7 +60,7 @@ async fn request_is_not_sent_again_after_its_deadline() {
         .request::<u32>(1, Duration::from_secs(2))
         .await
         .unwrap_err();
-    assert_matches!(error, Error::Unknown { .. }, "{error:?}");
+    assert_matches!(error, Error::Unknown { .. });
     assert_eq!(began.elapsed().as_secs(), 2);
 }
 

@@ -81,7 +81,7 @@ fn leader_whose_state_digest_differs_from_the_majority_stops() {
     let cluster = Cluster::new();
     assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
     let ending = cluster.answered(3, 8, Duration::ZERO);
-    assert_matches!(ending, Some(Fatal::Differs { index: AT, .. }), "{ending:?}");
+    assert_matches!(ending, Some(Fatal::Differs { index: AT, .. }));
 }
 
 #[test]

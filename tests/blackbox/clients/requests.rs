@@ -80,7 +80,7 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
         let answer = queue
             .request::<u64>(bytes::Bytes::new(), Duration::from_millis(700))
             .await;
-        assert_matches!(answer, Err(Error::OutOfTime { .. }), "{answer:?}");
+        assert_matches!(answer, Err(Error::OutOfTime { .. }));
     });
     until("the request has expired", s(10), || {
         (cluster.stat("nobody", "length") == 0).then_some(())

@@ -173,7 +173,7 @@ fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
             .ack()
             .await
             .expect_err("the lease is another's by now");
-        assert_matches!(refused, Error::StaleLease { position: 1 }, "{refused:?}");
+        assert_matches!(refused, Error::StaleLease { position: 1 });
         assert_eq!(refused.reason(), Some(&Reason::StaleLease));
         assert_eq!(
             cluster.json(&["stat", "q"])["length"],

@@ -111,11 +111,7 @@ fn the_handler_of_a_revoked_lease_is_cancelled() {
         let given_up = tokio::time::timeout(s(5), work)
             .await
             .expect("it is given up");
-        assert_matches!(
-            given_up,
-            Err(Error::StaleLease { position: 2 }),
-            "{given_up:?}"
-        );
+        assert_matches!(given_up, Err(Error::StaleLease { position: 2 }));
         seek.await.expect("it is done");
         delivery.leave();
     });

@@ -302,7 +302,7 @@ fn fan_in_publishes_one_message_even_if_subtasks_complete_concurrently_or_twice(
                 .fan_in("album", wrong, &next, 7)
                 .commit()
                 .await;
-            assert_matches!(refused, Err(Error::Config(_)), "{refused:?}");
+            assert_matches!(refused, Err(Error::Config(_)));
         }
     });
 }

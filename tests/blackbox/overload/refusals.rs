@@ -452,7 +452,7 @@ fn connection_failure_exits_with_code_4() {
 fn invalid_client_configuration_is_rejected() {
     let builder = quorate_client::Client::builder();
     let refused = builder.endpoints(Vec::<String>::new()).build().err();
-    assert_matches!(refused, Some(Error::Config(_)), "{refused:?}");
+    assert_matches!(refused, Some(Error::Config(_)));
 }
 
 #[test]
@@ -462,7 +462,7 @@ fn client_rejects_a_queue_copy_with_identical_source_and_target_or_a_zero_rate()
         .expect("it connects later");
     for mut copying in [client.copy("a", "a"), client.copy("a", "b").rate(0)] {
         let refused = runtime().block_on(copying.run()).err();
-        assert_matches!(refused, Some(Error::Config(_)), "{refused:?}");
+        assert_matches!(refused, Some(Error::Config(_)));
     }
 }
 

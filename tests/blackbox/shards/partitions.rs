@@ -118,7 +118,7 @@ fn publish_to_a_full_partition_waits_for_space_without_delaying_other_partitions
         let waiting = tokio::spawn(publish(client.clone(), 1, 11));
         until_counts(&client, 1, 1).await;
         let impatient = publish(client.with_timeout(s(5)), 1, 12).await;
-        assert_matches!(impatient, Err(Error::Unknown { .. }), "{impatient:?}");
+        assert_matches!(impatient, Err(Error::Unknown { .. }));
         publish(client.clone(), 2, 20)
             .await
             .expect("another partition has room");
@@ -345,7 +345,7 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
         &settings,
         Start::Latest,
     ));
-    assert_matches!(created, Err(Error::Unknown { .. }), "{created:?}");
+    assert_matches!(created, Err(Error::Unknown { .. }));
     until("partition 0 has it", s(60), || has(2));
     // If these three changes were applied out of order, `brief` would be left behind.
     let subscriptions = client.subscriptions("q");

@@ -115,8 +115,7 @@ fn deduplication_records_are_kept_until_the_producer_acknowledges_them() {
         Err(Refusal::Invalid {
             field: "acked_seq",
             ..
-        }),
-        "{refused:?}"
+        })
     );
 }
 
@@ -206,11 +205,7 @@ fn same_sequence_for_another_queue_is_not_treated_as_a_duplicate() {
         expected_publish_reply(&[(1, 1)], 0)
     );
     let astray = world.run(Op::Publish(publish("other", session, 1, &["a"])));
-    assert_matches!(
-        astray,
-        Err(Refusal::Invalid { field: "queue", .. }),
-        "{astray:?}"
-    );
+    assert_matches!(astray, Err(Refusal::Invalid { field: "queue", .. }));
     let next = world.run(Op::Publish(publish("other", session, 2, &["b"])));
     assert_eq!(
         next,
@@ -290,8 +285,7 @@ fn publish_is_rejected_when_the_producer_has_too_many_deduplication_records() {
         Err(Refusal::LimitReached {
             limit: PRODUCER_UNACKED_MAX,
             ..
-        }),
-        "{full:?}"
+        })
     );
     let acks = Publish {
         acked_seq: 1,

@@ -115,8 +115,7 @@ fn largest_message_body_at_maximum_fan_out_reaches_every_queue_and_is_stored_onc
         Some(Err(Refusal::LimitReached {
             limit: FAN_OUT_MAX,
             ..
-        })),
-        "{refused:?}"
+        }))
     );
     let quotas = Some(Quotas {
         bytes: 20 << 20,

@@ -281,8 +281,7 @@ fn forwarding_does_not_loop() {
         Err(Refusal::Invalid {
             field: "forward",
             ..
-        }),
-        "{refused:?}"
+        })
     );
     let nowhere = CreateQueue {
         name: "c".into(),

@@ -486,11 +486,7 @@ fn precheck_rejects_a_publish_to_a_full_queue_unless_it_is_a_duplicate() {
     );
     let fenced = Op::Publish(publish("jobs", (session.0, session.1 + 1), 3, &["c"]));
     let prechecked = fenced.precheck(&world.store).ok().flatten();
-    assert_matches!(
-        prechecked,
-        Some(Refusal::ProducerFenced { .. }),
-        "{prechecked:?}"
-    );
+    assert_matches!(prechecked, Some(Refusal::ProducerFenced { .. }));
 }
 
 proptest! {

@@ -202,7 +202,6 @@ fn per_tenant_limit_is_rejected_on_a_totally_ordered_queue() {
         Err(Refusal::Invalid {
             field: "limit_per",
             ..
-        }),
-        "{refused:?}"
+        })
     );
 }

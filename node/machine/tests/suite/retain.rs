@@ -320,11 +320,7 @@ fn key_compaction_index_has_one_row_per_stored_key() {
     let many = rows_of(&world, Table::Latest);
     assert!((30..=40).contains(&many), "{many} rows for 40 keys");
     let refused = publish_keys(&mut world, &["a".into(), String::new()]);
-    assert_matches!(
-        refused,
-        Err(Refusal::Invalid { field: "key", .. }),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(Refusal::Invalid { field: "key", .. }));
     world.delete("jobs").expect("it is there");
     while is_due(&world) {
         world.tick();

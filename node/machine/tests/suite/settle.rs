@@ -260,8 +260,7 @@ fn a_resumed_session_gets_its_leases_again_with_the_same_tokens() {
         Err(Refusal::Invalid {
             field: "session",
             ..
-        }),
-        "{elsewhere:?}"
+        })
     );
 }
 
@@ -348,8 +347,7 @@ fn settle_request_size_is_limited() {
         Err(Refusal::Invalid {
             field: "ranges",
             ..
-        }),
-        "{many:?}"
+        })
     );
     let wide = world.run(settle(vec![range(got, u32::MAX, Outcome::Ack); 2]));
     assert_matches!(
@@ -357,8 +355,7 @@ fn settle_request_size_is_limited() {
         Err(Refusal::Invalid {
             field: "ranges",
             ..
-        }),
-        "{wide:?}"
+        })
     );
     assert_eq!(
         world.run(settle(vec![])),

@@ -200,5 +200,5 @@ fn summary_with_data_of_a_second_shard_is_not_used() {
     let tmp = five_records();
     add_to_summary(tmp.path(), 1, head_with_vote());
     let found = count_records(tmp.path(), SHARD);
-    assert_matches!(found, Err(Error::Corrupt { .. }), "{found:?}");
+    assert_matches!(found, Err(Error::Corrupt { .. }));
 }

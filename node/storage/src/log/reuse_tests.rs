@@ -98,7 +98,7 @@ fn lost_write_at_segment_start_is_reported_as_corruption() {
     bytes[first].copy_from_slice(&stale[first]);
     fs::write(&path, bytes).unwrap();
     let found = run_then_crash(tmp.path(), async |log| log.last());
-    assert_matches!(found, Err(Error::Corrupt { .. }), "{found:?}");
+    assert_matches!(found, Err(Error::Corrupt { .. }));
 }
 
 #[test]

@@ -98,7 +98,7 @@ async fn transaction_of_a_job_commits_only_while_the_job_has_its_lease() {
         }
         for step in steps() {
             let result = step.commit().await;
-            assert_matches!(result, Err(Error::StaleLease { position: 1 }), "{result:?}");
+            assert_matches!(result, Err(Error::StaleLease { position: 1 }));
         }
         assert_eq!(client.queues().stat("next", "").await.unwrap().length, 1);
         assert_eq!(

@@ -1,6 +1,5 @@
 //! The examples from `docs/testing.md`: testing a handler alone and with a cluster.
 
-use std::assert_matches;
 use std::time::Duration;
 
 use quorate_client::{
@@ -48,7 +47,7 @@ async fn example_handler_dead_letters_an_order_without_items() {
     let mut delivery = Delivery::by_hand(Message::new(Order { id: 7, items: 0 }).key("customer-3"));
     delivery.attempt = 2;
     let handled = reserve(Job::by_hand(&client, delivery)).await;
-    assert_matches!(handled, Handled::Settle(Outcome::Park { .. }));
+    std::assert_matches!(handled, Handled::Settle(Outcome::Park { .. }));
 }
 
 #[tokio::test]

@@ -144,7 +144,7 @@ async fn publish_continuously(client: Client, target: &Target) -> u64 {
         .namespaces()
         .create("served", Default::default())
         .await;
-    assert_matches!(created, Ok(()) | Err(Error::Unknown { .. }), "{created:?}");
+    assert_matches!(created, Ok(()) | Err(Error::Unknown { .. }));
     client
         .queues()
         .create("served", SubscriptionSettings::default())

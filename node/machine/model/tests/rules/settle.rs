@@ -152,8 +152,7 @@ fn invalid_failure_reasons_are_rejected_when_settling_messages() {
         Err(Refusal::Invalid {
             field: "reason",
             ..
-        }),
-        "{refused:?}"
+        })
     );
     let reply = world.apply_ok(Op::Settle(Settle {
         consumer,

@@ -125,8 +125,7 @@ fn transaction_with_an_unroutable_message_fails_unless_unroutable_messages_are_a
             ..command
         },
     );
-    assert_matches!(&reply, Reply::Transacted(done) if done.unroutable == [2],
-        "{reply:?}");
+    assert_matches!(&reply, Reply::Transacted(done) if done.unroutable == [2]);
     cluster.drain();
     assert_eq!(cluster.bodies(0, "large"), "zac");
 }
@@ -188,11 +187,7 @@ fn cross_partition_fan_out_is_accepted_up_to_its_limit_and_rejected_above() {
     assert_eq!(cluster.in_transit(), PARTITION_FAN_OUT_MAX);
     add(cluster, PARTITION_FAN_OUT_MAX);
     let found = read::routing(cluster.store(0), &partition_namespace(0), &message);
-    assert_matches!(
-        found,
-        Err(ReadError::Refused(Refusal::LimitReached { .. })),
-        "{found:?}"
-    );
+    assert_matches!(found, Err(ReadError::Refused(Refusal::LimitReached { .. })));
 }
 
 #[test]
@@ -316,8 +311,7 @@ fn response_to_a_large_fan_out_reports_that_messages_are_still_in_transit() {
             }],
         ),
     );
-    assert_matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some(),
-        "{reply:?}");
+    assert_matches!(&reply, Reply::Transacted(done) if done.fan_out != 0 && done.transit.is_some());
 }
 
 #[test]
@@ -346,8 +340,7 @@ fn transaction_with_too_many_cross_partition_sends_for_one_log_entry_is_rejected
         Err(Refusal::LimitReached {
             limit: ENTRY_PARCELS_MAX,
             ..
-        }),
-        "{reply:?}"
+        })
     );
 }
 

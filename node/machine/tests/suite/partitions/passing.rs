@@ -196,7 +196,7 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
     assert_eq!(cluster.bodies(1, "jobs"), "a");
     cluster.world(0).advance(STALLED_OUTBOX_MS);
     let refused = cluster.run(0, publish("", "jobs", &[Message::default()]));
-    assert_matches!(refused, Err(Refusal::QueueFull { .. }), "{refused:?}");
+    assert_matches!(refused, Err(Refusal::QueueFull { .. }));
 }
 
 #[test]

@@ -121,7 +121,7 @@ fn cross_partition_batch_over_the_target_queue_length_limit_is_accepted_in_parts
     for (limit, bodies) in [(2, "ab"), (2, "ab"), (3, "abc")] {
         cluster.define(set_limit("jobs", limit));
         let (next, blocked) = cluster.deliver(1, &relay);
-        assert_matches!(blocked, Some(Refusal::QueueFull { .. }), "{blocked:?}");
+        assert_matches!(blocked, Some(Refusal::QueueFull { .. }));
         assert_eq!(
             (next - relay.parcels[0].number, cluster.bodies(1, "jobs")),
             (limit, bodies.into())
@@ -169,8 +169,7 @@ fn full_outbox_for_one_partition_rejects_only_publishes_that_involve_that_partit
                 partition: 1,
                 messages: 8,
                 ..
-            }),
-            "{refusal:?}"
+            })
         );
     }
     assert_eq!(
@@ -194,8 +193,7 @@ fn queue_updates_are_rejected_while_too_many_earlier_updates_are_still_propagati
         Err(Refusal::LimitReached {
             limit: DEFINITIONS_IN_TRANSIT_MAX,
             ..
-        }),
-        "{refusal:?}"
+        })
     );
     let shown = read::queue(cluster.store(0), "", "jobs").expect("it exists");
     assert_eq!(shown.queue.max_length, DEFINITIONS_IN_TRANSIT_MAX);

@@ -145,7 +145,7 @@ async fn step_that_does_not_fit_its_record_is_refused_in_every_partition() {
             local.transaction().fan_in("f", (0, 3), &queue, 1),
         ] {
             let result = unfit.commit().await;
-            assert_matches!(result, Err(Error::Config(_)), "{result:?}");
+            assert_matches!(result, Err(Error::Config(_)));
         }
         assert_refused(
             local
@@ -583,7 +583,7 @@ async fn cancel_does_not_overtake_a_step_of_its_own_transaction() {
             .wait_for_event(name, DAY, &client.queue::<u32>("q"), 1)
     };
     let result = wait("a").cancel_if_delayed("q", "event/a").commit().await;
-    assert_matches!(result, Err(Error::Config(_)), "{result:?}");
+    assert_matches!(result, Err(Error::Config(_)));
     for name in ["a", "b"] {
         wait(name).commit().await.unwrap();
     }

@@ -72,6 +72,6 @@ async fn change_of_partitions_or_the_subscription_is_refused() {
     ];
     for change in changes {
         let done = client.queues().modify("q", |spec| Ok(change(spec))).await;
-        assert_matches!(done, Err(Error::Config(_)), "{done:?}");
+        assert_matches!(done, Err(Error::Config(_)));
     }
 }

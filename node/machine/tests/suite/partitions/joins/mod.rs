@@ -437,11 +437,7 @@ fn step_that_does_not_fit_is_refused_at_home_and_listed_if_it_was_relayed() {
     cluster.step(0, wait("e", "parts", 0));
     for join in [child(1, 3, "jobs"), wait("e", "jobs", 0)] {
         let refused = cluster.run(0, steps(0, [join.clone()]));
-        assert_matches!(
-            refused,
-            Err(Refusal::Invalid { field: "step", .. }),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(Refusal::Invalid { field: "step", .. }));
         assert!(read::check_join(cluster.store(0), "", &join).is_err());
         assert_eq!(cluster.step(3, join), Relayed);
     }

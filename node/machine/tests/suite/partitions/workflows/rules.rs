@@ -416,7 +416,7 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
         cluster.send(AddressKind::Signal, "a"),
         cluster.run(0, publish("", FLOW, &[input("b", "")])),
     ] {
-        assert_matches!(outcome, Err(Refusal::QuotaReached { .. }), "{outcome:?}");
+        assert_matches!(outcome, Err(Refusal::QuotaReached { .. }));
     }
     cluster
         .send(AddressKind::Resume, "a")

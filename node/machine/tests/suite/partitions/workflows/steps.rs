@@ -352,11 +352,7 @@ fn step_for_an_unknown_subscription_is_not_published() {
     };
     let record = record_transaction(0, cluster.record("a", Then::Suspend));
     let refusal = cluster.run(0, with_message(record, "bank", input("step", ""), step));
-    assert_matches!(
-        refusal,
-        Err(Refusal::UnknownSubscription { .. }),
-        "{refusal:?}"
-    );
+    assert_matches!(refusal, Err(Refusal::UnknownSubscription { .. }));
 }
 
 #[test]
