@@ -23,10 +23,12 @@ const COMFORT: f64 = 0.88;
 /// No node is overloaded below this traffic, in bytes per second, or this fraction of its disk.
 const TRAFFIC_MIN: f64 = (1 << 20) as f64;
 const DISK_MIN: f64 = 0.5;
-/// A move leaves its target at most at this fraction of its source's former level.
+/// A move leaves each node that gains load at most at this fraction of its source's former level.
 const GAIN: f64 = 0.9;
 /// A move takes at least this fraction of its source's load.
 const SHARE_MIN: f64 = 0.02;
+/// A smaller cost is a rounding error, as when nodes only exchange their levels.
+const COST_MIN: f64 = 1e-9;
 
 /// The use of one resource on each node that is up and stays.
 #[derive(Clone)]
@@ -78,16 +80,23 @@ impl Resource {
         }
         let squared = |name, more| (self.relative_load(name, more) - COMFORT).max(0.0).powi(2);
         let cost = |(name, more)| squared(name, more) - squared(name, 0.0);
-        changes.into_iter().map(cost).sum()
+        let sum: f64 = changes.into_iter().map(cost).sum();
+        if sum.abs() < COST_MIN { 0.0 } else { sum }
     }
 
-    /// Whether the first shift is worth a move.
+    /// Whether the shifts, which have one source, are worth a move.
     fn is_worth_moving(&self, shifts: &[Shift<'_>]) -> bool {
-        shifts.first().is_some_and(|(from, to, amount)| {
-            *amount >= SHARE_MIN * self.used(from)
-                && self.relative_load(to, *amount) <= GAIN * self.relative_load(from, 0.0)
-                && self.cost(shifts) < 0.0
-        })
+        let Some((from, _, amount)) = shifts.first() else {
+            return false;
+        };
+        let level_max = GAIN * self.relative_load(from, 0.0);
+        let stays_below = |(_, to, _): &Shift<'_>| {
+            let gains = shifts.iter().filter(|(_, other, _)| other == to);
+            self.relative_load(to, gains.map(|(.., amount)| amount).sum()) <= level_max
+        };
+        *amount >= SHARE_MIN * self.used(from)
+            && shifts.iter().all(stays_below)
+            && self.cost(shifts) < 0.0
     }
 
     fn apply(&mut self, shifts: &[Shift<'_>]) {
@@ -159,7 +168,8 @@ impl<'a> Loads<'a> {
             if shard.leader == step.from {
                 // Any other replica may take over, so assume the worst.
                 let others = entry.nodes.iter().filter(|name| **name != step.from);
-                let used = |name: &&String| resource.used(name) as u64;
+                let gain = |name: &String| if *name == step.to { amount } else { 0 };
+                let used = |name: &&String| (resource.used(name) as u64).saturating_add(gain(name));
                 let heir = others.chain([&step.to]).max_by_key(used);
                 shifts.extend(heir.map(|heir| shift(heir, leading)));
             }

@@ -60,6 +60,21 @@ fn leader_of_a_hot_shard_is_freed_of_its_other_work_and_the_layout_then_stays() 
     assert!(cluster.is_still());
 }
 
+/// Its next leader would be exactly as overloaded, so no move helps.
+#[test]
+fn shard_that_overloads_any_leader_stays_where_it_is() {
+    for percent in 90..110 {
+        let mut cluster = Cluster::new(3, 0, 3, 3);
+        cluster.add_nodes(5, 0);
+        cluster.load(&[1, 0, 3]);
+        for shard in cluster.view.shards.values_mut() {
+            shard.traffic = shard.traffic * percent / 100;
+        }
+        let moves = cluster.settle();
+        assert_eq!(moves.len(), 6, "only those for even counts: {moves:?}");
+    }
+}
+
 #[test]
 fn pause_in_the_traffic_does_not_undo_the_relief() {
     let mut cluster = Cluster::new(6, 0, 3, 12);
