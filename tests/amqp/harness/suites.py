@@ -81,7 +81,7 @@ SUITES: dict[str, tuple[Callable[..., int], int]] = {
     "amqp091-go": (amqp091_go, 116),
     "kombu": (kombu, 51),
     "celery": (celery, 92),
-    "aio-pika": (aio_pika, 1066),
+    "aio-pika": (aio_pika, 1156),
 }
 
 if __name__ == "__main__":
