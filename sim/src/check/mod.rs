@@ -190,11 +190,29 @@ impl Checker {
         self.report.shard = 0;
     }
 
+    /// Moves what a namespace has copied and scheduled to its new shard, so that the checks of
+    /// those span the split.
+    fn transfer_records(&mut self, namespace: String, source: Group, target: Group) {
+        let source = self.groups.get_mut(&source);
+        let Some(from) = source.and_then(|group| group.replay.facts.get_mut(&namespace)) else {
+            return;
+        };
+        let copied = std::mem::take(&mut from.copied);
+        let scheduled = std::mem::take(&mut from.scheduled);
+        let target = self.groups.get_mut(&target).expect("it was just replayed");
+        let entry = target.replay.facts.entry(namespace);
+        let to = entry.or_insert_with_key(|name| log_effects::LogEffects::of(name));
+        to.copied = copied;
+        to.scheduled = scheduled;
+    }
+
     /// Replays the new entries of every log on its model.
     fn replay(&mut self, at: Duration) {
         let mut movements = Vec::new();
-        let mut released: Vec<replay::Released> = Vec::new();
-        for (&Group { shard, .. }, group) in &mut self.groups {
+        let mut released: Vec<(Group, replay::Released)> = Vec::new();
+        let mut transfers = Vec::new();
+        for (&id, group) in &mut self.groups {
+            let shard = id.shard;
             self.report.shard = shard;
             group.replay.shard = shard;
             group.replay.advance(&group.log, &mut self.report);
@@ -202,10 +220,11 @@ impl Checker {
                 for name in one.split.names() {
                     self.moved.entry(name.into()).or_insert((shard, one.at));
                 }
-                released.push(one);
+                released.push((id, one));
             }
             // A target comes after its source, and cannot become active in the tick of the release.
-            for one in released.extract_if(.., |it| it.split.target == shard) {
+            for (source, one) in released.extract_if(.., |(_, it)| it.split.target == shard) {
+                transfers.extend(one.split.names().map(|name| (name.to_owned(), source, id)));
                 group.replay.receive(one, at, &mut self.report);
             }
             movements.extend(
@@ -215,6 +234,9 @@ impl Checker {
                     .drain(..)
                     .map(|(index, it)| (relays::Place { shard, index }, it)),
             );
+        }
+        for (namespace, source, target) in transfers {
+            self.transfer_records(namespace, source, target);
         }
         self.report.shard = 0;
         self.relays.add(movements, at, &mut self.report);
