@@ -288,3 +288,61 @@ impl View {
             })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::Cluster;
+    use super::*;
+
+    /// The traffic of a leader and a follower, among idle nodes.
+    fn traffic(leader: f64, follower: f64) -> Resource {
+        let busy = [("leader", leader), ("follower", follower)];
+        let idle = ["target", "w", "x", "y", "z"].map(|name| (name, 0.0));
+        let nodes = busy.into_iter().chain(idle);
+        let nodes = nodes.map(|(name, used)| (name.to_owned(), (used, 1.0)));
+        Resource::new(nodes.collect(), 0.0)
+    }
+
+    /// The leader's replica moves to the target, and the follower becomes the leader.
+    fn leader_moves(amount: f64) -> [Shift<'static>; 2] {
+        [
+            ("leader", "target", amount),
+            ("leader", "follower", 2.0 * amount),
+        ]
+    }
+
+    #[test]
+    fn nodes_that_exchange_their_levels_cost_exactly_nothing() {
+        for limit in (1..100).map(f64::from) {
+            let resource = Resource {
+                limit,
+                ..traffic(300.0, 100.0)
+            };
+            assert_eq!(resource.cost(&leader_moves(100.0)), 0.0, "limit {limit}");
+        }
+    }
+
+    #[test]
+    fn replica_stays_if_the_next_leader_would_be_almost_as_busy() {
+        let shifts = leader_moves(100.0);
+        assert!(traffic(310.0, 100.0).cost(&shifts) < 0.0);
+        assert!(!traffic(310.0, 100.0).is_worth_moving(&shifts));
+        assert!(traffic(400.0, 100.0).is_worth_moving(&shifts));
+    }
+
+    #[test]
+    fn target_is_the_worst_next_leader_if_the_replica_makes_it_the_busiest() {
+        let mut cluster = Cluster::new(6, 0, 3, 2);
+        for (shard, traffic) in cluster.view.shards.values_mut().zip([3, 2]) {
+            shard.traffic = traffic;
+        }
+        let entry = &cluster.layout.shards[0];
+        let target = &cluster.layout.shards[1].nodes[1];
+        let step = Move::of_replica(entry, &entry.nodes[0], target);
+        let loads = Loads::new(&cluster.view, &cluster.layout);
+        assert_eq!(loads.traffic.used(target), 2.0);
+
+        let [_, shifts, _] = loads.shifts(entry, &step);
+        assert_eq!(shifts[1], (step.from.as_str(), target.as_str(), 6.0));
+    }
+}
