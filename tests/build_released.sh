@@ -14,6 +14,8 @@ if [[ ! -x $program ]]; then
     git -C "$root" archive "$1" | tar -x -C "$sources"
     cd "$sources"
     sed -i '/^\[profile/,$d' Cargo.toml
-    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target
+    # A newer compiler finds more to object to, and a release cannot be corrected.
+    CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false cargo build --locked --target-dir target \
+        --config 'build.rustflags=["--cap-lints=allow"]'
 fi
 echo "$program"
