@@ -253,7 +253,7 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
+    pub(crate) fn copy_placement(&mut self, shard: u32, placement: &Placement, from: u64) {
         let name = &placement.name;
         if placement.was_split && placement.shards != [shard] && self.spaces.contains_key(name) {
             self.release(&[name.clone()].into());
@@ -266,6 +266,9 @@ impl Naive {
         self.placements
             .retain(|_, placement| !placement.shards.is_empty());
         if self.splitting.importing.is_some() {
+            if placement.shards == [shard] && !placement.was_split {
+                self.splitting.placed.push((placement.clone(), from));
+            }
             return;
         }
         if placement.shards != [shard] || placement.is_closing {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_machine::command::{EndSplit, Import, Layout, Op, Split, SplitState};
+use quorate_machine::command::{EndSplit, Import, Layout, Op, Placement, Split, SplitState};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_terms::partitions::bind;
 
@@ -19,6 +19,8 @@ pub struct Splitting {
     pub arriving: Option<Box<Naive>>,
     /// Set while the shard is a target: the sender and the number of its imports.
     pub importing: Option<(u64, u64)>,
+    /// The new namespaces that were placed in the target meanwhile, each with its first number.
+    pub(crate) placed: Vec<(Placement, u64)>,
     /// The target of the last split that has ended here.
     ended: u32,
     /// What has left the shard. The machine refuses it as moved until it has swept the rows.
@@ -184,6 +186,9 @@ impl Naive {
                 space.revision = placement.revision;
                 space.quotas = placement.quotas;
             }
+        }
+        for (placement, from) in own.splitting.placed {
+            self.copy_placement(self.progress.shard, &placement, from);
         }
     }
 

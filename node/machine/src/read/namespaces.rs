@@ -7,7 +7,6 @@ use crate::limits::{NAME_BYTES_MAX, PAGE_MAX};
 use crate::lookup;
 use crate::names::Name;
 use crate::quotas::read_usage;
-use crate::reply::Refusal;
 use crate::store::{Read, StoreError};
 use crate::tables::key::NAMESPACE_DEFAULT;
 use crate::tables::row::Namespace;
@@ -43,10 +42,8 @@ pub struct NamespaceInfo {
 
 /// A namespace by its name, `default` if that is empty. Refused if there is none.
 pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadError> {
+    let id = lookup::namespace(store, name)?;
     let name = Name::namespace("namespace", name)?;
-    // One that has left in a split is unknown too, so that the caller looks for its placement.
-    let id = lookup::find_namespace(store, name)?;
-    let id = id.ok_or_else(|| Refusal::UnknownNamespace(name.as_str().into()))?;
     Ok(to_namespace_info(name.as_str(), read_usage(store, id)?))
 }
 

@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    CreateQueue, EndSplit, Import, ImportedRow, Layout, Op, Placement, Publish, PutLayout,
-    PutNamespace, Quotas, ShardEntry, Split, SplitOutcome, SplitState, Tick,
+    CreateQueue, EndSplit, Import, ImportedRow, Layout, Op, PlaceNamespace, Placement, Publish,
+    PutLayout, PutNamespace, Quotas, ShardEntry, Split, SplitOutcome, SplitState, Tick,
 };
 use quorate_machine::limits::IMPORT_ROWS_MAX;
-use quorate_machine::read;
+use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 use quorate_machine::split::{self, Copier};
 use quorate_machine::tables::Table;
@@ -134,6 +134,11 @@ impl Shards {
 
     /// Stores the layout with this state, and copies the catalogue to the target.
     fn record(&mut self, state: SplitState) {
+        self.store_layout(state);
+        self.sync();
+    }
+
+    fn store_layout(&mut self, state: SplitState) {
         self.layout
             .split
             .iter_mut()
@@ -143,6 +148,9 @@ impl Shards {
         self.source
             .run(PutLayout { layout }.into())
             .expect("it is valid");
+    }
+
+    fn sync(&mut self) {
         let [own, copy] = [&self.source, &self.target]
             .map(|world| read::catalogue(&world.store).expect("a catalogue"));
         let progress = read::catalogue_progress(&self.target.store).expect("a catalogue");
@@ -179,10 +187,15 @@ impl Shards {
         EndSplit { outcome, digest }.into()
     }
 
-    fn activate(&mut self, imports: usize) {
+    fn record_done(&mut self, imports: usize) {
         self.layout.shards[0].is_active = true;
         self.layout.shards[0].imports = imports as u64;
-        self.record(SplitState::Done);
+        self.store_layout(SplitState::Done);
+    }
+
+    fn activate(&mut self, imports: usize) {
+        self.record_done(imports);
+        self.sync();
     }
 }
 
@@ -198,6 +211,8 @@ fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
     for world in [&mut shards.source, &mut shards.target] {
         assert_eq!(world.run(publish_to("shop")), Err(Refusal::Moved));
     }
+    let found = read::namespace(&shards.source.store, "shop");
+    assert!(matches!(found, Err(ReadError::Refused(Refusal::Moved))));
 
     shards.activate(imports.len());
     let Ok(Reply::Published { positions }) = shards.target.run(publish_to("shop")) else {
@@ -248,4 +263,22 @@ fn target_that_has_lost_imports_never_serves() {
     shards.source.run(shards.end(imports)).unwrap();
     shards.activate(imports);
     assert_eq!(shards.target.run(publish_to("shop")), Err(Refusal::Moved));
+}
+
+#[test]
+fn namespace_that_is_placed_before_the_target_is_active_is_created() {
+    let mut shards = Shards::new(1);
+    let imports = shards.copy().len();
+    shards.source.run(shards.end(imports)).unwrap();
+    shards.record_done(imports);
+    let place = PlaceNamespace {
+        name: "mail".into(),
+        quotas: Quotas::default(),
+        shard: 1,
+    };
+    shards.source.run(place.into()).unwrap();
+    shards.sync();
+    let queues = |name| read::namespace(&shards.target.store, name).unwrap().queues;
+    assert_eq!([queues("mail"), queues("shop")], [0, 1]);
+    check::check(&shards.target.store).unwrap();
 }

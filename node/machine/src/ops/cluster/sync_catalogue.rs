@@ -172,11 +172,12 @@ fn put_placement<S: Store>(
         Some(id) if is_wanted => {
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas)
         }
-        _ if is_importing => {}
-        None if is_wanted => {
+        // The update that ends an import may also place a new namespace here.
+        None if is_wanted && !(is_importing && placement.was_split) => {
             let id = create(tx, name, floor.max(placement.floor.into()))?;
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas);
         }
+        _ if is_importing => {}
         // A namespace that is not empty stays, whatever the catalogue says.
         Some(id) => match delete(tx, id, name) {
             Ok(()) | Err(Stop::Refused(_)) => {}
