@@ -40,8 +40,8 @@ pub(crate) struct Args {
     /// keys stay.
     #[arg(long, requires = "partitions")]
     remap_keys: bool,
-    /// Let new partitions deliver although older messages are left. The keys of those lose their
-    /// order.
+    /// Let new partitions deliver although older messages are left, and let parked ones be
+    /// redriven. Their keys lose their order.
     #[arg(long, conflicts_with = "partitions")]
     release: bool,
     /// Use at most this many shards, 1 to 64, if the namespace needs more partitions. 1 keeps them

@@ -244,6 +244,8 @@ impl Naive {
             "queue",
         )?;
         let selector = fields::check_selector(&command.selector)?;
+        let is_overtaken = self.sub_of(id, sub).has_overtaken_parked(&selector);
+        fields::require(action != Action::Redrive || !is_overtaken, "selector")?;
         let mut job = Job {
             queue: id,
             sub,
@@ -354,7 +356,11 @@ impl Naive {
         let (mut positions, keys) = sub
             .map(|sub| sub.matching_parked(&job.selector, &queue.messages))
             .unwrap_or_default();
-        positions.retain(|position| (job.next..job.end).contains(position));
+        let from = match (sub, job.action) {
+            (Some(sub), Action::Redrive) => job.next.max(sub.cut.checked),
+            _ => job.next,
+        };
+        positions.retain(|position| (from..job.end).contains(position));
         (positions, keys)
     }
 

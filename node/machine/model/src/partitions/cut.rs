@@ -1,6 +1,6 @@
 //! A running queue that gets partitions: they wait for the older messages in partition 0.
 
-use quorate_machine::command::{Definition, OnExhausted, Order};
+use quorate_machine::command::{Definition, OnExhausted, Order, Selector};
 use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
 use quorate_machine::reply::Refusal;
 
@@ -13,7 +13,7 @@ use crate::namespaces::parts;
 pub struct Cut {
     /// The queue's next position when it was partitioned; 0 once nothing waits.
     pub position: u64,
-    /// Where the next check begins.
+    /// Where the next check begins. Messages before it cannot be redriven.
     pub checked: u64,
     /// Whether this partition is one that waits.
     pub is_held: bool,
@@ -27,12 +27,24 @@ impl Sub {
         self.is_paused || self.cut.is_held
     }
 
+    /// Whether the other partitions have gone past a parked message in the selector's range.
+    pub(crate) fn has_overtaken_parked(&self, selector: &Selector) -> bool {
+        let is_selected = |position| {
+            position >= selector.from_position
+                && (selector.to_position == 0 || position <= selector.to_position)
+        };
+        self.open()
+            .filter(|row| matches!(row.at, At::Parked { .. }))
+            .any(|row| row.position < self.cut.checked && is_selected(row.position))
+    }
+
     fn skips_parked(&self) -> bool {
         ![OnExhausted::ParkKey, OnExhausted::Block].contains(&self.settings.on_exhausted())
     }
 
     fn release_cut(&mut self) {
         self.cut = Cut {
+            checked: self.cut.position,
             token_floor: self.last_token + 1,
             ..Cut::default()
         };
@@ -86,6 +98,7 @@ impl Queue {
 
     pub(super) fn release_cuts(&mut self) {
         self.waiting_subs().for_each(Sub::release_cut);
+        self.subs.values_mut().for_each(|sub| sub.cut.checked = 0);
     }
 
     fn release_finished_cuts(&mut self) -> bool {

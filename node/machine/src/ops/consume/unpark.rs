@@ -9,13 +9,14 @@ use crate::command::{Action, Selector, Unpark};
 use crate::error::Done;
 use crate::limits::RUNS_DISCARDED_MAX;
 use crate::message::Message;
+use crate::ops::partitioned::cut;
 use crate::ops::queues::update_sub::find;
 use crate::reply::Reply;
 use crate::store::{Read, Store, StoreError};
 use crate::subs::filter::{self, takes};
 use crate::subs::lanes;
 use crate::subs::park::{discard, discard_key, discard_one, redrive};
-use crate::subs::runs;
+use crate::subs::runs::{self, Run};
 use crate::tables::hash::lane_of;
 use crate::tables::row::{self, Ids, Job};
 use crate::tables::{Key, LaneId, QueueId, SubId, Table, chunk, key};
@@ -60,6 +61,11 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, command: &Unpark) -> Done {
         due_ms: 0,
         lane: None,
     };
+    if job.action() == Action::Redrive
+        && let Some(run) = next_parked_run(&tx.rows, id, &job)?
+    {
+        cut::check_redrive(tx.sub(id)?, run.first.max(from_position))?;
+    }
     tx.record_step(Kind::Unpark, id, 0, 0);
     if advance_job(tx, &mut job)? {
         return Ok(Reply::Unparked {
@@ -195,6 +201,25 @@ fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u6
     Ok(limit.min(rate_allowance(job, tx.now_ms).saturating_sub(job.done)))
 }
 
+/// The first parked run in what is left of the job's range.
+fn next_parked_run(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<Run>, StoreError> {
+    let next = job.next_position;
+    let begins_before = runs::at(rows, id, next)?
+        .filter(|run| matches!(run.state, runs::State::Parked | runs::State::Blocked));
+    let run = match begins_before {
+        Some(run) => Some(run),
+        None => {
+            let end = key::of_sub(Table::ParkedRun, id).end();
+            match rows.first(&key::parked_run(id, next), &end)? {
+                Some((row, _)) => runs::get(rows, id, key::last_u64(&row)?)?,
+                None => None,
+            }
+        }
+    };
+    // Redriven messages may have been parked again, and merged with runs beyond the job's end.
+    Ok(run.filter(|run| run.first.max(next) < job.end))
+}
+
 /// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
 fn process_parked_runs<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -202,21 +227,12 @@ fn process_parked_runs<S: Store>(
     job: &mut Job,
     limit: u64,
 ) -> Result<(), StoreError> {
+    if job.action() == Action::Redrive {
+        // The queue may have been partitioned since the job began.
+        job.next_position = job.next_position.max(tx.sub(id)?.cut_checked);
+    }
     let next = job.next_position;
-    let begins_before = runs::at(&tx.rows, id, next)?
-        .filter(|run| matches!(run.state, runs::State::Parked | runs::State::Blocked));
-    let run = match begins_before {
-        Some(run) => Some(run),
-        None => {
-            let end = key::of_sub(Table::ParkedRun, id).end();
-            match tx.rows.first(&key::parked_run(id, next), &end)? {
-                Some((row, _)) => runs::get(&tx.rows, id, key::last_u64(&row)?)?,
-                None => None,
-            }
-        }
-    };
-    // Redriven messages may have been parked again, and merged with runs beyond the job's end.
-    let Some(run) = run.filter(|run| run.first.max(next) < job.end) else {
+    let Some(run) = next_parked_run(&tx.rows, id, job)? else {
         job.lane = Some(0);
         // Record the rest of the range as done, so the job ignores messages that are parked there
         // later.

@@ -71,12 +71,33 @@ fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
     refusal.into()
 }
 
-/// Ends every hold of a queue, whatever is left before the cut.
+/// Ends every hold of a queue, and gives up the order of whatever is left before the cut.
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
-    for id in waiting_subs(tx, queue)? {
-        release(tx, id)?;
+    for (_, id) in lookup::subs(&tx.rows, queue)? {
+        if tx.sub(id)?.cut != 0 {
+            release(tx, id)?;
+        }
+        tx.sub(id)?.cut_checked = 0;
     }
     Ok(())
+}
+
+/// Refuses to redrive a message that the other partitions do not wait for, because one of them may
+/// lease its key at the same time.
+pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
+    if position >= sub.cut_checked {
+        return Ok(());
+    }
+    let problem = format!(
+        "message {position} is from before the queue was partitioned, and another partition may be \
+         delivering its key. Select positions from {} on, and publish the older messages again and \
+         discard them. Or accept two workers per key with `quorate queue update --release`",
+        sub.cut_checked
+    );
+    Err(Refusal::Invalid {
+        field: "selector",
+        problem: problem.into(),
+    })
 }
 
 /// Handles a queue's timer: relays the end of the holds that are over.
@@ -160,8 +181,7 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
 
 fn release<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
-    sub.cut = 0;
-    sub.cut_checked = 0;
+    sub.cut_checked = std::mem::take(&mut sub.cut);
     sub.token_floor = sub.next_token;
     tx.effects.push(Effect::Moved);
     Ok(())

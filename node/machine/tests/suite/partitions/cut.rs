@@ -6,8 +6,8 @@ use proptest::collection;
 use proptest::prelude::*;
 use proptest::sample::select;
 use quorate_machine::command::{
-    CreateQueue, CreateSub, OnExhausted, Op, Order, Outcome as Settled, PartitionQueue, Seek,
-    Settings, Settle, Start, StartKind,
+    Action, CreateQueue, CreateSub, OnExhausted, Op, Order, Outcome as Settled, PartitionQueue,
+    Seek, Selector, Settings, Settle, Start, StartKind, Unpark,
 };
 use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX, SETTLE_RANGES_MAX};
 use quorate_machine::message::Message;
@@ -215,6 +215,56 @@ fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
         });
         assert_eq!(cluster.held(1, 1).len(), 1);
     }
+}
+
+fn redrive(from_position: u64) -> Unpark {
+    Unpark {
+        namespace: partition_namespace(0),
+        queue: "jobs".into(),
+        action: Action::Redrive.into(),
+        selector: Selector {
+            from_position,
+            ..Selector::default()
+        },
+        ..Unpark::default()
+    }
+}
+
+#[test]
+fn message_from_before_the_cut_is_redriven_only_after_a_release() {
+    let mut cluster = running(OnExhausted::Park);
+    cluster.define(publish("", "jobs", &[with_key("a")]));
+    cluster.settle_held(0, 1, Settled::Park);
+    cluster.define(cut());
+    cluster.define(publish("", "jobs", &messages_for(0, "later")));
+    let later = cluster.settle_held(0, 1, Settled::Park)[0].position;
+    cluster.assert_invalid(0, redrive(0), "selector");
+    let one = Reply::Unparked {
+        messages: 1,
+        job: 0,
+    };
+    assert_eq!(cluster.ok(0, redrive(later)), one);
+    cluster.define(PartitionQueue {
+        releases: true,
+        ..cut()
+    });
+    assert_eq!(cluster.ok(0, redrive(0)), one);
+}
+
+#[test]
+fn running_redrive_leaves_the_messages_that_the_cut_has_passed() {
+    let mut cluster = running(OnExhausted::Park);
+    cluster.define(publish("", "jobs", &[with_key("a"), with_key("b")]));
+    cluster.settle_held(0, 2, Settled::Park);
+    let slowly = Unpark {
+        per_second: 1,
+        ..redrive(0)
+    };
+    cluster.ok(0, slowly);
+    assert_eq!(cluster.settle_held(0, 2, Settled::Ack).len(), 1);
+    cluster.define(cut());
+    cluster.world(0).advance(2000).tick();
+    assert_eq!(cluster.held(0, 1), []);
 }
 
 #[test]
