@@ -102,8 +102,20 @@ impl Admission {
     /// # Errors
     /// The admission queue is full.
     pub async fn room(&self, owner: &str, bytes: usize) -> Result<Permit, CommandError> {
+        self.room_after(owner, bytes, std::future::ready(())).await
+    }
+
+    /// Like [`Self::room`], but first awaits `delay`, without holding anything that the requests of
+    /// other owners need.
+    pub(crate) async fn room_after(
+        &self,
+        owner: &str,
+        bytes: usize,
+        delay: impl Future<Output = ()>,
+    ) -> Result<Permit, CommandError> {
         let owner = owner.into();
         let _waits = self.messages.reserve_waiting(&owner, bytes)?;
+        delay.await;
         // Acquire the large-request permit first, so that a waiting large request holds no budget
         // that a small one needs.
         let long = match u32::try_from(bytes.min(LARGE_IN_FLIGHT_BYTES_MAX)) {
@@ -208,6 +220,20 @@ mod tests {
         };
         assert!(admission.check_space("n1", on_disk(1 << 19)).is_ok());
         assert!(admission.check_space("n1", on_disk((1 << 19) - 1)).is_err());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn delayed_requests_do_not_block_the_large_ones_of_others() {
+        let admission = Admission::new(&Limits {
+            unanswered_bytes_max: 256 << 20,
+        });
+        let delayed = || admission.room_after("shop", REQUEST_BYTES_MAX, std::future::pending());
+        tokio::select! {
+            biased;
+            _ = futures::future::join(delayed(), delayed()) => panic!("they were not delayed"),
+            admitted = admission.room("bank", REQUEST_BYTES_MAX) => assert!(admitted.is_ok()),
+            () = tokio::time::sleep(std::time::Duration::from_secs(9)) => panic!("it waits"),
+        }
     }
 
     #[tokio::test(start_paused = true)]

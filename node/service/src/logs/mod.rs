@@ -24,6 +24,7 @@ use super::error::{AdmitError, CommandError, QueryError, Unavailable};
 use super::{Context, Service, Target, check, reply};
 use crate::budgets::send_budget::Permit;
 use crate::error::describe::Describe as _;
+use crate::shards::Throttle;
 use crate::shards::proposal::Urgency;
 
 pub use crate::shards::delivery::Watch;
@@ -318,7 +319,14 @@ impl Service {
         let shard = served.shard.clone();
         let bytes = command.bytes();
         self.check_disk_space(&shard)?;
-        let permit = served.admission.room(context.owner(), bytes).await?;
+        let permit = served
+            .admit(
+                context.owner(),
+                context.namespace(),
+                bytes,
+                Throttle::WAIT_MAX,
+            )
+            .await?;
         let pending = shard
             .take(context.namespace(), command, Urgency::AtOnce, permit)
             .await?;

@@ -27,8 +27,8 @@ use super::settle::check_at_most;
 use crate::error::describe::Describe as _;
 use crate::error::{CommandError, Unavailable};
 use crate::partitions::relay::STREAM_WAIT;
-use crate::shards::Shard;
 use crate::shards::proposal::{Pending, Urgency};
+use crate::shards::{Shard, Throttle};
 use crate::traces::Traced;
 use crate::{Context, Ended, Service, check};
 
@@ -242,10 +242,10 @@ impl Session {
             .map(|encoded| encoded.len() + MESSAGE_BYTES)
             .sum();
         let permit = match async {
+            let owner = self.context.owner();
             self.context
                 .served()?
-                .admission
-                .room(self.context.owner(), bytes)
+                .admit(owner, self.context.namespace(), bytes, Throttle::WAIT_MAX)
                 .await
         }
         .await

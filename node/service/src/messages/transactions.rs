@@ -18,7 +18,7 @@ use super::produce::pack_with;
 use super::settle::{Range, Reasons, check_at_most, to_command_range};
 use crate::error::CommandError;
 use crate::partitions::relay::CALL_WAIT;
-use crate::shards::Shard;
+use crate::shards::{Shard, Throttle};
 use crate::traces::Traced;
 use crate::{Context, Service, check};
 
@@ -229,6 +229,15 @@ impl Transaction {
             || self.record.as_deref().is_some_and(grows)
     }
 
+    /// How long a split may delay it.
+    fn throttle_patience(&self) -> Duration {
+        match (self.needs_disk_space(), self.settle.is_empty()) {
+            (false, _) => Duration::ZERO,
+            (true, false) => Throttle::LEASE_WAIT_MAX,
+            (true, true) => Throttle::WAIT_MAX,
+        }
+    }
+
     fn into_command(
         self,
         shard: &Shard,
@@ -403,10 +412,10 @@ impl Service {
             false => Default::default(),
         };
         let cost = transaction.memory_cost();
+        let patience = transaction.throttle_patience();
         let permit = context
             .served()?
-            .admission
-            .room(context.owner(), cost)
+            .admit(context.owner(), context.namespace(), cost, patience)
             .await?;
         let shard = self.shard(context)?;
         let keeps_report = |(queue, sub, range): &(String, String, Range)| {
@@ -514,5 +523,24 @@ impl Service {
                 Err(_) => return Ok(span),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn split_delays_only_new_data_and_lease_holders_only_briefly() {
+        let patience = |publishes, settles| {
+            let transaction = Transaction {
+                publish: vec![Default::default(); publishes],
+                settle: vec![Default::default(); settles],
+                ..Transaction::default()
+            };
+            transaction.throttle_patience().as_millis()
+        };
+        let found = [patience(0, 1), patience(1, 1), patience(1, 0)];
+        assert_eq!(found, [0, 50, 1000]);
     }
 }

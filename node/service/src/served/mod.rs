@@ -14,6 +14,7 @@ mod turns;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::AtomicUsize;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_machine::reply::ProducerOpened;
@@ -22,7 +23,9 @@ use tokio_util::sync::CancellationToken;
 
 use crate::budgets::admission::Admission;
 use crate::cluster::Members;
+use crate::error::CommandError;
 use crate::shards::Shard;
+use crate::shards::proposal::Permit;
 
 pub(crate) struct Served {
     pub(crate) shard: Shard,
@@ -79,6 +82,19 @@ impl Served {
             order_hazards: Default::default(),
             stop,
         }
+    }
+
+    /// Admits a write of `bytes`. If a split is copying the namespace and has fallen behind, first
+    /// waits for it, at most for `patience`.
+    pub(crate) async fn admit(
+        &self,
+        owner: &str,
+        namespace: &str,
+        bytes: usize,
+        patience: Duration,
+    ) -> Result<Permit, CommandError> {
+        let delay = self.shard.throttle.wait(namespace, patience);
+        self.admission.room_after(owner, bytes, delay).await
     }
 }
 

@@ -223,7 +223,7 @@ impl Shard {
     ) -> Result<Pending, Unavailable> {
         self.await_leader().await?;
         let cost = self.traffic.add(self.term(), namespace, &command);
-        self.throttle.admit(namespace, cost).await;
+        self.throttle.charge(namespace, cost);
         let intercepted = self.interceptor.as_ref().zip(command.op());
         let rewrite =
             match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {

@@ -10,8 +10,6 @@ use tokio::time::timeout;
 
 /// How far the writers may get ahead, in bytes of traffic.
 const BURST: i64 = 8 << 20;
-/// The longest delay of one command, so that a stalled copy does not stop the writers.
-const WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Limits the moving namespaces to a part of the copy's rate.
 #[derive(Default)]
@@ -29,41 +27,49 @@ struct Allowance {
 pub(crate) struct Throttled<'a>(&'a Throttle);
 
 impl Throttle {
+    /// The longest delay of one command, so that a stalled copy does not stop the writers.
+    pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
+    /// The same for a command that settles leases, which must not expire meanwhile.
+    pub(crate) const LEASE_WAIT_MAX: Duration = Duration::from_millis(50);
+
     pub(crate) fn begin(&self, names: BTreeSet<String>) -> Throttled<'_> {
         let bytes = BURST;
         *self.allowance.lock() = Some(Allowance { names, bytes });
         Throttled(self)
     }
 
-    /// Waits until the namespace may propose a command of this cost.
-    pub(super) async fn admit(&self, namespace: &str, cost: u64) {
-        if self.try_admit(namespace, cost) {
+    /// Waits while the namespace is ahead of the copy, but at most for `patience`.
+    pub(crate) async fn wait(&self, namespace: &str, patience: Duration) {
+        if !self.is_ahead(namespace) {
             return;
         }
-        let admitted = async {
+        let caught_up = async {
             loop {
                 let raised = self.raised.notified();
-                if self.try_admit(namespace, cost) {
+                if !self.is_ahead(namespace) {
                     return;
                 }
                 raised.await;
             }
         };
         // The command goes on either way.
-        let _ = Box::pin(timeout(WAIT_MAX, admitted)).await;
+        let _ = Box::pin(timeout(patience, caught_up)).await;
     }
 
-    fn try_admit(&self, namespace: &str, cost: u64) -> bool {
-        match &mut *self.allowance.lock() {
-            Some(left) if left.names.contains(stored(namespace)) => {
-                let is_admitted = left.bytes > 0;
-                if is_admitted {
-                    left.bytes = left.bytes.saturating_sub_unsigned(cost);
-                }
-                is_admitted
-            }
-            _ => true,
+    /// Counts a proposed command.
+    pub(super) fn charge(&self, namespace: &str, cost: u64) {
+        if let Some(left) = &mut *self.allowance.lock()
+            && left.names.contains(stored(namespace))
+        {
+            left.bytes = left.bytes.saturating_sub_unsigned(cost).max(-BURST);
         }
+    }
+
+    fn is_ahead(&self, namespace: &str) -> bool {
+        let allowance = self.allowance.lock();
+        allowance
+            .as_ref()
+            .is_some_and(|left| left.bytes <= 0 && left.names.contains(stored(namespace)))
     }
 }
 
@@ -93,15 +99,18 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn only_moving_namespaces_wait_and_only_for_the_copy() {
         let throttle = Throttle::default();
-        let passes = |name| throttle.admit(name, 1 << 20).now_or_never().is_some();
+        let passes = |name| {
+            let waited = throttle.wait(name, Throttle::WAIT_MAX).now_or_never();
+            waited.map(|()| throttle.charge(name, 1 << 20)).is_some()
+        };
         let on = throttle.begin(["shop".to_owned()].into());
         assert_eq!((0..20).filter(|_| passes("shop@0")).count(), 8);
         assert!(passes("mail") && passes("shop@1"));
         on.allow(2 << 20);
         assert_eq!((0..20).filter(|_| passes("shop")).count(), 2);
         let begun = tokio::time::Instant::now();
-        throttle.admit("shop", 1).await;
-        assert_eq!(begun.elapsed(), WAIT_MAX);
+        throttle.wait("shop", Throttle::WAIT_MAX).await;
+        assert_eq!(begun.elapsed(), Throttle::WAIT_MAX);
         drop(on);
         assert!(passes("shop"));
     }

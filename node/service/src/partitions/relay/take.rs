@@ -15,8 +15,8 @@ use super::{CALL_WAIT, joins, probe};
 use crate::Service;
 use crate::error::{CommandError, Unavailable};
 use crate::served::Served;
-use crate::shards::FIRST;
 use crate::shards::proposal::Urgency;
+use crate::shards::{FIRST, Throttle};
 
 /// Why a partition sends a [`Relay`] to another.
 #[derive(Clone)]
@@ -129,9 +129,14 @@ impl Service {
             ..command.clone()
         };
         let command = Measured::of(Op::Relay(command))?;
+        let owner = split(&outbox.namespace).0;
         let permit = served
-            .admission
-            .room(split(&outbox.namespace).0, command.bytes())
+            .admit(
+                owner,
+                &outbox.namespace,
+                command.bytes(),
+                Throttle::WAIT_MAX,
+            )
             .await?;
         let proposed = {
             let _open = served.relays.gate.read().await;
