@@ -19,7 +19,7 @@ use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX, bind, of_key};
 use tokio::time::Instant;
 
 use super::access::Need;
-use super::error::{CommandError, QueryError};
+use super::error::{CommandError, QueryError, Unavailable};
 use super::{Context, Service, Target, check, checked_count, or_default};
 use crate::admin::namespaces::Listed;
 use crate::admin::queues::DeliveryRules;
@@ -209,6 +209,9 @@ impl Service {
         {
             return Err(refusal.into());
         }
+        if !command.remaps_keys {
+            Box::pin(self.check_new_partitions(context, &name, command.partitions)).await?;
+        }
         let create = CreateQueue {
             namespace: context.namespace().into(),
             name,
@@ -223,6 +226,30 @@ impl Service {
         self.propose_any(context, check(context, command)?, None)
             .await
             .map(drop)
+    }
+
+    /// Refuses to partition a queue into a shard that is down. Its publishers would stop, and the
+    /// change cannot be undone.
+    async fn check_new_partitions(
+        &self,
+        context: &Context,
+        name: &str,
+        count: u32,
+    ) -> Result<(), CommandError> {
+        let namespace = context.namespace();
+        let lookup = |state: &StateReader<'_>| {
+            let is_whole = read::partitions(state, namespace, name).is_ok_and(|it| it == 0);
+            let mut shards = read::partition_shards(state, namespace)?;
+            shards.retain(|k, _| is_whole && *k < count);
+            Ok(BTreeSet::from_iter(shards.into_values()))
+        };
+        let (shards, _) = self.query(context, [Need::Any(name)], lookup).await?;
+        for id in shards.into_iter().filter(|id| *id != context.shard()) {
+            if !self.0.directory.has_majority(id).await {
+                return Err(Unavailable::ShardDown(id).into());
+            }
+        }
+        Ok(())
     }
 
     /// Completes a partitioning command by noting whether the namespace has too few partitions. The

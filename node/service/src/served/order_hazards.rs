@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_machine::command::{Order, Transact};
+use quorate_machine::command::{OnFull, Order, Settings, Transact};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
@@ -52,7 +52,11 @@ impl OrderHazards {
         let subs = read::subs(state, namespace, queue)?;
         let is_keyed = subs.iter().any(|it| it.settings.order() == Order::Key);
         let settings = read::queue(state, namespace, queue)?.queue;
-        let is_limited = settings.max_length != 0 || settings.max_bytes != 0;
+        let limits_lag = |it: &Settings| it.max_lag != 0 && it.on_lag() != OnFull::DropOldest;
+        let is_limited = settings.max_length != 0
+            || settings.max_bytes != 0
+            || subs.iter().any(|it| limits_lag(&it.settings))
+            || read::namespace(state, namespace)?.quotas.bytes != 0;
         let problem = if has(&self.kafka, KAFKA_MEMORY) {
             "Kafka clients have used it within 10 minutes. They find new partitions late, so they would \
              reorder or skip messages. Stop them for that long, or accept it with remap-keys"
@@ -63,7 +67,8 @@ impl OrderHazards {
                 .into()
         } else if is_keyed && is_limited && has(&self.feeds_itself, MEMORY) {
             "its workers publish to it, so they could wait forever for a new partition that is full. \
-             Remove its length and byte limits until the older messages are finished"
+             Remove its length, byte and lag limits, and its namespace's byte quota, until the older \
+             messages are finished"
                 .into()
         } else if has(&key_use.0, MEMORY) {
             // Workers that use HTTP have no session between their requests.

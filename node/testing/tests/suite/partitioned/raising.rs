@@ -253,6 +253,30 @@ async fn limited_queue_that_feeds_itself_is_not_partitioned_in_order() {
 }
 
 #[tokio::test]
+async fn lag_limit_and_byte_quota_count_as_limits() {
+    for (max_lag, bytes) in [(Some(9), 0), (None, 1 << 30)] {
+        let (_cluster, client) = start(0).await;
+        let by_key = SubscriptionSettings {
+            order: DeliveryOrder::Key,
+            max_lag,
+            ..SubscriptionSettings::default()
+        };
+        let queues = client.queues();
+        queues.delete("q").await.unwrap();
+        let created = queues.create_partitioned("q", 0, 1, by_key, QueueSettings::default());
+        created.await.unwrap();
+        let quotas = Quotas {
+            bytes,
+            ..Quotas::default()
+        };
+        let namespaces = client.namespaces();
+        namespaces.update("default", quotas, None).await.unwrap();
+        fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+        assert_not_partitioned_in_order(&client, "q", "its workers publish to it").await;
+    }
+}
+
+#[tokio::test]
 async fn queue_whose_workers_have_just_used_keys_is_not_partitioned_in_order() {
     let (_cluster, client) = start(0).await;
     fill_one_and_step(&client, |step| step.put("paid", "1")).await;
