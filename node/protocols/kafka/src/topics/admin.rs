@@ -313,9 +313,8 @@ pub(crate) async fn delete_topics(
                 return Err(Code::UnknownTopicOrPartition.into());
             }
             if named.is_none()
-                && !service
-                    .log(&context, found)
-                    .is_ok_and(|log| Topic::of(&log).id() == topic_id)
+                && super::find_log(service, &context, found)?
+                    .is_none_or(|log| Topic::of(&log).id() != topic_id)
             {
                 return Err(Code::UnknownTopicId.into());
             }

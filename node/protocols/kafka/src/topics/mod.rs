@@ -8,6 +8,8 @@ pub(crate) mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_machine::read::LogInfo;
+use quorate_service::error::QueryError;
 use quorate_service::{Context, Service};
 use uuid::Uuid;
 
@@ -31,13 +33,26 @@ pub(crate) async fn list(
     };
     for name in names.into_iter().flatten() {
         tokio::task::coop::consume_budget().await;
-        logs.extend(service.log(context, &name));
+        logs.extend(find_log(service, context, &name)?);
     }
     Ok(logs
         .iter()
         .filter(|log| is_name(&log.name))
         .map(Topic::of)
         .collect())
+}
+
+/// A queue, unless it is missing or hidden. A namespace that is moving gives an error instead,
+/// because clients drop what they have queued for a missing topic.
+pub(crate) fn find_log(
+    service: &Service,
+    context: &Context,
+    name: &str,
+) -> Result<Option<LogInfo>, QueryError> {
+    match service.log(context, name) {
+        Err(QueryError::Refused(_) | QueryError::Denied(_)) => Ok(None),
+        found => found.map(Some),
+    }
 }
 
 /// Like [`list`], but runs on any node and also returns whether the list is current. It is not
