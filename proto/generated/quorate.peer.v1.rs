@@ -349,6 +349,9 @@ pub struct HelloResponse {
     pub removed: bool,
     #[prost(message, optional, tag = "9")]
     pub versions: ::core::option::Option<Versions>,
+    /// Whether the node belongs to a cluster, but is not a member of shard 0.
+    #[prost(bool, tag = "11")]
+    pub is_data_node: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardTail {

@@ -306,7 +306,7 @@ fn decide_from_responses(
     if answers
         .iter()
         .flatten()
-        .any(|(_, hello)| !hello.members.is_empty())
+        .any(|(_, hello)| !hello.members.is_empty() || hello.is_data_node)
     {
         return Ok(Some(Founding::Late));
     }
@@ -421,6 +421,16 @@ mod tests {
         );
         assert_eq!(
             first_node_decision(None, member(3)).unwrap(),
+            Some(Founding::Late)
+        );
+    }
+
+    #[test]
+    fn data_node_proves_that_the_cluster_exists() {
+        let mut data_node = node(3, None);
+        data_node.as_mut().unwrap().1.is_data_node = true;
+        assert_eq!(
+            first_node_decision(None, data_node).unwrap(),
             Some(Founding::Late)
         );
     }

@@ -19,6 +19,7 @@ use quorate_proto::peer::v1::append_response::Result as Answer;
 use quorate_proto::peer::v1::peer_server::Peer;
 use quorate_proto::peer::v1::snapshot_request::Part;
 use quorate_simpoint::buggify;
+use quorate_storage::identity::DATA_NODE;
 use tokio::sync::oneshot;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -146,6 +147,7 @@ impl Peer for PeerApi {
             cluster_id: me
                 .as_ref()
                 .map_or_else(Bytes::new, |me| Bytes::copy_from_slice(&me.cluster_id)),
+            is_data_node: me.as_ref().is_some_and(|me| me.joined_at == DATA_NODE),
             node_id: me.map_or(0, |me| me.node_id),
             incarnation: Bytes::copy_from_slice(&incarnation),
             tails: tails.collect(),

@@ -688,7 +688,7 @@ fn build_directory(config: &Config, parts: &Components, peer_api: PeerApi) -> Di
     let reserve = config.disk_reserve_bytes;
     Directory::new(Setup {
         settings: config.sharding.clone(),
-        seeds: config.seeds(),
+        seeds: [left_out::seeds(&config.data_dir), config.seeds()].concat(),
         transport: parts.transport.clone(),
         peer_api,
         free_bytes: Box::new(move || disk.volume(&path).free_bytes.saturating_sub(reserve)),

@@ -14,7 +14,8 @@ use crate::identity::sync_dir;
 /// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if
 /// any.
 const PENDING: &str = "aside-pending";
-/// The marker after the files were set aside. Lists the same addresses as `PENDING`.
+/// The marker after the files were set aside. Lists the same addresses as `PENDING`. A data node
+/// keeps the members' addresses in it.
 const SEEDS: &str = "aside-seeds";
 /// The marker of a member that becomes a data node, and whose files are all in the cluster. Lists
 /// addresses like `PENDING`.
@@ -81,9 +82,17 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
     Ok(aside)
 }
 
-/// The peer addresses at which the node rejoins after its files were set aside.
+/// The peer addresses at which a node without a replica of shard 0 last knew its members.
 pub fn seeds(dir: &Path) -> Vec<String> {
     read_lines(&dir.join(SEEDS))
+}
+
+/// Replaces what [`seeds`] returns.
+///
+/// # Errors
+/// [`Error::Disk`].
+pub fn save_seeds(dir: &Path, seeds: &[String]) -> Result<(), Error> {
+    write(dir, SEEDS, &seeds.join("\n"))
 }
 
 /// Removes the markers, before the directory gets a new identity.

@@ -6,11 +6,12 @@ use std::time::Duration;
 use quorate_machine::catalogue::Catalogue;
 use quorate_raft::peers::Me;
 use quorate_raft::{End, Fatal, Joiner};
+use quorate_service::cluster::directory::hosts;
 use quorate_service::cluster::planner::keep_planning;
 use quorate_service::cluster::{self, Inbox, Members};
 use quorate_service::shards::FIRST;
-use quorate_storage::DataDir;
 use quorate_storage::identity::DATA_NODE;
+use quorate_storage::{DataDir, left_out};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -42,6 +43,7 @@ impl Promotion {
             () = self.base.stop.cancelled() => return,
             joined_at = self.join() => joined_at,
             () = cluster::redirect_joins(self.base.service.directory(), &mut inbox) => return,
+            () = self.save_member_addresses() => return,
         };
         let mut running = match Box::pin(self.start(joined_at, inbox)).await {
             Ok(running) => running,
@@ -60,6 +62,28 @@ impl Promotion {
         drop(replica);
         self.base.stop.cancelled().await;
         running.close(&self.base).await;
+    }
+
+    /// Never returns. The nodes in `--join` and `--bootstrap` may all be gone by the next start.
+    async fn save_member_addresses(&self) {
+        let directory = self.base.service.directory();
+        let mut catalogue = directory.subscribe();
+        let mut saved = Vec::new();
+        loop {
+            let layout = catalogue.borrow_and_update().layout.clone();
+            let members = Vec::from_iter(hosts(&layout, FIRST).map(|it| it.peer_addr.clone()));
+            if !members.is_empty() && members != saved {
+                let path = self.dir.path().to_owned();
+                let save = move || left_out::save_seeds(&path, &members).map(|()| members);
+                match disk::run_blocking(&self.base.parts, save).await {
+                    Ok(members) => saved = members,
+                    Err(e) => tracing::warn!("failed to save the members' addresses: {e}"),
+                }
+            }
+            if catalogue.changed().await.is_err() {
+                return std::future::pending().await;
+            }
+        }
     }
 
     /// Returns the index of a membership that includes this node.

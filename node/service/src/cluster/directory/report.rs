@@ -177,6 +177,14 @@ impl Directory {
             leader_addr: self.local_leader_addr().unwrap_or_default(),
             ..Default::default()
         };
+        if self.is_data_node() {
+            // The sender's seeds may all have become data nodes.
+            let host = self.find_host(FIRST).await;
+            return ReportResponse {
+                leader_addr: host.map(|it| it.peer_addr).unwrap_or_default(),
+                ..Default::default()
+            };
+        }
         let Some(first) = self.led_shard_zero() else {
             return redirect();
         };
