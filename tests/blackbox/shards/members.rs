@@ -1,7 +1,7 @@
 //! Shard 0 keeps its number of voters.
 
 use super::{add, place, run};
-use crate::harness::{Cluster, Load, s, until};
+use crate::harness::{Cluster, Load, Node, s, until};
 
 /// Waits until shard 0 has this many members, which all vote and answer, and returns their names.
 fn await_voters(cluster: &Cluster, count: u64) -> Vec<String> {
@@ -66,4 +66,85 @@ fn cluster_without_a_number_of_voters_changes_only_when_asked() {
         run(&cluster, "cluster rebalance --wait").ok();
         await_voters(&cluster, count);
     }
+}
+
+/// Waits until these are the voters, and every node is ready.
+fn await_members(cluster: &Cluster, voters: &[&str]) {
+    until("the members", s(120), || {
+        let is_ready = |node: &Node| node.get("/readyz").0 == 200;
+        let are_voters = await_voters(cluster, voters.len() as u64) == voters;
+        (are_voters && cluster.nodes().iter().all(is_ready)).then_some(())
+    });
+}
+
+#[test]
+fn replaced_founder_finds_the_members_at_every_start() {
+    let mut cluster = Cluster::start(1, &["--replace-after", "5s"]);
+    for _ in 0..3 {
+        add(&mut cluster, &["--replace-after", "5s"]);
+    }
+    await_members(&cluster, &["n1", "n2", "n3"]);
+    cluster.kill(0);
+    until("the successor", s(120), || {
+        (await_voters(&cluster, 3) == ["n2", "n3", "n4"]).then_some(())
+    });
+    cluster.restart(0);
+    until("the founder is a data node", s(60), || {
+        let log = cluster.nodes()[0].log_tail();
+        log.contains("joins as a data node").then_some(())
+    });
+    await_members(&cluster, &["n2", "n3", "n4"]);
+    cluster.kill(0);
+    cluster.restart(0);
+    await_members(&cluster, &["n2", "n3", "n4"]);
+
+    let index = cluster.add("n5");
+    let only_a_data_node = vec!["--join".into(), cluster.nodes()[0].peer_addr.clone()];
+    cluster.node(index).set_flags(only_a_data_node);
+    cluster.restart(index);
+    await_members(&cluster, &["n2", "n3", "n4"]);
+}
+
+/// Adds a data node that sends reports, but that nobody can connect to.
+fn add_unreachable(cluster: &mut Cluster, flags: &[&str]) {
+    add(cluster, flags);
+    let index = cluster.nodes().len() - 1;
+    let closed = Node::new("unused", cluster.dir()).peer_addr.clone();
+    let advertise = ["--advertise-peer-addr".to_owned(), closed];
+    let flags = [cluster.nodes()[index].flags(), &advertise].concat();
+    cluster.kill(index);
+    cluster.node(index).set_flags(flags);
+    cluster.restart(index);
+}
+
+#[test]
+#[ignore = "full tier: waits for two replacements"]
+fn unreachable_successor_is_passed_over() {
+    let flags = ["--replace-after", "5s"];
+    let mut cluster = Cluster::start(3, &flags);
+    add_unreachable(&mut cluster, &flags);
+    add(&mut cluster, &flags);
+    cluster.kill(2);
+    until("the successor", s(120), || {
+        (await_voters(&cluster, 3) == ["n1", "n2", "n5"]).then_some(())
+    });
+}
+
+#[test]
+#[ignore = "full tier: waits for a replacement and its withdrawal"]
+fn member_that_returns_after_its_successor_has_failed_stays() {
+    let flags = ["--replace-after", "5s"];
+    let mut cluster = Cluster::start(3, &flags);
+    add_unreachable(&mut cluster, &flags);
+    cluster.kill(2);
+    until("the replacement", s(60), || {
+        let listed = run(&cluster, "shard list").stdout;
+        listed.contains("moving: n3 to n4").then_some(())
+    });
+    cluster.kill(3);
+    cluster.forget(3);
+    cluster.restart(2);
+    run(&cluster, "cluster remove n4").ok();
+    run(&cluster, "cluster rebalance --wait").ok();
+    await_members(&cluster, &["n1", "n2", "n3"]);
 }

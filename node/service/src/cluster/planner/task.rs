@@ -30,6 +30,8 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait after a change before balancing leaders, so that the reports reflect the
 /// change.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
+/// A needless demotion is withdrawn after this long, when no removal can be under way any more.
+const WITHDRAWAL_DELAY: Duration = Duration::from_secs(5);
 
 struct Planner {
     directory: Directory,
@@ -40,6 +42,27 @@ struct Planner {
     forming: BTreeMap<ShardId, Instant>,
     /// Since when each overloaded node has been so.
     overloaded: BTreeMap<String, Instant>,
+    /// The learners of shard 0 that do not answer this leader.
+    unreachable: Lasting,
+    /// The voters that are marked for demotion, although shard 0 cannot spare them.
+    needed: Lasting,
+}
+
+/// Since when a condition has held for each node.
+#[derive(Default)]
+struct Lasting(BTreeMap<String, Instant>);
+
+impl Lasting {
+    /// Takes the nodes for which it holds now, and returns those for which it has held this long.
+    fn update(&mut self, names: impl Iterator<Item = String>, time: Duration) -> Vec<String> {
+        let before = std::mem::take(&mut self.0);
+        for name in names {
+            let since = before.get(&name).copied().unwrap_or_else(Instant::now);
+            self.0.insert(name, since);
+        }
+        let old = self.0.iter().filter(|(_, since)| since.elapsed() >= time);
+        old.map(|(name, _)| name.clone()).collect()
+    }
 }
 
 /// Runs the planner whenever this node leads shard 0.
@@ -61,6 +84,8 @@ pub async fn keep_planning(directory: Directory, first: Shard) {
             changed_at: now,
             forming: BTreeMap::new(),
             overloaded: BTreeMap::new(),
+            unreachable: Lasting::default(),
+            needed: Lasting::default(),
         };
         tokio::select! {
             biased;
@@ -246,8 +271,29 @@ impl Planner {
         }
         let view = self.view(layout);
         let mut moves = view.start_moves(layout);
-        moves.extend(view.start_role_change(layout));
+        moves.extend(self.advance_roles(view, layout));
         moves
+    }
+
+    /// Starts the next change of roles, and withdraws demotions that cannot go on.
+    fn advance_roles(&mut self, mut view: View, layout: &mut Layout) -> Option<Move> {
+        let membership = self.first.replica.membership();
+        // A node may send reports although nobody can connect to it. It would never get a vote.
+        let followers = self.first.replica.followers().into_iter();
+        let silent = followers.filter(|it| it.report.is_none() && !membership.is_voter(it.id));
+        let patience = self.directory.settings().replace_after;
+        for name in self.unreachable.update(silent.map(|it| it.name), patience) {
+            view.nodes.entry(name).or_default().is_lost = true;
+        }
+        let started = view.start_role_change(layout);
+        let needed = view.needless_demotions(layout);
+        let needed = needed.filter(|node| membership.is_voter(node.id));
+        let needed = needed.map(|node| node.name.clone());
+        let withdrawn = self.needed.update(needed, WITHDRAWAL_DELAY);
+        for node in &mut layout.nodes {
+            node.changes_role &= !withdrawn.contains(&node.name);
+        }
+        started
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the number of voters in shard 0, by having data nodes and members change their roles.
 //!
 //! A member that is marked for demotion stays marked, because the membership task may already be
-//! removing it.
+//! removing it. The exception is a live member without a successor, which that task never removes.
 
 use quorate_machine::command::{Layout, NodeEntry};
 
@@ -39,6 +39,18 @@ impl View {
             from: from.unwrap_or_default(),
             to: to.unwrap_or_default(),
             is_leadership: false,
+        })
+    }
+
+    /// The live members that are marked for demotion, although no node is there to succeed them.
+    pub(super) fn needless_demotions<'a>(
+        &self,
+        layout: &'a Layout,
+    ) -> impl Iterator<Item = &'a NodeEntry> {
+        let is_counted = |node: &&NodeEntry| !node.is_data_node || node.changes_role;
+        let has_surplus = layout.nodes.iter().filter(is_counted).count() > layout.voters as usize;
+        layout.nodes.iter().filter(move |node| {
+            !has_surplus && !node.is_data_node && node.changes_role && self.node(&node.name).is_up
         })
     }
 

@@ -85,3 +85,16 @@ fn surplus_members_restart_one_at_a_time_and_only_while_all_nodes_are_ready() {
     node(&mut view, "n3").is_member = false;
     assert_eq!(next(&view, &mut layout), "n1>");
 }
+
+#[test]
+fn demotion_is_needless_once_the_member_is_back_and_its_successor_is_gone() {
+    let (mut view, mut layout) = cluster("abcc", 3, 3);
+    let live = view.nodes.remove("n2").expect("a node");
+    assert_eq!(next(&view, &mut layout), "n2>n3");
+    let successor = layout.nodes.pop().expect("a node");
+    assert_eq!(view.needless_demotions(&layout).count(), 0);
+    view.nodes.insert("n2".into(), live);
+    assert_eq!(view.needless_demotions(&layout).count(), 1);
+    layout.nodes.push(successor);
+    assert_eq!(view.needless_demotions(&layout).count(), 0);
+}
