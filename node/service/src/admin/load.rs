@@ -59,10 +59,11 @@ impl Service {
         }
         view.overloaded = view.nodes.keys().cloned().collect();
         let shards_max = self.0.directory.settings().shards_per_node * layout.nodes.len();
+        let bytes_max = first.state().quota().limit_bytes;
         let splits = match is_complete {
             true => view
                 .clone()
-                .propose_splits(layout.clone(), &parts, shards_max),
+                .propose_splits(layout.clone(), &parts, shards_max, bytes_max),
             false => Vec::new(),
         };
         Ok(Load {

@@ -42,7 +42,9 @@ impl Cluster {
             ..ShardView::default()
         };
         self.view.shards.insert(0, first);
-        let proposals = self.view.propose_splits(self.layout, &parts, shards_max);
+        let proposals = self
+            .view
+            .propose_splits(self.layout, &parts, shards_max, u64::MAX);
         let names = Vec::from_iter(proposals.iter().flat_map(|it| &it.namespaces));
         assert!(names.iter().all(|name| *name != "shop"), "{names:?}");
         proposals.iter().map(|it| it.namespaces.len()).collect()
@@ -146,6 +148,23 @@ fn splits_are_proposed_only_where_they_help() {
     assert_eq!(nodes(6).proposed(&[0; 24], 24), none, "it is idle");
     assert_eq!(nodes(6).proposed(&[50, 1, 1], 24), none, "one is hot");
     assert_eq!(nodes(1).proposed(&[1; 24], 4), none, "there is one node");
+}
+
+#[test]
+fn shard_near_its_size_limit_is_split_although_no_node_is_overloaded() {
+    let parts = ["mail", "shop"].map(|name| Part {
+        name: name.into(),
+        bytes: 20 * MIB,
+        ..Part::default()
+    });
+    let proposed = |bytes_max| {
+        let mut cluster = Cluster::new(6, 0, 3, 0);
+        cluster.view.shards.insert(0, ShardView::default());
+        let view = cluster.view;
+        view.propose_splits(cluster.layout, &parts, 24, bytes_max)
+    };
+    assert_eq!(proposed(64 * MIB).len(), 1);
+    assert_eq!(proposed(128 * MIB), []);
 }
 
 proptest! {

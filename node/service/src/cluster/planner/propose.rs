@@ -52,12 +52,14 @@ struct Trial {
 
 impl View {
     /// The splits after which balancing would leave the worst node clearly better off. The cluster
-    /// gets at most `shards_max` data shards.
+    /// gets at most `shards_max` data shards. A shard that holds more than half of `bytes_max` is
+    /// split in any case.
     pub fn propose_splits(
         self,
         layout: Layout,
         parts: &[Part],
         shards_max: usize,
+        bytes_max: u64,
     ) -> Vec<Proposal> {
         let in_first = parts.iter().filter(|part| part.shard == FIRST);
         let partitioned = in_first.filter_map(|part| Some(part.name.split_once('@')?.0));
@@ -70,11 +72,12 @@ impl View {
         let mut best = (trial.simulate_peak_load(), parts.to_vec());
         // One split may gain nothing before the next, if several nodes are equally loaded.
         for _ in 0..SPLITS_MAX.min(shards_max.saturating_sub(trial.layout.shards.len())) {
-            if trial.split().is_none() {
+            let was_large = trial.split_large(bytes_max / 2).is_some();
+            if !was_large && trial.split().is_none() {
                 break;
             }
             let strain = trial.simulate_peak_load();
-            if strain <= GAIN * best.0 {
+            if was_large || strain <= GAIN * best.0 {
                 best = (strain, trial.parts.clone());
             }
         }
@@ -123,6 +126,18 @@ impl Trial {
             own.into_iter()
                 .find_map(|(id, _)| Some((*id, self.parts_to_split_off(*id, is_for_disk)?)))
         })?;
+        self.move_parts(source, &moving)
+    }
+
+    /// Halves a shard that holds more than `limit`.
+    fn split_large(&mut self, limit: u64) -> Option<()> {
+        let mut sizes = BTreeMap::<ShardId, u64>::new();
+        for part in &self.parts {
+            *sizes.entry(part.shard).or_default() += part.bytes;
+        }
+        let mut large = sizes.into_iter().filter(|(_, bytes)| *bytes > limit);
+        let (source, moving) =
+            large.find_map(|(id, _)| Some((id, self.parts_to_split_off(id, true)?)))?;
         self.move_parts(source, &moving)
     }
 
