@@ -91,6 +91,53 @@ fn writer_is_slowed_until_the_copy_catches_up() {
 }
 
 #[test]
+#[ignore = "full tier: waits until an idle shard would tick"]
+fn stalled_split_refuses_quota_changes_and_writes_nothing() {
+    let slow = ["--voters-max=1", "--replicas=1", "--snapshot-rate=1MiB"];
+    let mut cluster = Cluster::start(1, &slow);
+    add(&mut cluster, &slow);
+    add(&mut cluster, &slow);
+    run(&cluster, "cluster rebalance --pause").ok();
+    let create = "queue create q --partitions 2 --shards 1 --compression none";
+    run(&cluster, create).ok();
+    run(&cluster, "shard split default@1 --to n2").ok();
+    runtime().block_on(async {
+        let client = cluster.client(s(120));
+        let producer = client.raw_queue("q").producer().open().await;
+        let producer = producer.expect("a producer");
+        for _ in 0..64 {
+            let message = Message::new(vec![b'x'; 512 << 10].into()).partition(1);
+            producer.publish(message).await.expect("it is stored");
+        }
+        let admin = client.cluster();
+        let begun = admin
+            .split_shard(&["default@1".into()], &["n3".into()], false)
+            .await;
+        begun.expect("the split begins");
+    });
+    until("the copy", s(60), || {
+        let listed = run(&cluster, "shard list").stdout;
+        listed.contains("to copy").then_some(())
+    });
+    cluster.kill(1);
+
+    let before = run(&cluster, "namespace show default -o json").ok().json();
+    let update = "namespace update default --max-queues 9 --timeout 2s";
+    let refused = run(&cluster, update).stderr;
+    assert!(refused.contains("after the split"), "{refused}");
+    let after = run(&cluster, "namespace show default -o json").ok().json();
+    assert_eq!(after["revision"], before["revision"]);
+
+    let entries = || {
+        let shown = run(&cluster, "shard show 2 -o json").lines();
+        shown[0]["applied"].as_u64().expect("an index")
+    };
+    let first = entries();
+    std::thread::sleep(s(15));
+    assert!(entries() < first + 10);
+}
+
+#[test]
 fn existing_partitions_are_spread_with_their_messages() {
     let cluster = Cluster::start(1, &[]);
     run(&cluster, "queue create q --partitions 4 --shards 1").ok();
@@ -179,4 +226,19 @@ fn partition_0_leaves_shard_0_after_the_other_partitions() {
     run(&cluster, "shard split shop@2").ok();
     run(&cluster, "shard split shop@0 shop@1").ok();
     run(&cluster, "queue create q --partitions 3 --namespace shop").ok();
+}
+
+#[test]
+fn queue_is_not_partitioned_into_a_shard_that_is_down() {
+    let mut cluster = Cluster::start(1, &["--voters-max", "1"]);
+    add(&mut cluster, &[]);
+    run(&cluster, "queue create other --partitions 2 --shards 1").ok();
+    run(&cluster, "queue create q --order key").ok();
+    run(&cluster, "shard split default@1 --to n1,n2").ok();
+    cluster.kill(1);
+    let refused = run(&cluster, "queue update q --partitions 2 --timeout 2s");
+    assert!(refused.stderr.contains("shard 1"), "{}", refused.stderr);
+    for key in 0..8 {
+        run(&cluster, &format!("publish q a --key {key}")).ok();
+    }
 }

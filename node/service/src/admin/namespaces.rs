@@ -128,6 +128,7 @@ impl Service {
         revision: u64,
     ) -> Result<u64, CommandError> {
         reject_partition_name(name)?;
+        self.refuse_while_moving(context, name)?;
         let result = self
             .put_namespace(context, name, Some(quotas), revision)
             .await;
@@ -141,6 +142,17 @@ impl Service {
             self.put_partitions(context, name, Some(quotas)).await?;
         }
         result
+    }
+
+    /// A moving partition would refuse a change that the other partitions have already made.
+    fn refuse_while_moving(&self, context: &Context, name: &str) -> Result<(), CommandError> {
+        let layout = read::layout(&self.shard(context)?.state().read())?;
+        let mut moving = layout.open_split().into_iter().flat_map(|it| it.names());
+        if moving.any(|it| quorate_terms::partitions::split(it).0 == name) {
+            context.permit(Need::Admin)?;
+            return Err(Refusal::Moved.into());
+        }
+        Ok(())
     }
 
     fn has_quotas(
@@ -167,6 +179,7 @@ impl Service {
         name: &str,
     ) -> Result<(), CommandError> {
         reject_partition_name(name)?;
+        self.refuse_while_moving(context, name)?;
         let lookup = |state: &quorate_storage::state::StateReader<'_>| {
             Ok((
                 read::partition_shards(state, name)?,

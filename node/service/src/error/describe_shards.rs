@@ -61,7 +61,7 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
 /// Released clients retry `NO_QUORUM`, and then learn the namespace's new shard.
 pub(crate) fn moving() -> Description {
     Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
-        .action("retry; if it lasts, check that shard 0 and the new shard have leaders")
+        .action("retry after the split; if `quorate shard list` shows no progress, check that its shards have leaders")
 }
 
 pub(crate) fn catalogue_outdated() -> Description {

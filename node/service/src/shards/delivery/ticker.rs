@@ -35,6 +35,11 @@ pub async fn run(
         if planted(Bug::TickerStops) && leadership.borrow().term > 3 {
             return;
         }
+        // Ticks do not advance the time of a split's target, so they would never stop.
+        if time.is_importing(&replica.state().read()) {
+            tokio::time::sleep(TICK_PAUSE_MAX).await;
+            continue;
+        }
         let due = *next_deadline.borrow_and_update();
         let at_the_latest = time.last_stamp_ms().saturating_add(STAMP_AGE_MS_MAX);
         let tick_at = due.map_or(at_the_latest, |due| due.min(at_the_latest));
