@@ -1,5 +1,6 @@
 //! Batch workers, which pass several messages to each handler call.
 
+use std::collections::BTreeSet;
 use std::future::{Future, pending};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
@@ -137,6 +138,10 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
         tokio::pin!(stop);
+        let mut linger = Linger {
+            time: linger,
+            served: BTreeSet::new(),
+        };
         loop {
             self.log_failed_settles();
             let mut batch = Vec::new();
@@ -145,7 +150,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
                 _ = &mut stop => Ok(false),
                 gathered = async {
                     self.consumer.renewing_prefetched(self.reruns.pace.wait()).await;
-                    self.fill_batch(&mut batch, size, linger).await
+                    self.fill_batch(&mut batch, size, &mut linger).await
                 } => gathered.map(|()| true),
             };
             if !matches!(gathered, Ok(true)) {
@@ -183,41 +188,44 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         self.consumer.next().await
     }
 
-    /// Waits for the first message, then up to `linger` for more.
+    /// Waits for the first message, then lingers for more.
     async fn fill_batch(
         &mut self,
         batch: &mut Vec<Arc<Delivery<T>>>,
         size: usize,
-        linger: Duration,
+        linger: &mut Linger,
     ) -> Result<(), Error> {
-        let mut until = None;
-        let mut partition = 0;
-        while batch.len() < size {
-            let next = match until {
-                None => self
-                    .next_batch_start()
-                    .await
-                    .inspect(|_| self.consumer.extend_untaken()),
-                Some(until) => {
-                    match timeout_at(
-                        until,
-                        renewing_leases(batch, self.consumer.next_in(partition)),
-                    )
-                    .await
-                    {
-                        Ok(next) => next,
-                        Err(_) => return Ok(()),
-                    }
+        let first = loop {
+            let next = match self.next_batch_start().now_or_never() {
+                Some(prefetched) => prefetched,
+                None => {
+                    linger.served.clear();
+                    self.next_batch_start().await
                 }
             };
+            self.consumer.extend_untaken();
             if let Some(delivery) = self.triage(next)? {
-                delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
-                partition = delivery.partition().unwrap_or(0);
-                batch.push(Arc::new(delivery));
-                until.get_or_insert_with(|| Instant::now() + linger);
+                break delivery;
             }
+        };
+        let partition = first.partition().unwrap_or(0);
+        let until = Instant::now() + linger.time_for(partition);
+        let mut next = Some(first);
+        loop {
+            if let Some(delivery) = next {
+                delivery.allow_unsettled_drop(); // the worker settles it, unless the lease is lost
+                batch.push(Arc::new(delivery));
+            }
+            if batch.len() >= size {
+                return Ok(());
+            }
+            let more = renewing_leases(batch, self.consumer.next_in(partition));
+            let Ok(more) = timeout_at(until, more).await else {
+                linger.served.insert(partition);
+                return Ok(());
+            };
+            next = self.triage(more)?;
         }
-        Ok(())
     }
 
     /// Handles a whole batch and, if that fails, each message separately.
@@ -357,6 +365,25 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 }
 
+/// Lets the partitions share one wait, since a batch comes from only one of them.
+struct Linger {
+    time: Duration,
+    /// The partitions that have had a batch since the last wait; empty if that gave a full batch.
+    served: BTreeSet<u32>,
+}
+
+impl Linger {
+    /// How long the next batch of a partition may wait.
+    fn time_for(&mut self, partition: u32) -> Duration {
+        if !self.served.is_empty() && self.served.insert(partition) {
+            // Its messages were in the buffer while another partition's batch waited.
+            return Duration::ZERO;
+        }
+        self.served.clear();
+        self.time
+    }
+}
+
 /// Renews the leases of waiting messages during `work`.
 async fn renewing_leases<T, R>(waiting: &[Arc<Delivery<T>>], work: impl Future<Output = R>) -> R {
     let renew = async {
@@ -420,4 +447,23 @@ async fn commit<T>(transaction: Transaction, batch: &[Arc<Delivery<T>>]) -> Opti
         return None;
     }
     Some(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_wait_once_per_round() {
+        let mut linger = Linger {
+            time: Duration::from_secs(1),
+            served: BTreeSet::new(),
+        };
+        let waits = [0, 1, 2, 0, 2, 1, 1].map(|partition| {
+            let time = linger.time_for(partition);
+            linger.served.insert(partition);
+            time.as_secs()
+        });
+        assert_eq!(waits, [1, 0, 0, 1, 0, 0, 1]);
+    }
 }
