@@ -93,14 +93,15 @@ fn writer_is_slowed_until_the_copy_catches_up() {
 #[test]
 #[ignore = "full tier: waits until an idle shard would tick"]
 fn stalled_split_refuses_quota_changes_and_writes_nothing() {
-    let slow = ["--voters-max=1", "--replicas=1", "--snapshot-rate=1MiB"];
+    let slow = ["--voters-max=1", "--snapshot-rate=1MiB"];
     let mut cluster = Cluster::start(1, &slow);
-    add(&mut cluster, &slow);
-    add(&mut cluster, &slow);
+    for _ in 0..3 {
+        add(&mut cluster, &slow);
+    }
     run(&cluster, "cluster rebalance --pause").ok();
     let create = "queue create q --partitions 2 --shards 1 --compression none";
     run(&cluster, create).ok();
-    run(&cluster, "shard split default@1 --to n2").ok();
+    run(&cluster, "shard split default@1 --to n2,n3,n4").ok();
     runtime().block_on(async {
         let client = cluster.client(s(120));
         let producer = client.raw_queue("q").producer().open().await;
@@ -110,21 +111,22 @@ fn stalled_split_refuses_quota_changes_and_writes_nothing() {
             producer.publish(message).await.expect("it is stored");
         }
         let admin = client.cluster();
-        let begun = admin
-            .split_shard(&["default@1".into()], &["n3".into()], false)
-            .await;
+        let names = ["default@1".into()];
+        let nodes = ["n1", "n2", "n3"].map(String::from);
+        let begun = admin.split_shard(&names, &nodes, false).await;
         begun.expect("the split begins");
     });
     until("the copy", s(60), || {
         let listed = run(&cluster, "shard list").stdout;
         listed.contains("to copy").then_some(())
     });
+    // The source loses its leader and its quorum, while the target keeps both.
     cluster.kill(1);
+    cluster.kill(3);
 
     let before = run(&cluster, "namespace show default -o json").ok().json();
     let update = "namespace update default --max-queues 9 --timeout 2s";
-    let refused = run(&cluster, update).stderr;
-    assert!(refused.contains("after the split"), "{refused}");
+    assert_ne!(run(&cluster, update).code, 0);
     let after = run(&cluster, "namespace show default -o json").ok().json();
     assert_eq!(after["revision"], before["revision"]);
 

@@ -129,19 +129,15 @@ impl Service {
             ..command.clone()
         };
         let command = Measured::of(Op::Relay(command))?;
-        let owner = split(&outbox.namespace).0;
+        let namespace = &outbox.namespace;
+        let bytes = command.bytes();
         let permit = served
-            .admit(
-                owner,
-                &outbox.namespace,
-                command.bytes(),
-                Throttle::WAIT_MAX,
-            )
+            .admit(split(namespace).0, namespace, bytes, Throttle::WAIT_MAX)
             .await?;
         let proposed = {
             let _open = served.relays.gate.read().await;
             shard
-                .take(&outbox.namespace, command, Urgency::AtOnce, permit)
+                .take(namespace, command, Urgency::AtOnce, permit)
                 .await?
         };
         let (next, blocked, onward) =
