@@ -1,0 +1,208 @@
+//! Reads Avro's binary encoding, to validate a body or to convert it to JSON.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value};
+
+use super::{Field, Kind, Schema, TypeId};
+use crate::Violation;
+use crate::limits::{BODY_VALUES_MAX, DEPTH_MAX, validation_steps_max};
+use crate::numbers::{float_to_json, read_zigzag};
+
+pub(crate) fn validate(schema: &Schema, body: &[u8]) -> Result<(), Violation> {
+    Reader::<false>::read_body(schema, body, validation_steps_max(body.len())).map(drop)
+}
+
+pub(crate) fn decode(schema: &Schema, body: &[u8]) -> Result<Value, Violation> {
+    Reader::<true>::read_body(schema, body, BODY_VALUES_MAX)
+}
+
+/// Without `BUILDS`, it allocates nothing and returns meaningless values.
+struct Reader<'a, const BUILDS: bool> {
+    schema: &'a Schema,
+    rest: &'a [u8],
+    /// Nulls and empty records take no bytes, so the body's size does not bound the work.
+    values_left: usize,
+}
+
+impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
+    fn read_body(schema: &'a Schema, body: &'a [u8], values: usize) -> Result<Value, Violation> {
+        let mut reader = Self {
+            schema,
+            rest: body,
+            values_left: values,
+        };
+        let value = reader.value(schema.root, 0)?;
+        match reader.rest.len() {
+            0 => Ok(value),
+            more => Err(Violation::new(format!("{more} bytes follow the value"))),
+        }
+    }
+
+    fn charge(&mut self, values: usize) -> Result<(), Violation> {
+        self.values_left = (self.values_left.checked_sub(values))
+            .ok_or_else(|| Violation::new("the body has too many values"))?;
+        Ok(())
+    }
+
+    /// Copies a name from the schema. Its length is charged, because each copy needs memory.
+    fn copy_name(&mut self, name: &str) -> Result<String, Violation> {
+        if !BUILDS {
+            return Ok(String::new());
+        }
+        self.charge(name.len() / 64)?;
+        Ok(name.to_owned())
+    }
+
+    fn value(&mut self, id: TypeId, depth: usize) -> Result<Value, Violation> {
+        self.charge(1)?;
+        Ok(match &self.schema.types[id].kind {
+            Kind::Null => Value::Null,
+            Kind::Boolean => match self.array()? {
+                [byte @ (0 | 1)] => (byte == 1).into(),
+                _ => return Err(Violation::new("a boolean must be 0 or 1")),
+            },
+            Kind::Int => i32::try_from(self.long()?)
+                .map_err(|_| Violation::new("the int exceeds 32 bits"))?
+                .into(),
+            Kind::Long => self.long()?.into(),
+            Kind::Float => {
+                let number = f32::from_le_bytes(self.array()?);
+                Self::build(|| float_to_json(number))
+            }
+            Kind::Double => {
+                let number = f64::from_le_bytes(self.array()?);
+                Self::build(|| float_to_json(number))
+            }
+            Kind::Bytes => {
+                let bytes = self.bytes()?;
+                Self::build(|| STANDARD.encode(bytes).into())
+            }
+            Kind::Fixed(size) => {
+                let bytes = self.take(*size)?;
+                Self::build(|| STANDARD.encode(bytes).into())
+            }
+            Kind::String => {
+                let text = self.string()?;
+                Self::build(|| text.into())
+            }
+            Kind::Enum { symbols, .. } => {
+                let symbol = self.choice(symbols, "the enum has no such symbol")?;
+                self.copy_name(symbol)?.into()
+            }
+            Kind::Union(branches) => {
+                let branch = self.choice(branches, "the union has no such branch")?;
+                self.value(*branch, depth)?
+            }
+            _ if depth == DEPTH_MAX => return Err(Violation::too_deep()),
+            Kind::Record(fields) => self.record(fields, depth + 1)?,
+            Kind::Array(of) => self.items(*of, depth + 1)?,
+            Kind::Map(of) => self.entries(*of, depth + 1)?,
+        })
+    }
+
+    fn build(value: impl FnOnce() -> Value) -> Value {
+        if BUILDS { value() } else { Value::Null }
+    }
+
+    fn record(&mut self, fields: &[Field], depth: usize) -> Result<Value, Violation> {
+        let mut record = Map::new();
+        for field in fields {
+            let value = self
+                .value(field.of, depth)
+                .map_err(|error| error.within(&field.name))?;
+            if BUILDS {
+                record.insert(self.copy_name(&field.name)?, value);
+            }
+        }
+        Ok(record.into())
+    }
+
+    fn items(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
+        let mut items = Vec::new();
+        let mut index = 0_usize;
+        self.blocks(|reader| {
+            let item = reader
+                .value(of, depth)
+                .map_err(|error| error.within(index))?;
+            items.extend(BUILDS.then_some(item));
+            index += 1;
+            Ok(())
+        })?;
+        Ok(items.into())
+    }
+
+    fn entries(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
+        let mut entries = Map::new();
+        self.blocks(|reader| {
+            let key = reader.string()?;
+            let value = reader.value(of, depth).map_err(|error| error.within(key))?;
+            if BUILDS {
+                entries.insert(key.into(), value);
+            }
+            Ok(())
+        })?;
+        Ok(entries.into())
+    }
+
+    /// Calls `read` for each element of an array or a map.
+    fn blocks(
+        &mut self,
+        mut read: impl FnMut(&mut Self) -> Result<(), Violation>,
+    ) -> Result<(), Violation> {
+        loop {
+            let count = self.long()?;
+            if count == 0 {
+                return Ok(());
+            }
+            // A negative count is followed by the block's size, which readers use to skip it.
+            let size = (count < 0).then(|| self.length()).transpose()?;
+            let before = self.rest.len();
+            for _ in 0..count.unsigned_abs() {
+                read(self)?;
+            }
+            if size.is_some_and(|size| size != before - self.rest.len()) {
+                return Err(Violation::new("a block does not have its declared size"));
+            }
+        }
+    }
+
+    fn choice<T>(&mut self, options: &'a [T], problem: &str) -> Result<&'a T, Violation> {
+        let index = usize::try_from(self.long()?).ok();
+        index
+            .and_then(|index| options.get(index))
+            .ok_or_else(|| Violation::new(problem))
+    }
+
+    fn long(&mut self) -> Result<i64, Violation> {
+        read_zigzag(&mut self.rest).ok_or_else(|| match self.rest {
+            [] => ends_early(),
+            _ => Violation::new("the number is malformed"),
+        })
+    }
+
+    fn length(&mut self) -> Result<usize, Violation> {
+        usize::try_from(self.long()?).map_err(|_| Violation::new("the length is negative"))
+    }
+
+    fn bytes(&mut self) -> Result<&'a [u8], Violation> {
+        let length = self.length()?;
+        self.take(length)
+    }
+
+    fn string(&mut self) -> Result<&'a str, Violation> {
+        str::from_utf8(self.bytes()?).map_err(|_| Violation::new("the string is not UTF-8"))
+    }
+
+    fn array<const N: usize>(&mut self) -> Result<[u8; N], Violation> {
+        self.take(N)?.try_into().map_err(|_| ends_early())
+    }
+
+    fn take(&mut self, length: usize) -> Result<&'a [u8], Violation> {
+        self.rest.split_off(..length).ok_or_else(ends_early)
+    }
+}
+
+fn ends_early() -> Violation {
+    Violation::new("the body ends before this value does")
+}

@@ -1,0 +1,128 @@
+//! Reads a schema's documents, and resolves `$ref` among them and nowhere else.
+
+use std::error::Error;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use referencing::{Draft, Registry, Retrieve, Uri};
+use serde_json::Value;
+
+use crate::InvalidSchema;
+use crate::text::{Import, parse_json};
+
+/// The URI of a schema without an `$id`. Under the library's default, it does not follow relative
+/// references.
+pub(super) const ROOT_URI: &str = "schema://registry/";
+/// The library stores the whole location with each keyword, so a long one multiplies its memory.
+const LOCATION_BYTES_MAX: usize = 2048;
+/// Many URIs can end in one reference's name, and each gets a copy of it.
+const COPIES_MAX: usize = 4;
+/// The drafts that are tried for a schema without `$schema`. Pydantic omits it and means the first,
+/// while Confluent assumes the second.
+const DEFAULT_DRAFTS: [&str; 3] = [
+    "https://json-schema.org/draft/2020-12/schema",
+    "http://json-schema.org/draft-07/schema#",
+    "http://json-schema.org/draft-04/schema#",
+];
+
+/// Returns the canonical text, and the document with an explicit `$schema`.
+pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
+    let mut document = parse_json(text)?;
+    check_locations(&document, 0)?;
+    let canonical = document.to_string();
+    if !document.is_object() || document.get("$schema").is_some() {
+        check_against_draft(&document)?;
+        return Ok((canonical, document));
+    }
+    let mut first_failure = None;
+    for draft in DEFAULT_DRAFTS {
+        document["$schema"] = draft.into();
+        match check_against_draft(&document) {
+            Ok(()) => return Ok((canonical, document)),
+            Err(failure) => drop(first_failure.get_or_insert(failure)),
+        }
+    }
+    Err(first_failure.expect("there is a default draft"))
+}
+
+fn check_against_draft(document: &Value) -> Result<(), InvalidSchema> {
+    if Draft::default().detect(document) == Draft::Unknown {
+        return Err(InvalidSchema::new(format!(
+            "`$schema` must name a draft from 4 to 2020-12, not {}",
+            document["$schema"]
+        )));
+    }
+    jsonschema::meta::validate(document).map_err(|error| match error.instance_path().as_str() {
+        "" => InvalidSchema::new(error),
+        path => InvalidSchema::new(format!("{path}: {error}")),
+    })
+}
+
+fn check_locations(value: &Value, bytes: usize) -> Result<(), InvalidSchema> {
+    if bytes > LOCATION_BYTES_MAX {
+        return Err(InvalidSchema::new(format!(
+            "the keys and ids on a path through the schema may have {LOCATION_BYTES_MAX} bytes"
+        )));
+    }
+    match value {
+        Value::Array(items) => items.iter().try_for_each(|it| check_locations(it, bytes)),
+        Value::Object(members) => {
+            let ids = ["$id", "id", "$ref"].map(|key| members.get(key)?.as_str().map(str::len));
+            let bytes = bytes + ids.iter().flatten().sum::<usize>();
+            members
+                .iter()
+                .try_for_each(|(key, it)| check_locations(it, bytes + key.len()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Indexes the root and the documents that it refers to.
+pub(super) fn link<'a>(
+    root: &'a Value,
+    imports: &[Import<'_>],
+) -> Result<Registry<'a>, InvalidSchema> {
+    let mut documents = Vec::new();
+    for Import { name, text } in imports {
+        documents.push(Document {
+            name: name.trim_end_matches('#').to_owned(),
+            copies: AtomicUsize::new(0),
+            value: read(text).map_err(|error| error.in_reference(name))?.1,
+        });
+    }
+    Registry::new()
+        .retriever(References(documents))
+        .add(ROOT_URI, root)
+        .and_then(|registry| registry.prepare())
+        .map_err(InvalidSchema::new)
+}
+
+struct Document {
+    name: String,
+    value: Value,
+    copies: AtomicUsize,
+}
+
+struct References(Vec<Document>);
+
+impl Document {
+    /// A relative name is resolved against the `$id` of whichever document uses it.
+    fn is_at(&self, uri: &str) -> bool {
+        let name = self.name.rsplit("./").next().unwrap_or_default();
+        let base = uri.strip_suffix(name.trim_start_matches('/'));
+        base.is_some_and(|base| base.is_empty() || base.ends_with('/'))
+            || self.value.get("$id").is_some_and(|id| id == uri)
+    }
+}
+
+impl Retrieve for References {
+    fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
+        let document = (self.0.iter())
+            .filter(|document| document.is_at(uri.as_str()))
+            .max_by_key(|document| document.name.len())
+            .ok_or("register that schema, and name it as a reference")?;
+        if document.copies.fetch_add(1, Ordering::Relaxed) >= COPIES_MAX {
+            return Err("one reference is used under too many URIs".into());
+        }
+        Ok(document.value.clone())
+    }
+}

@@ -1,0 +1,167 @@
+//! JSON Schema.
+//!
+//! `jsonschema` validates bodies, but does not limit its work. So [`graph`] bounds the work that
+//! one value can cause, and [`meter`] counts the values that the library visits.
+
+mod compatibility;
+mod documents;
+mod graph;
+mod keywords;
+mod meter;
+mod node;
+mod pattern;
+mod writer;
+
+use std::sync::Arc;
+
+use jsonschema::error::ValidationErrorKind;
+use jsonschema::json::{JsonText, JsonTextNode};
+use jsonschema::{PatternOptions, ValidationError, Validator};
+use serde_json::Value;
+
+pub(crate) use compatibility::can_read;
+use graph::Graph;
+use meter::{Meter, Metered};
+
+use crate::limits::{BODY_VALUES_MAX, validation_steps_max};
+use crate::text::{Import, JsonExtent};
+use crate::{InvalidSchema, Violation};
+
+/// The work to find the field at fault. It is lower than that for validating, because errors take
+/// memory.
+const EXPLANATION_STEPS_MAX: usize = 4_000_000;
+
+#[derive(Debug)]
+pub(crate) struct Schema {
+    graph: Graph,
+    validator: Validator<Metered>,
+}
+
+/// Returns the canonical text and the schema.
+pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schema), InvalidSchema> {
+    let (canonical, root) = documents::read(text)?;
+    let registry = documents::link(&root, imports)?;
+    let graph = Graph::of(&root, &registry)?;
+    let patterns = Arc::clone(&graph.patterns);
+    let key_patterns = PatternOptions::fancy_regex()
+        .backtrack_limit(pattern::FEW_BACKTRACKS)
+        .size_limit(pattern::PROGRAM_BYTES_MAX)
+        .dfa_size_limit(pattern::CACHE_BYTES_MAX);
+    let validator = jsonschema::options_for::<Metered>()
+        .offline()
+        .with_base_uri(documents::ROOT_URI)
+        .with_registry(&registry)
+        // Generated schemas give formats that their own models violate, such as `date-time` for a
+        // time without a zone.
+        .should_validate_formats(false)
+        .with_pattern_options(key_patterns)
+        .with_keyword("pattern", move |_, text, _| patterns.keyword(text))
+        .build(&root)
+        .map_err(InvalidSchema::new)?;
+    Ok((canonical, Schema { graph, validator }))
+}
+
+impl Schema {
+    pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Violation> {
+        let document = JsonText::parse(check_size(body)?).map_err(not_json)?;
+        let meter = Meter::new(self.graph.costs, validation_steps_max(body.len()));
+        let is_valid = self.validator.is_valid(meter.wrap(document.root()));
+        meter.finish()?;
+        is_valid.ok_or_else(|| self.explain(document.root()))
+    }
+
+    fn explain(&self, body: JsonTextNode<'_>) -> Violation {
+        let meter = Meter::for_errors(self.graph.costs, EXPLANATION_STEPS_MAX);
+        let error = self.validator.validate(meter.wrap(body)).err();
+        match error.filter(|_| meter.finish().is_ok()) {
+            Some(error) => describe(most_specific(&error)),
+            None => Violation::new("it does not match the schema, and is too complex to say where"),
+        }
+    }
+}
+
+pub(crate) fn decode(body: &[u8]) -> Result<Value, Violation> {
+    serde_json::from_slice(check_size(body)?).map_err(not_json)
+}
+
+fn check_size(body: &[u8]) -> Result<&[u8], Violation> {
+    if body.len() > BODY_VALUES_MAX && JsonExtent::of(body).values > BODY_VALUES_MAX {
+        return Err(Violation::new(format!(
+            "the body has more than {BODY_VALUES_MAX} values"
+        )));
+    }
+    Ok(body)
+}
+
+fn not_json(error: serde_json::Error) -> Violation {
+    Violation::new(format!("the body is not JSON: {error}"))
+}
+
+/// When no branch of a union matches, picks the error of the branch that came closest. Models
+/// write each optional field as a union with null, so this is the usual case.
+fn most_specific<'a, 'i>(error: &'a ValidationError<'i>) -> &'a ValidationError<'i> {
+    let (ValidationErrorKind::AnyOf { context } | ValidationErrorKind::OneOfNotValid { context }) =
+        error.kind()
+    else {
+        return error;
+    };
+    let depth = |error: &ValidationError<'_>| error.instance_path().segments().count();
+    let is_other_variant = |cause: &ValidationError<'_>| match cause.kind() {
+        ValidationErrorKind::Type { .. } => depth(cause) == depth(error),
+        ValidationErrorKind::Constant { .. } => depth(cause) <= depth(error) + 1,
+        _ => false,
+    };
+    let mut plausible = context
+        .iter()
+        .filter(|causes| !causes.iter().any(is_other_variant));
+    match (plausible.next().and_then(|it| it.first()), plausible.next()) {
+        (Some(cause), None) => most_specific(cause),
+        _ => error,
+    }
+}
+
+fn describe(error: &ValidationError<'_>) -> Violation {
+    let path = error.instance_path();
+    let (field, problem) = match error.kind() {
+        ValidationErrorKind::Required {
+            property: Value::String(name),
+        } => (path.join(name), "the field is required".to_owned()),
+        ValidationErrorKind::AdditionalProperties { unexpected }
+        | ValidationErrorKind::UnevaluatedProperties { unexpected }
+            if !unexpected.is_empty() =>
+        {
+            let problem = "the schema has no such field".to_owned();
+            (path.join(&unexpected[0]), problem)
+        }
+        _ => (path.clone(), error.masked_with("the value").to_string()),
+    };
+    Violation::at(field.as_str().to_owned(), problem)
+}
+
+/// An exhausted meter changes what the body looks like, which the library does not expect.
+#[test]
+fn validation_may_be_cut_short_at_any_step() {
+    let text = r##"{
+        "properties": {"list": {"items": {"$ref": "#"}, "contains": {}, "uniqueItems": true}},
+        "patternProperties": {"^t": {"oneOf": [{"pattern": "^(?!a)"}, {"enum": ["a", [1]]}]}},
+        "propertyNames": {"maxLength": 4},
+        "if": {"required": ["list"]},
+        "then": {"anyOf": [{"not": {"required": ["list"]}}, {"minProperties": 2}]},
+        "unevaluatedProperties": {"type": "integer", "maximum": 1}
+    }"##;
+    let (_, schema) = parse(text, &[]).unwrap();
+    let body = br#"{"tag": "a", "list": [{"tag": "b"}, {"n": 1}, {"list": [1], "n": 2}]}"#;
+    let document = JsonText::parse(body).unwrap();
+    let mut cut_short = 0;
+    for steps in 0..3000 {
+        let meter = Meter::for_errors(schema.graph.costs, steps);
+        let is_valid = schema.validator.is_valid(meter.wrap(document.root()));
+        assert!(!is_valid || meter.finish().is_err());
+        let error = schema.validator.validate(meter.wrap(document.root())).err();
+        match meter.finish() {
+            Ok(()) => assert_eq!(describe(&error.unwrap()).field, "/list/2/n"),
+            Err(_) => cut_short += 1,
+        }
+    }
+    assert!((100..3000).contains(&cut_short), "{cut_short}");
+}

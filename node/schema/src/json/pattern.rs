@@ -1,0 +1,192 @@
+//! Regular expressions, with an estimate of what each costs.
+//!
+//! Lookaheads need a backtracking engine. They cannot simply be refused, because Zod writes one for
+//! an email address, and Pydantic for a decimal.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use fancy_regex::{Expr, Regex, RegexBuilder};
+use jsonschema::{Keyword, ValidationError};
+use serde_json::Value;
+
+use super::meter::{Metered, MeteredNode};
+use crate::InvalidSchema;
+
+/// The engine does not report its work. So a match is tried with this limit first, and is charged
+/// for [`MANY_BACKTRACKS`] only if that was not enough.
+pub(super) const FEW_BACKTRACKS: usize = 256;
+const MANY_BACKTRACKS: usize = 16_384;
+pub(super) const PROGRAM_BYTES_MAX: usize = 16 << 20;
+pub(super) const CACHE_BYTES_MAX: usize = 256 << 10;
+const TEXT_BYTES_MAX: usize = 4096;
+/// The [`Size::weight`] of all patterns of a schema.
+const WEIGHT_MAX: usize = 100_000;
+/// The weight of a compiled pattern, whatever it matches.
+const FIXED_WEIGHT: usize = 200;
+
+/// The patterns of one schema, by their text.
+#[derive(Debug, Default)]
+pub(super) struct Patterns {
+    compiled: BTreeMap<String, Arc<Pattern>>,
+    weight: usize,
+}
+
+#[derive(Debug)]
+pub(super) struct Pattern {
+    text: String,
+    positions: usize,
+    quick: Regex,
+    /// Set if the pattern needs backtracking.
+    thorough: Option<Regex>,
+}
+
+impl Patterns {
+    pub(super) fn add(&mut self, text: &str) -> Result<&Pattern, InvalidSchema> {
+        if !self.compiled.contains_key(text) {
+            let pattern = self
+                .compile(text)
+                .map_err(|problem| InvalidSchema::new(format!("{problem}: {text}")))?;
+            self.compiled.insert(text.into(), Arc::new(pattern));
+        }
+        Ok(&self.compiled[text])
+    }
+
+    fn compile(&mut self, text: &str) -> Result<Pattern, &'static str> {
+        let invalid = "this pattern is not a valid regular expression";
+        let costly = "the schema's patterns are too large or repeat too much, with this one";
+        (text.len() <= TEXT_BYTES_MAX).ok_or(costly)?;
+        let translated = jsonschema_regex::to_rust_regex(text).map_err(|()| invalid)?;
+        let size = Size::of(&Expr::parse_tree(&translated).map_err(|_| invalid)?.expr);
+        // With backtracking, each part of the pattern may become a program of its own.
+        let copies = if size.backtracks { 8 } else { 1 };
+        self.weight += FIXED_WEIGHT + size.weight * copies;
+        (self.weight <= WEIGHT_MAX).ok_or(costly)?;
+        let build = |backtracks| {
+            RegexBuilder::new(&translated)
+                .backtrack_limit(backtracks)
+                .delegate_size_limit(PROGRAM_BYTES_MAX)
+                .delegate_dfa_size_limit(CACHE_BYTES_MAX)
+                .build()
+                .map_err(|_| invalid)
+        };
+        Ok(Pattern {
+            text: text.into(),
+            positions: size.positions,
+            quick: build(FEW_BACKTRACKS)?,
+            thorough: size
+                .backtracks
+                .then(|| build(MANY_BACKTRACKS))
+                .transpose()?,
+        })
+    }
+
+    pub(super) fn get(&self, text: &str) -> Option<&Arc<Pattern>> {
+        self.compiled.get(text)
+    }
+
+    /// Replaces the library's `pattern` keyword with one that is metered.
+    pub(super) fn keyword<'a>(
+        &self,
+        text: &Value,
+    ) -> Result<Box<dyn for<'i> Keyword<'i, Metered>>, ValidationError<'a>> {
+        match text.as_str().and_then(|text| self.get(text)) {
+            Some(pattern) => Ok(Box::new(PatternKeyword(Arc::clone(pattern)))),
+            None => Err(ValidationError::schema("`pattern` must be a string")),
+        }
+    }
+}
+
+impl Pattern {
+    /// Returns `None` if the search is too costly. `charge` says whether the steps are available.
+    pub(super) fn is_match(
+        &self,
+        text: &str,
+        mut charge: impl FnMut(usize) -> bool,
+    ) -> Option<bool> {
+        // An automaton follows all positions at once, but rarely has more than a few active.
+        let scan = 1 + text.len() * (16 + self.positions.min(text.len())) / 128;
+        let Some(thorough) = &self.thorough else {
+            return charge(scan).then(|| self.quick.is_match(text).ok())?;
+        };
+        let per_backtrack = 1 + text.len() / 64;
+        [(&self.quick, FEW_BACKTRACKS), (thorough, MANY_BACKTRACKS)]
+            .into_iter()
+            .take_while(|(_, backtracks)| charge(scan + backtracks * per_backtrack))
+            .find_map(|(regex, _)| regex.is_match(text).ok())
+    }
+
+    /// The cost as a key of `patternProperties`, which the library matches itself.
+    pub(super) fn steps_per_key_byte(&self) -> usize {
+        1 + self.positions / 128 + if self.thorough.is_some() { 16 } else { 0 }
+    }
+}
+
+struct PatternKeyword(Arc<Pattern>);
+
+impl<'i> Keyword<'i, Metered> for PatternKeyword {
+    fn validate(&self, value: MeteredNode<'i>) -> Result<(), ValidationError<'i>> {
+        self.is_valid(value).ok_or_else(|| {
+            value.charge_error();
+            ValidationError::custom(format!("the value does not match {:?}", self.0.text))
+        })
+    }
+
+    fn is_valid(&self, value: MeteredNode<'i>) -> bool {
+        let Some(text) = jsonschema::json::Node::as_string(&value) else {
+            return true;
+        };
+        let found = self.0.is_match(&text, |steps| value.charge(steps));
+        found.unwrap_or_else(|| value.charge(usize::MAX))
+    }
+}
+
+/// The size of a pattern once its counted repetitions are expanded.
+#[derive(Default)]
+struct Size {
+    /// The number of characters and classes.
+    positions: usize,
+    /// The same, with Unicode classes counted by their much larger automata.
+    weight: usize,
+    backtracks: bool,
+}
+
+impl Size {
+    fn of(expr: &Expr) -> Self {
+        let mut size = Self::default();
+        for child in expr.children_iter().map(Self::of) {
+            size.positions += child.positions;
+            size.weight += child.weight;
+            size.backtracks |= child.backtracks;
+        }
+        match expr {
+            Expr::Repeat { lo, hi, .. } => {
+                let count = if *hi == usize::MAX { *lo } else { *hi }.clamp(1, WEIGHT_MAX);
+                size.positions = (size.positions.max(1) * count).min(WEIGHT_MAX);
+                size.weight = (size.weight.max(1) * count).min(WEIGHT_MAX);
+            }
+            Expr::Delegate { inner, .. } => {
+                size.positions = 1;
+                let is_unicode = inner.contains("\\p") || inner.contains("\\P");
+                size.weight = if is_unicode {
+                    200
+                } else {
+                    2 + inner.len() / 16
+                };
+            }
+            Expr::Any { .. } | Expr::Literal { .. } => {
+                size.positions = 1;
+                size.weight = 2;
+            }
+            Expr::Empty | Expr::Concat(_) | Expr::Alt(_) | Expr::Group(_) => {}
+            Expr::Assertion(
+                fancy_regex::Assertion::StartText | fancy_regex::Assertion::EndText,
+            ) => {}
+            _ => {
+                size.backtracks = true;
+                size.weight += 2;
+            }
+        }
+        size
+    }
+}

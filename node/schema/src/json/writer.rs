@@ -1,0 +1,99 @@
+//! The values that a writer's schema allows at one place.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::Graph;
+use super::node::{Node, NodeId, Types};
+
+/// A set of values that contains everything the writer may send. Ignoring one of the writer's
+/// keywords only enlarges it, and so never makes an incompatible change look compatible.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Writer<'a> {
+    /// The subschemas that all hold.
+    pub(super) parts: BTreeSet<NodeId>,
+    /// The unions, by node and keyword, of which one branch is in `parts`.
+    resolved: BTreeSet<(NodeId, &'static str)>,
+    pub(super) types: Types,
+    /// Narrows the set to one listed value: its node, and its key in [`Node::values`].
+    value: Option<(NodeId, &'a str)>,
+}
+
+impl<'a> Writer<'a> {
+    /// The values that satisfy all of these subschemas.
+    pub(super) fn of(graph: &Graph, schemas: impl IntoIterator<Item = NodeId>) -> Self {
+        let mut writer = Self {
+            parts: BTreeSet::new(),
+            resolved: BTreeSet::new(),
+            types: Types::ALL,
+            value: None,
+        };
+        schemas.into_iter().for_each(|id| writer.add(graph, id));
+        writer
+    }
+
+    fn add(&mut self, graph: &Graph, id: NodeId) {
+        if self.parts.insert(id) {
+            let node = &graph.nodes[id];
+            self.types = self.types & node.types;
+            node.conjuncts().for_each(|id| self.add(graph, id));
+        }
+    }
+
+    pub(super) fn nodes(&self, graph: &'a Graph) -> impl Iterator<Item = &'a Node> {
+        self.parts.iter().map(|id| &graph.nodes[*id])
+    }
+
+    pub(super) fn with_types(&self, types: Types) -> Self {
+        Self {
+            types: self.types & types,
+            ..self.clone()
+        }
+    }
+
+    /// The only value in the set, with its canonical text.
+    pub(super) fn value(&self, graph: &'a Graph) -> Option<(&'a str, &'a Value)> {
+        let (id, text) = self.value?;
+        Some((text, graph.nodes[id].values.as_ref()?.get(text)?))
+    }
+
+    /// Divides the set by a union's branches, by listed values or by type. Returns `None` once it
+    /// has one type and at most one listed value.
+    pub(super) fn cases<'s>(
+        &'s self,
+        graph: &'a Graph,
+    ) -> Option<Box<dyn Iterator<Item = Self> + 's>> {
+        let mut unions = (self.parts.iter()).flat_map(|id| [(*id, "anyOf"), (*id, "oneOf")]);
+        let is_open = |union: &(NodeId, &'static str)| {
+            graph.nodes[union.0].has(union.1) && !self.resolved.contains(union)
+        };
+        if let Some((id, keyword)) = unions.find(is_open) {
+            return Some(Box::new(graph.nodes[id].children(keyword).map(
+                move |branch| {
+                    let mut case = self.clone();
+                    case.resolved.insert((id, keyword));
+                    case.add(graph, branch);
+                    case
+                },
+            )));
+        }
+        let listed =
+            (self.parts.iter()).find_map(|id| Some((*id, graph.nodes[*id].values.as_ref()?)));
+        if let Some((id, values)) = listed.filter(|_| self.value.is_none()) {
+            return Some(Box::new(values.iter().map(move |(text, value)| {
+                let mut lists = self.nodes(graph).filter_map(|node| node.values.as_ref());
+                let types = match lists.all(|values| values.contains_key(text)) {
+                    true => Types::of(value),
+                    false => Types::NONE,
+                };
+                Self {
+                    value: Some((id, text)),
+                    ..self.with_types(types)
+                }
+            })));
+        }
+        self.types.each().nth(1)?;
+        Some(Box::new(self.types.each().map(|one| self.with_types(one))))
+    }
+}

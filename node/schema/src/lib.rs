@@ -1,0 +1,208 @@
+//! Avro, Protobuf and JSON Schema: parsing, compatibility of versions, and validation of bodies.
+//!
+//! Schemas and bodies are untrusted, so every function bounds its work, memory and stack by the
+//! constants in [`limits`]. Nothing here reads a file or a URL. The state machine must not use this
+//! crate, because an upgrade of a parser could make replicas disagree.
+
+mod avro;
+mod error;
+mod json;
+mod level;
+pub mod limits;
+mod numbers;
+mod prefix;
+mod proofs;
+mod protobuf;
+mod text;
+
+use serde_json::Value;
+
+pub use error::{Incompatible, InvalidSchema, Violation};
+pub use level::{Conflict, Direction, Level};
+pub use prefix::Prefixed;
+
+/// A schema language.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Format {
+    /// Apache Avro, with bodies in its binary encoding.
+    Avro,
+    /// Protocol Buffers, with the syntax `proto2` or `proto3`.
+    Protobuf,
+    /// JSON Schema, from draft 4 to 2020-12.
+    Json,
+}
+
+impl Format {
+    /// The name in Confluent's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Avro => "AVRO",
+            Self::Protobuf => "PROTOBUF",
+            Self::Json => "JSON",
+        }
+    }
+
+    /// The format with this [name](Self::name), in any case.
+    pub fn from_name(name: &str) -> Option<Self> {
+        [Self::Avro, Self::Protobuf, Self::Json]
+            .into_iter()
+            .find(|format| format.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// A schema that another one refers to.
+#[derive(Clone, Copy, Debug)]
+pub struct Reference<'a> {
+    /// The Avro type's name, the path in Protobuf's `import`, or the URI in JSON Schema's `$ref`.
+    pub name: &'a str,
+    /// The schema's text.
+    pub text: &'a str,
+}
+
+/// A parsed schema, with everything that it refers to.
+#[derive(Debug)]
+pub struct Schema {
+    text: String,
+    canonical: String,
+    parsed: Parsed,
+}
+
+#[derive(Debug)]
+enum Parsed {
+    Avro(avro::Schema),
+    Protobuf(protobuf::Schema),
+    Json(Box<json::Schema>),
+}
+
+impl Schema {
+    /// Parses a schema. `references` has the direct and indirect references, each after those that
+    /// it needs. Protobuf is accepted as source text, or as a file descriptor in Base64.
+    ///
+    /// # Errors
+    /// The schema is malformed, lacks a reference, or exceeds a limit.
+    pub fn parse(
+        format: Format,
+        text: &str,
+        references: &[Reference<'_>],
+    ) -> Result<Self, InvalidSchema> {
+        let references = text::check_references(text, references)?;
+        let mut text = text::clean(text)?;
+        let (canonical, parsed) = match format {
+            Format::Avro => {
+                let (canonical, schema) = avro::parse(&text, &references)?;
+                (canonical, Parsed::Avro(schema))
+            }
+            Format::Protobuf => {
+                text = protobuf::source_of(text)?;
+                let (canonical, schema) = protobuf::parse(&text, &references)?;
+                (canonical, Parsed::Protobuf(schema))
+            }
+            Format::Json => {
+                let (canonical, schema) = json::parse(&text, &references)?;
+                (canonical, Parsed::Json(Box::new(schema)))
+            }
+        };
+        Ok(Self {
+            text,
+            canonical,
+            parsed,
+        })
+    }
+
+    /// The schema's language.
+    pub fn format(&self) -> Format {
+        match self.parsed {
+            Parsed::Avro(_) => Format::Avro,
+            Parsed::Protobuf(_) => Format::Protobuf,
+            Parsed::Json(_) => Format::Json,
+        }
+    }
+
+    /// The text to store and show: the author's, without a byte order mark and with Unix line ends.
+    /// For a Protobuf file descriptor, it is the equivalent source text.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// A text that is equal for two spellings of one schema. It ignores layout, the order of JSON
+    /// keys, and Protobuf's comments and custom options, but not defaults or Avro's `doc`.
+    pub fn canonical(&self) -> &str {
+        &self.canonical
+    }
+
+    /// For Protobuf, the file descriptor in Base64, with `name` as the file's path.
+    pub fn descriptor(&self, name: &str) -> Option<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => Some(schema.descriptor(name)),
+            _ => None,
+        }
+    }
+
+    /// Checks that a program with this schema can read whatever one with `writer` can write.
+    ///
+    /// # Errors
+    /// The first difference that prevents it, or that cannot be judged.
+    pub fn can_read(&self, writer: &Self) -> Result<(), Incompatible> {
+        match (&self.parsed, &writer.parsed) {
+            (Parsed::Avro(reader), Parsed::Avro(writer)) => avro::can_read(reader, writer),
+            (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => {
+                protobuf::can_read(reader, writer)
+            }
+            (Parsed::Json(reader), Parsed::Json(writer)) => json::can_read(reader, writer),
+            _ => Err(Incompatible::new(format!(
+                "the reader's format is {}, and the writer's is {}",
+                self.format().name(),
+                writer.format().name()
+            ))),
+        }
+    }
+
+    /// Validates a body without a prefix. For Protobuf, it must be the file's first message.
+    ///
+    /// # Errors
+    /// The first field that does not fit, or a limit that the body exceeds.
+    pub fn validate(&self, body: &[u8]) -> Result<(), Violation> {
+        match &self.parsed {
+            Parsed::Avro(schema) => avro::validate(schema, body),
+            Parsed::Protobuf(schema) => protobuf::validate(&schema.first_message()?, body),
+            Parsed::Json(schema) => schema.validate(body),
+        }
+    }
+
+    /// Validates a body whose prefix names this schema.
+    ///
+    /// # Errors
+    /// As [`Self::validate`].
+    pub fn validate_prefixed(&self, body: Prefixed<'_>) -> Result<(), Violation> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => schema.find_valid_message(body.payload).map(drop),
+            _ => self.validate(body.payload),
+        }
+    }
+
+    /// Converts a body without a prefix to JSON, for display. Bytes become Base64.
+    ///
+    /// # Errors
+    /// The body is malformed, or too large to show.
+    pub fn decode(&self, body: &[u8]) -> Result<Value, Violation> {
+        match &self.parsed {
+            Parsed::Avro(schema) => avro::decode(schema, body),
+            Parsed::Protobuf(schema) => protobuf::decode(schema.first_message()?, body),
+            Parsed::Json(_) => json::decode(body),
+        }
+    }
+
+    /// Converts a body whose prefix names this schema to JSON.
+    ///
+    /// # Errors
+    /// As [`Self::decode`].
+    pub fn decode_prefixed(&self, body: Prefixed<'_>) -> Result<Value, Violation> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => {
+                let (message, payload) = schema.find_valid_message(body.payload)?;
+                protobuf::decode(message, payload)
+            }
+            _ => self.decode(body.payload),
+        }
+    }
+}

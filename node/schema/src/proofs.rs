@@ -1,0 +1,105 @@
+//! Bookkeeping for comparing recursive schemas within a bound.
+//!
+//! A claim, such as "this type reads that one", is assumed while it is being checked, which ends
+//! the recursion. If it fails, everything that was proved since may rest on it and is forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::Incompatible;
+use crate::limits::COMPARISON_STEPS_MAX;
+
+/// References can form a chain that is far deeper than the text's nesting.
+const NESTED_CLAIMS_MAX: usize = 200;
+/// The cost of a new claim, which may be stored with an error. This also bounds the memory.
+const CLAIM_STEPS: usize = 16;
+
+pub(crate) struct Proofs<Claim> {
+    held: BTreeSet<Claim>,
+    /// The same claims, oldest first.
+    trail: Vec<Claim>,
+    refuted: BTreeMap<Claim, Incompatible>,
+    depth: usize,
+    steps: usize,
+}
+
+/// A claim that is being checked, by its position in the trail.
+pub(crate) struct Attempt(usize);
+
+impl<Claim> Default for Proofs<Claim> {
+    fn default() -> Self {
+        Self {
+            held: BTreeSet::new(),
+            trail: Vec::new(),
+            refuted: BTreeMap::new(),
+            depth: 0,
+            steps: 0,
+        }
+    }
+}
+
+impl<Claim: Clone + Ord> Proofs<Claim> {
+    /// Counts work. Once the bound is exceeded, every call fails.
+    pub(crate) fn charge(&mut self, steps: usize) -> Result<(), Incompatible> {
+        self.steps = self.steps.saturating_add(steps);
+        (self.steps <= COMPARISON_STEPS_MAX).ok_or_else(Incompatible::too_costly)
+    }
+
+    /// Returns `None` if the claim is proved or assumed. Otherwise the caller checks it, and passes
+    /// the verdict to [`Self::end`].
+    pub(crate) fn begin(&mut self, claim: Claim) -> Result<Option<Attempt>, Incompatible> {
+        self.charge(1)?;
+        if let Some(failure) = self.refuted.get(&claim) {
+            return Err(failure.clone());
+        }
+        if self.held.contains(&claim) {
+            return Ok(None);
+        }
+        self.charge(match self.depth {
+            NESTED_CLAIMS_MAX.. => usize::MAX,
+            _ => CLAIM_STEPS,
+        })?;
+        self.depth += 1;
+        self.held.insert(claim.clone());
+        self.trail.push(claim);
+        Ok(Some(Attempt(self.trail.len() - 1)))
+    }
+
+    pub(crate) fn end(
+        &mut self,
+        Attempt(position): Attempt,
+        verdict: Result<(), Incompatible>,
+    ) -> Result<(), Incompatible> {
+        self.depth -= 1;
+        if let Err(failure) = &verdict {
+            self.refuted
+                .insert(self.trail[position].clone(), failure.clone());
+            for claim in self.trail.drain(position..) {
+                self.held.remove(&claim);
+            }
+        }
+        verdict
+    }
+
+    /// The verdict of the whole comparison. A failure may be due to the bound alone.
+    pub(crate) fn conclude(
+        mut self,
+        verdict: Result<(), Incompatible>,
+    ) -> Result<(), Incompatible> {
+        self.charge(0).and(verdict)
+    }
+}
+
+#[test]
+fn what_was_proved_under_a_failed_assumption_is_forgotten() {
+    let mut proofs = Proofs::default();
+    let outer = proofs.begin("outer").unwrap().unwrap();
+    let inner = proofs.begin("inner").unwrap().unwrap();
+    assert!(proofs.begin("outer").unwrap().is_none());
+    proofs.end(inner, Ok(())).unwrap();
+    assert!(proofs.begin("inner").unwrap().is_none());
+
+    let failure = Incompatible::new("differs");
+    proofs.end(outer, Err(failure.clone())).unwrap_err();
+    assert_eq!(proofs.begin("outer").err(), Some(failure));
+    assert!(proofs.begin("inner").unwrap().is_some());
+}

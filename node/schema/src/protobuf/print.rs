@@ -1,0 +1,298 @@
+//! Prints a file descriptor as source text. The descriptor may be malformed.
+
+use std::fmt::Display;
+
+use prost_reflect::{Kind, ReflectMessage, Value};
+use prost_types::field_descriptor_proto::{Label, Type};
+use prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    ServiceDescriptorProto,
+};
+
+const FIELD_NUMBER_MAX: i32 = 536_870_911;
+
+pub(super) fn print(file: &FileDescriptorProto) -> String {
+    let mut printer = Printer {
+        text: String::new(),
+        depth: 0,
+        is_proto3: file.syntax() == "proto3",
+    };
+    let syntax = if printer.is_proto3 { 3 } else { 2 };
+    printer.line(format_args!("syntax = \"proto{syntax}\";"));
+    if !file.package().is_empty() {
+        printer.line(format_args!("package {};", file.package()));
+    }
+    let mut is_public = vec![false; file.dependency.len()];
+    for index in &file.public_dependency {
+        if let Some(is_public) = is_public.get_mut(*index as usize) {
+            *is_public = true;
+        }
+    }
+    for (path, is_public) in file.dependency.iter().zip(is_public) {
+        let public = if is_public { "public " } else { "" };
+        printer.line(format_args!("import {public}{};", quote(path)));
+    }
+    printer.options(&file.options);
+    let mut nested = &file.message_type[..];
+    printer.extensions(&file.extension, &mut nested);
+    nested.iter().for_each(|it| printer.message(it));
+    file.enum_type.iter().for_each(|it| printer.enumeration(it));
+    file.service.iter().for_each(|it| printer.service(it));
+    printer.text
+}
+
+struct Printer {
+    text: String,
+    depth: usize,
+    is_proto3: bool,
+}
+
+impl Printer {
+    fn line(&mut self, line: impl Display) {
+        self.text += &format!("{:indent$}{line}\n", "", indent = 2 * self.depth);
+    }
+
+    fn block(&mut self, head: impl Display, body: impl FnOnce(&mut Self)) {
+        if self.depth == 0 {
+            self.text.push('\n');
+        }
+        self.line(format_args!("{head} {{"));
+        self.depth += 1;
+        body(self);
+        self.depth -= 1;
+        self.line('}');
+    }
+
+    fn options(&mut self, options: &Option<impl ReflectMessage>) {
+        for option in assignments(options) {
+            self.line(format_args!("option {option};"));
+        }
+    }
+
+    fn message(&mut self, message: &DescriptorProto) {
+        self.block(format_args!("message {}", message.name()), |printer| {
+            printer.message_body(message);
+        });
+    }
+
+    fn message_body(&mut self, message: &DescriptorProto) {
+        self.options(&message.options);
+        let mut nested = &message.nested_type[..];
+        let oneof_of = |field: &FieldDescriptorProto| {
+            let index = field.oneof_index.filter(|_| !field.proto3_optional())?;
+            message.oneof_decl.get(index as usize).map(|it| (index, it))
+        };
+        let share_oneof = |one: &_, other: &_| {
+            (oneof_of(one).zip(oneof_of(other))).is_some_and(|(one, other)| one.0 == other.0)
+        };
+        for fields in message.field.chunk_by(share_oneof) {
+            self.messages_declared_before(fields, &mut nested);
+            match oneof_of(&fields[0]) {
+                Some((_, oneof)) => self.block(format_args!("oneof {}", oneof.name()), |printer| {
+                    for field in fields {
+                        printer.field(field, "", &mut nested);
+                    }
+                }),
+                None => self.field(&fields[0], self.label(&fields[0]), &mut nested),
+            }
+        }
+        self.extensions(&message.extension, &mut nested);
+        nested.iter().for_each(|it| self.message(it));
+        message.enum_type.iter().for_each(|it| self.enumeration(it));
+        for it in &message.extension_range {
+            self.range("extensions", it.start(), it.end().saturating_sub(1));
+        }
+        for it in &message.reserved_range {
+            self.range("reserved", it.start(), it.end().saturating_sub(1));
+        }
+        self.reserved_names(&message.reserved_name);
+    }
+
+    /// A map or a group declares a nested type. Bodies name their type by its index, so the nested
+    /// types before that one are printed first.
+    fn messages_declared_before(
+        &mut self,
+        fields: &[FieldDescriptorProto],
+        nested: &mut &[DescriptorProto],
+    ) {
+        let position = fields
+            .iter()
+            .find_map(|field| nested.iter().position(|it| declares(field, it)));
+        let earlier = nested.split_off(..position.unwrap_or(0));
+        earlier
+            .into_iter()
+            .flatten()
+            .for_each(|it| self.message(it));
+    }
+
+    fn extensions(&mut self, extensions: &[FieldDescriptorProto], nested: &mut &[DescriptorProto]) {
+        for fields in extensions.chunk_by(|one, other| one.extendee == other.extendee) {
+            self.messages_declared_before(fields, nested);
+            self.block(format_args!("extend {}", fields[0].extendee()), |printer| {
+                for field in fields {
+                    printer.field(field, printer.label(field), nested);
+                }
+            });
+        }
+    }
+
+    fn label(&self, field: &FieldDescriptorProto) -> &'static str {
+        match field.label() {
+            Label::Repeated => "repeated ",
+            Label::Required => "required ",
+            Label::Optional if self.is_proto3 && !field.proto3_optional() => "",
+            Label::Optional => "optional ",
+        }
+    }
+
+    fn field(
+        &mut self,
+        field: &FieldDescriptorProto,
+        label: &str,
+        nested: &mut &[DescriptorProto],
+    ) {
+        let name = field.name();
+        let tail = format!("= {}{}", field.number(), brackets(field_options(field)));
+        let is_declaration = nested.first().is_some_and(|it| declares(field, it));
+        match is_declaration.then(|| nested.split_off_first()).flatten() {
+            Some(group) if field.r#type() == Type::Group => self.block(
+                format_args!("{label}group {} {tail}", group.name()),
+                |printer| printer.message_body(group),
+            ),
+            Some(entry) => {
+                let types = Vec::from_iter(entry.field.iter().map(type_name));
+                self.line(format_args!("map<{}> {name} {tail};", types.join(", ")));
+            }
+            None => self.line(format_args!("{label}{} {name} {tail};", type_name(field))),
+        }
+    }
+
+    fn enumeration(&mut self, of: &EnumDescriptorProto) {
+        self.block(format_args!("enum {}", of.name()), |printer| {
+            printer.options(&of.options);
+            for value in &of.value {
+                let options = brackets(assignments(&value.options));
+                printer.line(format_args!(
+                    "{} = {}{options};",
+                    value.name(),
+                    value.number()
+                ));
+            }
+            for it in &of.reserved_range {
+                printer.line(format_args!("reserved {} to {};", it.start(), it.end()));
+            }
+            printer.reserved_names(&of.reserved_name);
+        });
+    }
+
+    fn range(&mut self, keyword: &str, first: i32, last: i32) {
+        match last {
+            FIELD_NUMBER_MAX.. => self.line(format_args!("{keyword} {first} to max;")),
+            _ if first == last => self.line(format_args!("{keyword} {first};")),
+            _ => self.line(format_args!("{keyword} {first} to {last};")),
+        }
+    }
+
+    fn reserved_names(&mut self, names: &[String]) {
+        for name in names {
+            self.line(format_args!("reserved {};", quote(name)));
+        }
+    }
+
+    fn service(&mut self, service: &ServiceDescriptorProto) {
+        let stream = |is_stream| if is_stream { "stream " } else { "" };
+        self.block(format_args!("service {}", service.name()), |printer| {
+            printer.options(&service.options);
+            for method in &service.method {
+                let head = format!(
+                    "rpc {}({}{}) returns ({}{})",
+                    method.name(),
+                    stream(method.client_streaming()),
+                    method.input_type(),
+                    stream(method.server_streaming()),
+                    method.output_type()
+                );
+                printer.block(head, |printer| printer.options(&method.options));
+            }
+        });
+    }
+}
+
+/// Whether the field is a map or a group, and `message` is the type that it declares.
+fn declares(field: &FieldDescriptorProto, message: &DescriptorProto) -> bool {
+    let is_entry = message.options.as_ref().is_some_and(|it| it.map_entry());
+    (field.r#type() == Type::Group || is_entry && field.label() == Label::Repeated)
+        && field.type_name().rsplit('.').next() == Some(message.name())
+}
+
+fn type_name(field: &FieldDescriptorProto) -> String {
+    match field.type_name() {
+        "" => field.r#type().as_str_name()["TYPE_".len()..].to_lowercase(),
+        name => name.into(),
+    }
+}
+
+fn field_options(field: &FieldDescriptorProto) -> Vec<String> {
+    let mut options = assignments(&field.options);
+    if let Some(default) = &field.default_value {
+        options.push(match field.r#type() {
+            Type::String => format!("default = {}", quote(default)),
+            // A descriptor has it escaped already.
+            Type::Bytes => format!("default = \"{default}\""),
+            _ => format!("default = {default}"),
+        });
+    }
+    if let Some(name) = &field.json_name
+        && *name != default_json_name(field.name())
+    {
+        options.push(format!("json_name = {}", quote(name)));
+    }
+    options
+}
+
+fn default_json_name(name: &str) -> String {
+    let mut words = name.split('_');
+    let mut joined = words.next().unwrap_or_default().to_owned();
+    for word in words {
+        let mut letters = word.chars();
+        joined.extend(letters.next().map(|first| first.to_ascii_uppercase()));
+        joined.extend(letters);
+    }
+    joined
+}
+
+/// The standard options that are set, each as `name = value`.
+fn assignments(options: &Option<impl ReflectMessage>) -> Vec<String> {
+    let Some(options) = options.as_ref().map(ReflectMessage::transcode_to_dynamic) else {
+        return Vec::new();
+    };
+    let assignments = options.fields().filter_map(|(field, value)| {
+        let value = match (value, field.kind()) {
+            (Value::Bool(value), _) => value.to_string(),
+            (Value::String(value), _) => quote(value),
+            (Value::EnumNumber(number), Kind::Enum(of)) => of.get_value(*number)?.name().into(),
+            _ => return None,
+        };
+        Some(format!("{} = {value}", field.name()))
+    });
+    assignments.collect()
+}
+
+fn brackets(options: Vec<String>) -> String {
+    match options.is_empty() {
+        true => String::new(),
+        false => format!(" [{}]", options.join(", ")),
+    }
+}
+
+fn quote(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for character in text.chars() {
+        match character {
+            '"' | '\\' => quoted.extend(['\\', character]),
+            '\0'..' ' => quoted += &format!("\\{:03o}", u32::from(character)),
+            _ => quoted.push(character),
+        }
+    }
+    quoted + "\""
+}
