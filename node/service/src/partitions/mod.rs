@@ -209,9 +209,7 @@ impl Service {
         {
             return Err(refusal.into());
         }
-        if !command.remaps_keys {
-            Box::pin(self.check_new_partitions(context, &name, command.partitions)).await?;
-        }
+        Box::pin(self.check_new_partitions(context, &name, command.partitions)).await?;
         let create = CreateQueue {
             namespace: context.namespace().into(),
             name,
@@ -228,7 +226,7 @@ impl Service {
             .map(drop)
     }
 
-    /// Refuses to partition a queue into a shard that is down. Its publishers would stop, and the
+    /// Refuses to give a queue partitions in a shard that is down. Its publishers would stop, and the
     /// change cannot be undone.
     async fn check_new_partitions(
         &self,
@@ -238,9 +236,9 @@ impl Service {
     ) -> Result<(), CommandError> {
         let namespace = context.namespace();
         let lookup = |state: &StateReader<'_>| {
-            let is_whole = read::partitions(state, namespace, name).is_ok_and(|it| it == 0);
+            let before = read::partitions(state, namespace, name).unwrap_or(count);
             let mut shards = read::partition_shards(state, namespace)?;
-            shards.retain(|k, _| is_whole && *k < count);
+            shards.retain(|k, _| (before..count).contains(k));
             Ok(BTreeSet::from_iter(shards.into_values()))
         };
         let (shards, _) = self.query(context, [Need::Any(name)], lookup).await?;
