@@ -88,7 +88,7 @@ pub(crate) fn classify_refusal(refusal: Refusal) -> Verdict {
             answer: "is not the leader".into(),
         },
         Reason::NoQuorum
-            if ["setting", "shard"]
+            if ["setting", "shard", "cause"]
                 .iter()
                 .any(|key| refusal.details.get(key).is_some()) =>
         {

@@ -202,10 +202,17 @@ fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     SIGNS.iter().any(|sign| answer.contains(sign))
 }
 
+fn is_from_split(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
+    answer.contains("is moving to another shard")
+}
+
 /// The suggested action. Replaces the client's where the CLI can be more specific.
 fn suggested_action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),
+        Error::NoLeader { answers, .. } if answers.iter().any(is_from_split) => {
+            "retry after the split; `quorate shard list` shows its progress".into()
+        }
         Error::NoLeader { answers, .. } if answers.iter().any(is_from_node) => {
             "see `quorate cluster status`. A majority of the nodes must be able to reach each other, and this \
              machine must be able to reach the leader's --advertise-client-addr"

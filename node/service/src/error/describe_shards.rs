@@ -61,6 +61,7 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
 /// Released clients retry `NO_QUORUM`, and then learn the namespace's new shard.
 pub(crate) fn moving() -> Description {
     Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
+        .with([("cause", &"split")])
         .action("retry after the split; if `quorate shard list` shows no progress, check that its shards have leaders")
 }
 
