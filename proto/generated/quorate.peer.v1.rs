@@ -21,6 +21,9 @@ pub struct NodeReport {
     /// The node serves a replica of shard 0.
     #[prost(bool, tag = "8")]
     pub is_member: bool,
+    /// The node listens for Kafka clients. Older nodes do not say.
+    #[prost(bool, optional, tag = "9")]
+    pub serves_kafka: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicaReport {
@@ -76,6 +79,9 @@ pub struct NodeSpace {
     /// Disk space above its reserve.
     #[prost(uint64, tag = "2")]
     pub free_bytes: u64,
+    /// Unlike other nodes, it does not listen for Kafka clients.
+    #[prost(bool, tag = "3")]
+    pub lacks_kafka: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ShardSize {

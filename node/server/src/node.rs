@@ -691,6 +691,7 @@ fn build_directory(config: &Config, parts: &Components, peer_api: PeerApi) -> Di
         seeds: [left_out::seeds(&config.data_dir), config.seeds()].concat(),
         transport: parts.transport.clone(),
         peer_api,
+        serves_kafka: !config.kafka.addrs.is_empty(),
         free_bytes: Box::new(move || disk.volume(&path).free_bytes.saturating_sub(reserve)),
         wall_ms: Box::new(move || clock.now_ms()),
     })

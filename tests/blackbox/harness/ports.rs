@@ -84,3 +84,8 @@ fn two_port_allocators_never_return_the_same_port() {
         );
     }
 }
+
+/// A loopback address with a [`free`] port.
+pub fn free_addr() -> String {
+    format!("127.0.0.1:{}", free())
+}

@@ -8,6 +8,7 @@ use std::process::Stdio;
 use rustix::process::Signal;
 
 use crate::fixture;
+use crate::harness::ports::free_addr;
 use crate::harness::{
     Cluster, Command, Page, Postgres, QUORATE, Running, pages, ports, runtime, s, until,
 };
@@ -397,10 +398,6 @@ impl Sandbox {
         }
         line
     }
-}
-
-fn free_addr() -> String {
-    format!("127.0.0.1:{}", ports::free())
 }
 
 /// Interrupts a server once it is ready. Any other command is interrupted once it prints something

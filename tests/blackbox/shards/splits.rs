@@ -4,6 +4,7 @@ use quorate_client::{Message, SplitState};
 use serde_json::json;
 
 use super::{add, place, run, start};
+use crate::harness::ports::free_addr;
 use crate::harness::{Cluster, Load, Stall, runtime, s, until};
 
 fn shard_of(cluster: &Cluster, name: &str) -> serde_json::Value {
@@ -126,7 +127,8 @@ fn stalled_split_refuses_quota_changes_and_writes_nothing() {
 
     let before = run(&cluster, "namespace show default -o json").ok().json();
     let update = "namespace update default --max-queues 9 --timeout 2s";
-    assert_ne!(run(&cluster, update).code, 0);
+    let refused = run(&cluster, update).stderr;
+    assert!(refused.contains("is moving to another shard"), "{refused}");
     let after = run(&cluster, "namespace show default -o json").ok().json();
     assert_eq!(after["revision"], before["revision"]);
 
@@ -197,6 +199,32 @@ fn impossible_splits_are_refused() {
 }
 
 #[test]
+fn split_refuses_a_node_that_kafka_clients_cannot_reach() {
+    let mut cluster = Cluster::start(1, &["--voters-max", "1", "--kafka-addr", &free_addr()]);
+    add(&mut cluster, &["--kafka-addr", &free_addr()]);
+    add(&mut cluster, &[]);
+    run(&cluster, "namespace create shop").ok();
+    for nodes in ["", " --to n1,n2,n3"] {
+        let refused = run(&cluster, &format!("shard split shop{nodes}")).stderr;
+        assert!(
+            refused.contains("n3 was started without --kafka-addr"),
+            "{refused}"
+        );
+    }
+    assert_eq!(super::shards(&cluster).len(), 1);
+
+    cluster.kill(2);
+    let mut flags = cluster.nodes()[2].flags().to_vec();
+    flags.extend(["--kafka-addr".into(), free_addr()]);
+    cluster.node(2).set_flags(flags);
+    cluster.restart(2);
+    until("the split", s(60), || {
+        (run(&cluster, "shard split shop").code == 0).then_some(())
+    });
+    assert_eq!(shard_of(&cluster, "shop"), 1);
+}
+
+#[test]
 fn series_of_splits_causes_one_scheduled_backup() {
     let folder = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::start(1, &["--backup-to", &folder.path().display().to_string()]);
@@ -238,8 +266,10 @@ fn queue_is_not_partitioned_into_a_shard_that_is_down() {
     run(&cluster, "queue create q --order key").ok();
     run(&cluster, "shard split default@1 --to n1,n2").ok();
     cluster.kill(1);
-    let refused = run(&cluster, "queue update q --partitions 2 --timeout 2s");
-    assert!(refused.stderr.contains("shard 1"), "{}", refused.stderr);
+    for flags in ["--partitions 2", "--partitions 2 --remap-keys"] {
+        let refused = run(&cluster, &format!("queue update q {flags} --timeout 2s"));
+        assert!(refused.stderr.contains("shard 1"), "{}", refused.stderr);
+    }
     for key in 0..8 {
         run(&cluster, &format!("publish q a --key {key}")).ok();
     }

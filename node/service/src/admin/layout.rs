@@ -368,6 +368,7 @@ fn planner_view(
         NodeView {
             is_up: replicas.is_some(),
             is_lost: false,
+            lacks_kafka: sizes.lacks_kafka.contains(&entry.name),
             is_member: all().any(|it| it.shard == FIRST),
             can_lead: replicas.is_some() && all().all(|it| !it.drained && it.disk == "ok"),
             free_bytes: sizes

@@ -113,7 +113,7 @@ metrics! {
     MEMBER_RESERVE = "member_reserve", Gauge, "bytes", OF_MEMBER, "Disk space that the member reserves for acks, purges and deletes. Leader only";
     MEMBER_CLOCK = "member_clock_ahead", Gauge, "seconds", OF_MEMBER, "Clock skew: how far the member's wall clock is ahead of the leader's. Leader only";
     SHARDS = "shards", Gauge, "", &["state"], "Data shards that are active, forming, moving, blocked, leaderless, or lagging behind the catalogue. Leader of shard 0 only";
-    SHARDS_BLOCKED = "shards_blocked", Gauge, "", &["reason"], "Data shards with a replica that has to move but cannot: no_space, replica_limit, unreachable or no_leader. Leader of shard 0 only";
+    SHARDS_BLOCKED = "shards_blocked", Gauge, "", &["reason"], "Data shards with a replica that has to move but cannot: no_space, no_kafka, replica_limit, unreachable or no_leader. Leader of shard 0 only";
     NODES = "nodes", Gauge, "", &["state"], "Nodes that are up, down or leaving, once there are data shards or data nodes. Leader of shard 0 only";
     CATALOGUE_AGE = "catalogue_age", Gauge, "seconds", &[], "Time since the leader of shard 0 confirmed this node's copy of the users; 0 without data shards";
     REFUSING = "refusing_new_bytes", Gauge, "", OF_SHARD, "1 while publishes are rejected because the leader or too many voters are low on disk space. Leader only";

@@ -61,6 +61,8 @@ pub struct Setup {
     pub transport: Arc<dyn Transport>,
     /// The node's side of the peer API, which records whether the node is drained.
     pub peer_api: PeerApi,
+    /// Whether the node listens for Kafka clients.
+    pub serves_kafka: bool,
     /// Disk space above the reserve.
     pub free_bytes: Box<dyn Fn() -> u64 + Send + Sync>,
     /// The wall clock.

@@ -94,7 +94,9 @@ impl Directory {
                 };
             }
             if answer.revision > 0 && self.catch_up(&addr, answer.revision).await {
+                let lacking = answer.nodes.iter().filter(|it| it.lacks_kafka);
                 *self.0.sizes.lock() = Sizes {
+                    lacks_kafka: lacking.map(|it| it.name.clone()).collect(),
                     free_bytes: answer
                         .nodes
                         .into_iter()
@@ -229,6 +231,7 @@ impl Directory {
             Some(first) => {
                 let Sizes {
                     free_bytes,
+                    lacks_kafka,
                     shard_bytes,
                     shard_traffic,
                     overload_traffic,
@@ -237,7 +240,11 @@ impl Directory {
                     revision: self.catalogue_with(&first).revision,
                     nodes: free_bytes
                         .into_iter()
-                        .map(|(name, free_bytes)| NodeSpace { name, free_bytes })
+                        .map(|(name, free_bytes)| NodeSpace {
+                            lacks_kafka: lacks_kafka.contains(&name),
+                            name,
+                            free_bytes,
+                        })
                         .collect(),
                     shards: shard_bytes
                         .into_iter()
@@ -349,6 +356,7 @@ impl Directory {
                 && replicas.iter().all(|shard| shard.replica.may_lead()),
             replicas: data_shards.map(replica_report).collect(),
             is_member: !self.is_data_node(),
+            serves_kafka: Some(self.0.setup.serves_kafka),
         }
     }
 

@@ -9,7 +9,7 @@ use quorate_raft::directory::{ImportRequest, ImportResponse};
 
 use super::admin::check_target;
 use super::{CatalogueError, Directory};
-use crate::cluster::planner::View;
+use crate::cluster::planner::{LACKS_KAFKA, View};
 use crate::shards::ShardId;
 
 impl Directory {
@@ -80,6 +80,9 @@ impl Directory {
             check_target(layout, &view, name)?;
             if !view.has_space(name, ShardId::MAX) {
                 return Err(CatalogueError::unfit(name, "has too little disk space"));
+            }
+            if view.nodes[name].lacks_kafka {
+                return Err(CatalogueError::unfit(name, LACKS_KAFKA));
             }
         }
         if nodes.len() != wanted || BTreeSet::from_iter(&nodes).len() != wanted {

@@ -11,6 +11,10 @@ use crate::shards::ShardId;
 /// The most nodes that the explanation of a blocked move names.
 const NAMED_MAX: usize = 3;
 
+/// The problem of a node with [`super::NodeView::lacks_kafka`], phrased to follow its name.
+pub const LACKS_KAFKA: &str =
+    "was started without --kafka-addr, so Kafka clients could not reach a shard that it leads";
+
 /// Why a shard's move is blocked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocked {
@@ -27,6 +31,8 @@ pub enum Cause {
     NoLeader,
     /// The target lacks disk space.
     NoSpace,
+    /// The target has no Kafka listener, unlike other nodes.
+    NoKafka,
     /// The target is at the per-node replica limit.
     ReplicaLimit,
     /// A node does not respond.
@@ -35,9 +41,10 @@ pub enum Cause {
 
 impl Cause {
     /// Every cause.
-    pub const ALL: [Self; 4] = [
+    pub const ALL: [Self; 5] = [
         Self::NoLeader,
         Self::NoSpace,
+        Self::NoKafka,
         Self::ReplicaLimit,
         Self::Unreachable,
     ];
@@ -47,6 +54,7 @@ impl Cause {
         match self {
             Self::NoLeader => "no_leader",
             Self::NoSpace => "no_space",
+            Self::NoKafka => "no_kafka",
             Self::ReplicaLimit => "replica_limit",
             Self::Unreachable => "unreachable",
         }
@@ -145,7 +153,13 @@ impl View {
         let to = Some(&step.to).filter(|name| !name.is_empty())?;
         let problem = self
             .target_obstacle(layout, to, step.shard)
-            .or_else(|| self.target_obstacle(layout, down()?, step.shard))?;
+            .or_else(|| self.target_obstacle(layout, down()?, step.shard))
+            .or_else(|| {
+                self.node(to).lacks_kafka.then(|| Blocked {
+                    cause: Cause::NoKafka,
+                    reason: format!("{to} {LACKS_KAFKA}"),
+                })
+            })?;
         Some(problem.with_context(&format!("{to} should get a replica")))
     }
 
@@ -174,9 +188,9 @@ impl View {
         })
     }
 
-    /// The same cluster with every node up, and with unlimited disk space.
+    /// The same cluster with every node up, and with unlimited disk space and a Kafka listener.
     fn with_ideal_nodes(&self) -> Self {
-        let mut ideal = self.clone();
+        let mut ideal = self.with_kafka_everywhere();
         for node in ideal.nodes.values_mut() {
             node.is_up = true;
             node.free_bytes = u64::MAX;

@@ -14,7 +14,9 @@ impl View {
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
-        if layout.is_paused || layout.open_split().is_some() {
+        let shards = layout.shards.iter();
+        all.extend(shards.filter_map(|it| self.return_to_kafka(layout, it)));
+        if !all.is_empty() || layout.is_paused || layout.open_split().is_some() {
             return all;
         }
         all.extend(
@@ -61,8 +63,18 @@ impl View {
         all
     }
 
-    fn may_lead(&self, layout: &Layout, name: &str) -> bool {
-        self.node(name).can_lead && layout.node(name).is_some_and(|it| !it.is_leaving)
+    pub(super) fn may_lead(&self, layout: &Layout, name: &str) -> bool {
+        let node = self.node(name);
+        node.can_lead && !node.lacks_kafka && layout.node(name).is_some_and(|it| !it.is_leaving)
+    }
+
+    /// Takes a shard from an elected leader that Kafka clients cannot reach, unless it is pinned.
+    fn return_to_kafka(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
+        let from = self
+            .leader(entry.id)
+            .filter(|it| self.node(it).lacks_kafka)?;
+        self.leader_options(layout, from)
+            .find(|step| step.shard == entry.id)
     }
 
     /// Gives a shard back to its pinned leader, after an election.

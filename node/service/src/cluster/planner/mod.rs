@@ -27,7 +27,7 @@ use quorate_machine::command::{Layout, ShardEntry};
 
 use crate::shards::ShardId;
 
-pub use blocked::{Blocked, Cause};
+pub use blocked::{Blocked, Cause, LACKS_KAFKA};
 pub use load::NodeLoad;
 pub use propose::{Part, Proposal};
 pub use task::keep_planning;
@@ -63,6 +63,9 @@ pub struct NodeView {
     pub can_lead: bool,
     /// The node runs a replica of shard 0.
     pub is_member: bool,
+    /// Unlike other nodes, it has no Kafka listener, so Kafka clients could not reach a shard that
+    /// it leads. It gets replicas only if no other node can take them.
+    pub lacks_kafka: bool,
     /// Disk space above its reserve.
     pub free_bytes: u64,
 }
@@ -86,6 +89,8 @@ pub struct ShardView {
 pub struct Sizes {
     /// [`NodeView::free_bytes`] of the nodes that are up.
     pub free_bytes: BTreeMap<String, u64>,
+    /// Those of them with [`NodeView::lacks_kafka`].
+    pub lacks_kafka: BTreeSet<String>,
     /// [`ShardView::bytes`] of the shards that have a leader.
     pub shard_bytes: BTreeMap<ShardId, u64>,
     /// [`ShardView::traffic`] of those shards.
@@ -135,7 +140,9 @@ impl View {
     /// The sizes that another node needs to compute the same plan.
     pub fn sizes(&self) -> Sizes {
         let up = self.nodes.iter().filter(|(_, node)| node.is_up);
+        let lacking = up.clone().filter(|(_, node)| node.lacks_kafka);
         Sizes {
+            lacks_kafka: lacking.map(|(name, _)| name.clone()).collect(),
             free_bytes: up
                 .map(|(name, node)| (name.clone(), node.free_bytes))
                 .collect(),
@@ -143,6 +150,15 @@ impl View {
             overload_traffic: self.by_shard(|shard| shard.overload_traffic),
             shard_bytes: self.by_shard(|shard| shard.bytes),
         }
+    }
+
+    /// The same cluster with a Kafka listener on every node.
+    fn with_kafka_everywhere(&self) -> Self {
+        let mut view = self.clone();
+        for node in view.nodes.values_mut() {
+            node.lacks_kafka = false;
+        }
+        view
     }
 
     fn by_shard(&self, measure: fn(&ShardView) -> u64) -> BTreeMap<ShardId, u64> {

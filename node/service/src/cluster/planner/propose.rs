@@ -65,7 +65,7 @@ impl View {
         let partitioned = in_first.filter_map(|part| Some(part.name.split_once('@')?.0));
         let mut trial = Trial {
             staying: partitioned.chain(["default"]).map(String::from).collect(),
-            view: self,
+            view: self.with_kafka_everywhere(),
             layout,
             parts: parts.into(),
         };

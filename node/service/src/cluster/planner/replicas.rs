@@ -44,7 +44,7 @@ impl View {
         let leaders = self.leader_loads(layout);
         entry.nodes.sort_by_key(|name| {
             (
-                !self.node(name).can_lead,
+                !self.may_lead(layout, name),
                 leaders.get(name.as_str()).copied(),
             )
         });
@@ -80,8 +80,10 @@ impl View {
     }
 
     /// Like [`Self::place`], for the target of a split of this size. It needs all its replicas.
+    /// A node without a Kafka listener is not passed over, so that the split is refused instead of
+    /// staying on the busy nodes.
     pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
-        let mut view = self.clone();
+        let mut view = self.with_kafka_everywhere();
         for node in view.nodes.values_mut() {
             node.free_bytes = node.free_bytes.saturating_sub(bytes + bytes / 2);
         }
@@ -108,6 +110,7 @@ impl View {
                 all.extend(
                     targets
                         .filter(keeps_zones)
+                        .filter(|to| !self.node(to).lacks_kafka)
                         .map(|to| Move::of_replica(entry, from, &to)),
                 );
             }
@@ -243,7 +246,9 @@ impl<'a> Round<'a> {
         let can_go = |name: &&String| !self.busy.contains(*name) && entry.pinned_leader != **name;
         let sources = entry.nodes.iter().filter(can_go);
         let moves = sources.filter_map(|from| Some((from.clone(), self.best_target(entry, from)?)));
-        let better = moves.filter(|(from, to)| self.zone_excess(entry, from, to) < zone_excess);
+        let better = moves.filter(|(from, to)| {
+            self.zone_excess(entry, from, to) < zone_excess && !self.view.node(to).lacks_kafka
+        });
         if let Some((from, to)) = better.max_by_key(|(from, _)| self.load(from)) {
             self.start_move(entry, &from, &to);
         }
@@ -291,7 +296,9 @@ impl<'a> Round<'a> {
             let entry = &*shards[at];
             let is_allowed = |to: &String| {
                 let step = Move::of_replica(entry, &from, to);
-                entry.pinned_leader != from && self.measured.allows(entry, &step)
+                entry.pinned_leader != from
+                    && !self.view.node(to).lacks_kafka
+                    && self.measured.allows(entry, &step)
             };
             let Some(to) = self
                 .ranked_targets(entry, &from)
@@ -342,6 +349,7 @@ impl<'a> Round<'a> {
         let mut found: Vec<String> = self.staying.keys().filter(fits).cloned().collect();
         found.sort_by_cached_key(|to| {
             (
+                self.view.node(to).lacks_kafka,
                 self.zone_excess(entry, from, to),
                 self.load(to),
                 self.busy.contains(to),

@@ -40,8 +40,8 @@ struct Planner {
     changed_at: Instant,
     /// When this leader first saw each forming shard.
     forming: BTreeMap<ShardId, Instant>,
-    /// Since when each overloaded node has been so.
-    overloaded: BTreeMap<String, Instant>,
+    /// The nodes with too much traffic or data.
+    overloaded: Lasting,
     /// The learners of shard 0 that do not answer this leader.
     unreachable: Lasting,
     /// The voters that are marked for demotion, although shard 0 cannot spare them.
@@ -83,7 +83,7 @@ pub async fn keep_planning(directory: Directory, first: Shard) {
             leads_since: now,
             changed_at: now,
             forming: BTreeMap::new(),
-            overloaded: BTreeMap::new(),
+            overloaded: Lasting::default(),
             unreachable: Lasting::default(),
             needed: Lasting::default(),
         };
@@ -187,20 +187,19 @@ impl Planner {
         if self.changed_at.elapsed() < SETTLE_DELAY {
             return view;
         }
-        let before = std::mem::take(&mut self.overloaded);
-        for load in view.node_loads(layout) {
-            // The source of a split still counts the traffic that has left it.
-            if (load.is_busy || load.is_full) && layout.open_split().is_none() {
-                let since = before.get(&load.name).copied().unwrap_or_else(Instant::now);
-                if since.elapsed() >= self.directory.settings().balance_after {
-                    view.overloaded.insert(load.name.clone());
-                    if load.is_busy {
-                        let traffic = view.by_shard(|shard| shard.traffic);
-                        self.directory.remember_overload(traffic);
-                    }
-                }
-                self.overloaded.insert(load.name, since);
-            }
+        let mut loads = view.node_loads(layout);
+        // The source of a split still counts the traffic that has left it.
+        loads.retain(|load| (load.is_busy || load.is_full) && layout.open_split().is_none());
+        let names = loads.iter().map(|load| load.name.clone());
+        let patience = self.directory.settings().balance_after;
+        view.overloaded
+            .extend(self.overloaded.update(names, patience));
+        if loads
+            .iter()
+            .any(|load| load.is_busy && view.overloaded.contains(&load.name))
+        {
+            let traffic = view.by_shard(|shard| shard.traffic);
+            self.directory.remember_overload(traffic);
         }
         view
     }
@@ -314,6 +313,9 @@ impl View {
     ) -> Self {
         let reports = directory.reports().borrow().clone();
         let settings = directory.settings();
+        let serving = reports.values().filter(|it| it.report.serves_kafka());
+        // Fewer listeners could not keep any shard reachable.
+        let needs_kafka = serving.count() > settings.replicas.min(layout.nodes.len()) / 2;
         let node = |name: &String| {
             let last = reports.get(name);
             let up = last.filter(|one| one.is_up()).map(|one| &one.report);
@@ -324,6 +326,7 @@ impl View {
                     .is_some_and(|since| since.elapsed() >= settings.replace_after),
                 can_lead: up.is_some_and(|report| report.can_lead),
                 is_member: up.is_some_and(|report| report.is_member),
+                lacks_kafka: needs_kafka && up.is_some_and(|it| it.serves_kafka == Some(false)),
                 free_bytes: up.map_or(0, |report| report.free_bytes),
             }
         };

@@ -13,6 +13,7 @@ const HEALTHY: NodeView = NodeView {
     can_lead: true,
     free_bytes: 1 << 30,
     is_member: false,
+    lacks_kafka: false,
 };
 
 pub(super) struct Cluster {
@@ -375,4 +376,57 @@ fn cancelled_removal_does_not_block_that_of_a_lost_node() {
         cluster.view.start_moves(&mut cluster.layout);
     }
     assert_eq!(cluster.layout.shards[0].nodes, ["n00", "n01"]);
+}
+
+/// Three nodes with six shards, and three new nodes that have no Kafka listener.
+fn grown_without_kafka() -> Cluster {
+    let mut cluster = Cluster::new(3, 0, 3, 6);
+    cluster.add_nodes(3, 0);
+    for name in ["n03", "n04", "n05"] {
+        cluster.set(
+            name,
+            NodeView {
+                lacks_kafka: true,
+                ..HEALTHY
+            },
+        );
+    }
+    cluster
+}
+
+#[test]
+fn nodes_without_kafka_get_no_replicas_for_balance() {
+    let mut cluster = grown_without_kafka();
+    assert_eq!(cluster.settle(), []);
+    assert_eq!(cluster.view.replica_options(&cluster.layout, "n00"), []);
+    let mut nodes = cluster.view.place(&cluster.layout).unwrap();
+    nodes.sort();
+    assert_eq!(nodes, ["n00", "n01", "n02"]);
+    let blocked = cluster.view.blocked(&cluster.layout);
+    assert_eq!(blocked.values().next().unwrap().cause, Cause::NoKafka);
+
+    cluster.set("n05", HEALTHY);
+    let moves = cluster.settle();
+    assert!(!moves.is_empty() && moves.iter().all(|step| step.to == "n05"));
+}
+
+#[test]
+fn node_without_kafka_repairs_a_shard_but_gives_up_its_leadership() {
+    let mut cluster = grown_without_kafka();
+    cluster.set(
+        "n02",
+        NodeView {
+            is_lost: true,
+            ..NodeView::default()
+        },
+    );
+    assert_eq!(cluster.settle().len(), 6);
+
+    let successor = cluster.layout.shards[0].nodes.last().unwrap().clone();
+    assert!(cluster.view.node(&successor).lacks_kafka);
+    cluster.view.shards.get_mut(&1).unwrap().leader = successor;
+    cluster.settle();
+    for shard in cluster.view.shards.values() {
+        assert!(!cluster.view.node(&shard.leader).lacks_kafka);
+    }
 }

@@ -74,7 +74,13 @@ impl View {
         };
         let rank = |node: &&NodeEntry| {
             let replicas = layout.shards.iter().filter(|it| it.wants(&node.name));
-            (count_in_zone(node, present), replicas.count(), node.id)
+            let lacks_kafka = self.node(&node.name).lacks_kafka;
+            (
+                lacks_kafka,
+                count_in_zone(node, present),
+                replicas.count(),
+                node.id,
+            )
         };
         layout.nodes.iter().filter(fits).min_by_key(rank)
     }
@@ -91,7 +97,10 @@ impl View {
             view.is_lost
                 || view.can_lead && !node.changes_role && view.is_member != node.is_data_node
         };
-        let rank = |node: &&NodeEntry| (count_in_zone(node, present), node.id);
+        let rank = |node: &&NodeEntry| {
+            let lacks_kafka = self.node(&node.name).lacks_kafka;
+            (lacks_kafka, count_in_zone(node, present), node.id)
+        };
         let last = present.iter().copied().max_by_key(rank);
         last.filter(|_| layout.nodes.iter().all(is_settled))
     }

@@ -15,6 +15,7 @@ fn cluster(zones: &str, members: usize, voters: u32) -> (View, Layout) {
             is_lost: false,
             can_lead: true,
             is_member: nth < members,
+            lacks_kafka: false,
             free_bytes: 1000,
         };
         view.nodes.insert(format!("n{nth}"), node);
@@ -97,4 +98,16 @@ fn demotion_is_needless_once_the_member_is_back_and_its_successor_is_gone() {
     assert_eq!(view.needless_demotions(&layout).count(), 1);
     layout.nodes.push(successor);
     assert_eq!(view.needless_demotions(&layout).count(), 0);
+}
+
+#[test]
+fn nodes_without_kafka_are_promoted_last_and_demoted_first() {
+    let (mut view, mut layout) = cluster("aaaaa", 3, 3);
+    view.nodes.remove("n2");
+    node(&mut view, "n3").lacks_kafka = true;
+    assert_eq!(next(&view, &mut layout), "n2>n4");
+
+    let (mut view, mut layout) = cluster("aaaa", 4, 3);
+    node(&mut view, "n1").lacks_kafka = true;
+    assert_eq!(next(&view, &mut layout), "n1>");
 }
