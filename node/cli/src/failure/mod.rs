@@ -202,15 +202,19 @@ fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     SIGNS.iter().any(|sign| answer.contains(sign))
 }
 
-fn is_from_split(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
-    answer.contains("is moving to another shard")
+fn is_from_split(error: &Error) -> bool {
+    let is_moving = |it: &EndpointAnswer| it.answer.contains("is moving to another shard");
+    matches!(error, Error::NoLeader { answers, .. } if answers.iter().any(is_moving))
 }
 
 /// The suggested action. Replaces the client's where the CLI can be more specific.
 fn suggested_action(error: &Error) -> String {
     match error {
         Error::Config(_) => "correct that option; see --help for valid values".into(),
-        Error::NoLeader { answers, .. } if answers.iter().any(is_from_split) => {
+        Error::Unknown { cause } if is_from_split(cause) => {
+            "after the split, check whether it was applied; `quorate shard list` shows the progress".into()
+        }
+        error if is_from_split(error) => {
             "retry after the split; `quorate shard list` shows its progress".into()
         }
         Error::NoLeader { answers, .. } if answers.iter().any(is_from_node) => {
@@ -254,6 +258,21 @@ mod tests {
             (&*failure.what, failure.code),
             ("the request is committed (IN_TRANSIT)", 3)
         );
+    }
+
+    #[test]
+    fn hint_names_the_split_that_refused_a_request() {
+        let no_leader = Error::NoLeader {
+            waited: Duration::from_secs(1),
+            answers: vec![EndpointAnswer {
+                endpoint: "n1:7400".into(),
+                answer: "returned NO_QUORUM: the namespace is moving to another shard".into(),
+            }],
+        };
+        let cause = Box::new(no_leader.clone());
+        for error in [no_leader, Error::Unknown { cause }] {
+            assert!(Failure::from(error).action.contains("after the split"));
+        }
     }
 
     #[test]
