@@ -226,8 +226,8 @@ impl Service {
             .map(drop)
     }
 
-    /// Refuses to give a queue partitions in a shard that is down. Its publishers would stop, and the
-    /// change cannot be undone.
+    /// Refuses to give a queue partitions in a shard that is down. Its publishers would stop, and
+    /// the change cannot be undone.
     async fn check_new_partitions(
         &self,
         context: &Context,
