@@ -34,6 +34,10 @@ impl Service {
         );
         self.spawn_for_replica(&served, self.clone().keep_relaying(served.clone()));
         self.spawn_for_replica(&served, self.clone().keep_splitting(served.clone()));
+        let tracked = served.clone();
+        self.spawn_for_replica(&served, async move {
+            tracked.order_hazards.track_handovers(&tracked.shard).await;
+        });
         if chores.samples_rates {
             self.spawn_for_replica(&served, rates::sample_while_leader(served.clone()));
         }

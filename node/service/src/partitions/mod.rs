@@ -195,7 +195,9 @@ impl Service {
                 }
                 let hazards = &served.order_hazards;
                 let old = served.old_consumers.check(state, namespace, &name)?;
-                let hazard = hazards.check(&served.key_use, state, namespace, &name)?;
+                let serves_kafka = self.0.directory.serves_kafka();
+                let hazard =
+                    hazards.check(&served.key_use, state, namespace, &name, serves_kafka)?;
                 if let Some(refusal) = old.or(hazard) {
                     return Ok(Some(refusal));
                 }

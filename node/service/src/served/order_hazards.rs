@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use quorate_machine::command::{OnFull, Order, Settings, Transact};
 use quorate_machine::read::{self, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_machine::store::Read;
+use tokio::time::Instant;
 
 use super::key_use::{ADAPT_WORKERS, KeyUse};
 use super::last_use::LastUse;
+use crate::shards::Shard;
 
 /// Twice the default time after which Kafka clients look for new partitions.
 const KAFKA_MEMORY: Duration = Duration::from_secs(600);
@@ -24,6 +27,21 @@ pub(crate) struct OrderHazards {
     pub(crate) passed_on: LastUse,
     /// If a held partition is full, the older messages' steps could wait for it forever.
     feeds_itself: LastUse,
+    /// The last leader change or split. Earlier uses may have gone to another node.
+    handover: Mutex<Option<Handover>>,
+}
+
+#[derive(Clone, Copy)]
+struct Handover {
+    at: Instant,
+    /// The state's clock at that time.
+    clock_ms: u64,
+}
+
+/// What the state alone says about a queue.
+struct Traits {
+    is_keyed: bool,
+    is_limited: bool,
 }
 
 impl OrderHazards {
@@ -37,35 +55,50 @@ impl OrderHazards {
         }
     }
 
-    /// Returns a refusal if an unpartitioned queue has such a use.
+    /// Notes each leader change and split of the shard, until its replica stops.
+    pub(crate) async fn track_handovers(&self, shard: &Shard) {
+        let mut leadership = shard.leadership.clone();
+        let mut moves = shard.hub.moves();
+        loop {
+            *self.handover.lock() = Some(Handover {
+                at: Instant::now(),
+                clock_ms: read::now_ms(&shard.state().read()).unwrap_or(u64::MAX),
+            });
+            let changed = tokio::select! {
+                biased;
+                changed = leadership.changed() => changed,
+                changed = moves.changed() => changed,
+            };
+            if changed.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Returns a refusal if an unpartitioned queue has such a use, or may have had one on an
+    /// earlier leader.
     pub(crate) fn check(
         &self,
         key_use: &KeyUse,
         state: &impl Read,
         namespace: &str,
         queue: &str,
+        serves_kafka: bool,
     ) -> Result<Option<Refusal>, ReadError> {
         let has = |uses: &LastUse, period| {
             let recent = uses.used_within(namespace, period);
             recent.iter().any(|it| it == queue)
         };
-        let subs = read::subs(state, namespace, queue)?;
-        let is_keyed = subs.iter().any(|it| it.settings.order() == Order::Key);
-        let settings = read::queue(state, namespace, queue)?.queue;
-        let limits_lag = |it: &Settings| it.max_lag != 0 && it.on_lag() != OnFull::DropOldest;
-        let is_limited = settings.max_length != 0
-            || settings.max_bytes != 0
-            || subs.iter().any(|it| limits_lag(&it.settings))
-            || read::namespace(state, namespace)?.quotas.bytes != 0;
+        let traits = Traits::read(state, namespace, queue)?;
         let problem = if has(&self.kafka, KAFKA_MEMORY) {
             "Kafka clients have used it within 10 minutes. They find new partitions late, so they would \
              reorder or skip messages. Stop them for that long, or accept it with remap-keys"
                 .into()
-        } else if is_keyed && has(&self.passed_on, MEMORY) {
+        } else if traits.is_keyed && has(&self.passed_on, MEMORY) {
             "other partitions have published to it within 30 s, and their later messages would overtake \
              those in transit. Pause their subscriptions for that long, or accept it with remap-keys"
                 .into()
-        } else if is_keyed && is_limited && has(&self.feeds_itself, MEMORY) {
+        } else if traits.is_keyed && traits.is_limited && has(&self.feeds_itself, MEMORY) {
             "its workers publish to it, so they could wait forever for a new partition that is full. \
              Remove its length, byte and lag limits, and its namespace's byte quota, until the older \
              messages are finished"
@@ -75,6 +108,12 @@ impl OrderHazards {
             format!(
                 "its workers have used KV keys, requirements or cancels within 30 s. {ADAPT_WORKERS}"
             )
+        } else if let Some(wait) = self.wait(state, namespace, queue, &traits, serves_kafka)? {
+            format!(
+                "after a leader change or a split, it is not yet known whether its clients can use \
+                 partitions. Retry in {} s",
+                wait.as_secs() + 1
+            )
         } else {
             return Ok(None);
         };
@@ -82,5 +121,53 @@ impl OrderHazards {
             field: "partitions",
             problem: problem.into(),
         }))
+    }
+
+    /// How much longer this leader must watch the queue to rule out the uses that it could have.
+    fn wait(
+        &self,
+        state: &impl Read,
+        namespace: &str,
+        queue: &str,
+        traits: &Traits,
+        serves_kafka: bool,
+    ) -> Result<Option<Duration>, ReadError> {
+        let info = read::queue(state, namespace, queue)?;
+        let handover = *self.handover.lock();
+        let Some(handover) = handover.filter(|it| info.created_at_ms <= it.clock_ms) else {
+            return Ok(None);
+        };
+        let has_partitioned_queue = || {
+            let (queues, has_more) = read::queues(state, namespace, "", 0)?;
+            Ok::<_, ReadError>(has_more || queues.iter().any(|it| it.partitions > 0))
+        };
+        let period = if serves_kafka
+            && (info.is_log || !read::appenders(state, namespace, queue, None)?.is_empty())
+        {
+            KAFKA_MEMORY
+        } else if serves_kafka
+            || read::namespace(state, namespace)?.keys > 0
+            || traits.is_keyed && (traits.is_limited || has_partitioned_queue()?)
+        {
+            MEMORY
+        } else {
+            return Ok(None);
+        };
+        Ok(period.checked_sub(handover.at.elapsed()))
+    }
+}
+
+impl Traits {
+    fn read(state: &impl Read, namespace: &str, queue: &str) -> Result<Self, ReadError> {
+        let subs = read::subs(state, namespace, queue)?;
+        let settings = read::queue(state, namespace, queue)?.queue;
+        let limits_lag = |it: &Settings| it.max_lag != 0 && it.on_lag() != OnFull::DropOldest;
+        Ok(Self {
+            is_keyed: subs.iter().any(|it| it.settings.order() == Order::Key),
+            is_limited: settings.max_length != 0
+                || settings.max_bytes != 0
+                || subs.iter().any(|it| limits_lag(&it.settings))
+                || read::namespace(state, namespace)?.quotas.bytes != 0,
+        })
     }
 }

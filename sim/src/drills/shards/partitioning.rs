@@ -6,7 +6,8 @@ use std::rc::Rc;
 use quorate_client::{Client, DeliveryOrder, Message, SubscriptionSettings};
 use tokio::time::sleep;
 
-use super::{SLOW, audit};
+use super::{SLOW, audit, settle};
+use crate::disk::Loss;
 use crate::drills::harness::{Outcome, Stage, ms};
 
 const QUEUE: &str = "keyed";
@@ -78,7 +79,30 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     if progress.moved.get() == 0 {
         return Err("no message was handled in a new partition".into());
     }
+    partition_after_a_leader_change(stage)?;
     audit(stage)
+}
+
+/// The other partitions could have published to this queue, which only the former leader saw.
+fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
+    settle(stage)?;
+    stage.operator_call("create another queue", async |client| {
+        let by_key = SubscriptionSettings {
+            order: DeliveryOrder::Key,
+            ..SubscriptionSettings::default()
+        };
+        client.queues().create("next", by_key).await
+    })?;
+    stage.heal()?;
+    let leader = stage.leader()?;
+    stage.world.crash(leader, Loss::Unsynced);
+    let start = stage.world.elapsed();
+    stage.operator_call("partition it", async |client| {
+        let queues = client.with_timeout(SLOW).queues();
+        queues.repartition("next", PARTITIONS, 0, false).await
+    })?;
+    let waited = stage.world.elapsed() - start;
+    (waited >= ms(30_000)).ok_or_else(|| format!("a new leader partitioned after {waited:?}"))
 }
 
 impl Progress {

@@ -151,6 +151,11 @@ impl Directory {
         &self.0.setup.settings
     }
 
+    /// Whether the node has a Kafka listener.
+    pub(crate) fn serves_kafka(&self) -> bool {
+        self.0.setup.serves_kafka
+    }
+
     /// The node's side of the peer API.
     pub fn peer_api(&self) -> &PeerApi {
         &self.0.setup.peer_api

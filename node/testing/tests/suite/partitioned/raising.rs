@@ -253,6 +253,39 @@ async fn limited_queue_that_feeds_itself_is_not_partitioned_in_order() {
 }
 
 #[tokio::test]
+async fn new_leader_does_not_partition_a_queue_that_may_feed_itself() {
+    let cluster = TestCluster::of(3).await;
+    let client = cluster.client();
+    let queues = client.queues();
+    let create_keyed = async |name, max_length| {
+        let by_key = SubscriptionSettings {
+            order: DeliveryOrder::Key,
+            ..SubscriptionSettings::default()
+        };
+        let limits = QueueSettings {
+            max_length,
+            ..QueueSettings::default()
+        };
+        let created = queues.create_partitioned(name, 0, 1, by_key, limits);
+        created.await.unwrap();
+    };
+    create_keyed("q", Some(9)).await;
+    create_keyed("unlimited", None).await;
+    create_keyed("next", None).await;
+    fill_one_and_step(&client, |step| step.publish(&client.queue::<u32>("q"), 2)).await;
+    cluster.kill_leader().await;
+
+    let error = queues.repartition("q", 2, 1, false).await.unwrap_err();
+    assert!(error.to_string().contains("Retry in"), "{error}");
+    queues.repartition("unlimited", 2, 1, false).await.unwrap();
+    // The partitions of that queue could have published to this one.
+    assert_not_partitioned_in_order(&client, "next", "Retry in").await;
+    // This leader has seen every use of a new queue.
+    create_keyed("new", Some(9)).await;
+    queues.repartition("new", 2, 1, false).await.unwrap();
+}
+
+#[tokio::test]
 async fn lag_limit_and_byte_quota_count_as_limits() {
     for (max_lag, bytes) in [(Some(9), 0), (None, 1 << 30)] {
         let (_cluster, client) = start(0).await;
