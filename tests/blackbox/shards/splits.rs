@@ -225,6 +225,31 @@ fn split_refuses_a_node_that_kafka_clients_cannot_reach() {
 }
 
 #[test]
+fn member_without_kafka_gives_up_shard_0() {
+    let mut cluster = Cluster::start(1, &[]);
+    for _ in 0..2 {
+        add(&mut cluster, &["--kafka-addr", &free_addr()]);
+    }
+    // The planner starts with the first data shard.
+    place(&cluster, "shop");
+    until("a leader with a Kafka listener", s(60), || {
+        (cluster.leader() != 0).then_some(())
+    });
+}
+
+#[test]
+fn queue_that_may_feed_itself_is_not_partitioned_just_after_a_split() {
+    let cluster = Cluster::start(1, &[]);
+    run(&cluster, "namespace create shop").ok();
+    let create = "queue create q --order key --max-length 9 --namespace shop";
+    run(&cluster, create).ok();
+    run(&cluster, "shard split shop").ok();
+    let update = "queue update q --partitions 2 --shards 1 --namespace shop";
+    let refused = run(&cluster, update).stderr;
+    assert!(refused.contains("Retry in"), "{refused}");
+}
+
+#[test]
 fn series_of_splits_causes_one_scheduled_backup() {
     let folder = tempfile::tempdir().expect("a directory");
     let cluster = Cluster::start(1, &["--backup-to", &folder.path().display().to_string()]);

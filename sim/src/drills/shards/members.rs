@@ -1,5 +1,5 @@
 //! Tests that shard 0 keeps its number of voters, while the nodes that change their roles lose
-//! power.
+//! power, and that a member without a Kafka listener gives up its leaderships.
 
 use quorate_machine::Versions;
 
@@ -39,7 +39,31 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     if before != after {
         return Err(format!("replicas were lost: {before:?} became {after:?}"));
     }
+    pause(stage, false)?;
+    pass_over_a_member_without_kafka(stage)?;
     audit(stage)
+}
+
+fn pass_over_a_member_without_kafka(stage: &mut Stage) -> Outcome {
+    let lacking = *stage.rng.pick(&stage.members());
+    for node in (0..ALL).filter(|node| *node != lacking) {
+        restart_with_kafka(stage, node);
+    }
+    settle(stage)?;
+    stage.operator_call_for(lacking, "transfer leadership", async |client, name| {
+        client.cluster().transfer_leader(Some(&name)).await
+    })?;
+    stage.until("only nodes with Kafka lead", |stage| {
+        let service = stage.world.nodes[lacking].service();
+        service.is_some_and(|it| it.led_shards().is_empty())
+    })?;
+    restart_with_kafka(stage, lacking);
+    Ok(())
+}
+
+fn restart_with_kafka(stage: &mut Stage, node: usize) {
+    stage.world.nodes[node].has_kafka.set(true);
+    stage.world.crash(node, Loss::Nothing);
 }
 
 fn replace_a_member(stage: &mut Stage) -> Outcome {

@@ -14,6 +14,8 @@ impl View {
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
+        // Unlike balancing, these may abort a split, because Kafka clients are cut off until then.
+        all.extend(self.return_first_to_kafka(layout));
         let shards = layout.shards.iter();
         all.extend(shards.filter_map(|it| self.return_to_kafka(layout, it)));
         if !all.is_empty() || layout.is_paused || layout.open_split().is_some() {
@@ -75,6 +77,20 @@ impl View {
             .filter(|it| self.node(it).lacks_kafka)?;
         self.leader_options(layout, from)
             .find(|step| step.shard == entry.id)
+    }
+
+    /// Like [`Self::return_to_kafka`], for shard 0.
+    fn return_first_to_kafka(&self, layout: &Layout) -> Option<Move> {
+        let from = self.leader(FIRST).filter(|it| self.node(it).lacks_kafka)?;
+        let to = layout.nodes.iter().find(|node| {
+            !node.is_data_node && !node.changes_role && self.may_lead(layout, &node.name)
+        })?;
+        Some(Move {
+            shard: FIRST,
+            from: from.into(),
+            to: to.name.clone(),
+            is_leadership: true,
+        })
     }
 
     /// Gives a shard back to its pinned leader, after an election.

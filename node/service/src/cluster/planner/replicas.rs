@@ -66,6 +66,7 @@ impl View {
         led.iter_mut().for_each(|entry| round.cancel_shrink(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
         led.iter_mut().for_each(|entry| round.grow(entry));
+        led.iter_mut().for_each(|entry| round.reach_kafka(entry));
         if !is_paused {
             led.iter_mut().for_each(|entry| round.spread_zones(entry));
             while round.balance_replicas(&mut led) {}
@@ -235,6 +236,22 @@ impl<'a> Round<'a> {
             && let Some(to) = self.best_target(entry, "")
         {
             self.start_move(entry, "", &to);
+        }
+    }
+
+    /// Gives a replica to a node with a Kafka listener, if repairs have left the shard without one.
+    fn reach_kafka(&mut self, entry: &mut ShardEntry) {
+        let lacks_kafka = |name: &String| self.view.node(name).lacks_kafka;
+        if !entry.nodes.iter().all(lacks_kafka) || !self.can_rebalance(entry) {
+            return;
+        }
+        let is_follower = |name: &&String| self.view.leader(entry.id) != Some(name);
+        let sources = entry.nodes.iter();
+        let from = sources.max_by_key(|name| (!self.busy.contains(*name), is_follower(name)));
+        if let Some(from) = from.filter(|name| !self.busy.contains(*name)).cloned()
+            && let Some(to) = self.best_target(entry, &from).filter(|to| !lacks_kafka(to))
+        {
+            self.start_move(entry, &from, &to);
         }
     }
 

@@ -430,3 +430,14 @@ fn node_without_kafka_repairs_a_shard_but_gives_up_its_leadership() {
         assert!(!cluster.view.node(&shard.leader).lacks_kafka);
     }
 }
+
+#[test]
+fn shard_whose_replicas_all_lack_kafka_gets_a_leader_with_it() {
+    let mut cluster = grown_without_kafka();
+    cluster.layout.is_paused = true;
+    cluster.layout.shards[0].nodes = ["n03", "n04", "n05"].map(String::from).into();
+    cluster.view.shards.get_mut(&1).unwrap().leader = "n03".into();
+    assert_eq!(cluster.settle().len(), 1);
+    let leader = cluster.view.leader(1).unwrap();
+    assert!(!cluster.view.node(leader).lacks_kafka, "{leader}");
+}
