@@ -35,8 +35,11 @@ impl Service {
         self.spawn_for_replica(&served, self.clone().keep_relaying(served.clone()));
         self.spawn_for_replica(&served, self.clone().keep_splitting(served.clone()));
         let tracked = served.clone();
+        let catalogue = self.0.directory.catalogue();
+        let is_importing = catalogue.layout.is_split_target(served.shard.id());
         self.spawn_for_replica(&served, async move {
-            tracked.order_hazards.track_handovers(&tracked.shard).await;
+            let hazards = &tracked.order_hazards;
+            hazards.track_handovers(&tracked.shard, is_importing).await;
         });
         if chores.samples_rates {
             self.spawn_for_replica(&served, rates::sample_while_leader(served.clone()));

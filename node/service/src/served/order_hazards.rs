@@ -27,7 +27,7 @@ pub(crate) struct OrderHazards {
     pub(crate) passed_on: LastUse,
     /// If a held partition is full, the older messages' steps could wait for it forever.
     feeds_itself: LastUse,
-    /// The last leader change or split. Earlier uses may have gone to another node.
+    /// The last leader change or import. Earlier uses may have gone to another node.
     handover: Mutex<Option<Handover>>,
 }
 
@@ -55,8 +55,8 @@ impl OrderHazards {
         }
     }
 
-    /// Notes each leader change and split of the shard, until its replica stops.
-    pub(crate) async fn track_handovers(&self, shard: &Shard) {
+    /// Notes each leader change until the replica stops, and the end of the shard's import.
+    pub(crate) async fn track_handovers(&self, shard: &Shard, mut is_importing: bool) {
         let mut leadership = shard.leadership.clone();
         let mut moves = shard.hub.moves();
         loop {
@@ -67,7 +67,10 @@ impl OrderHazards {
             let changed = tokio::select! {
                 biased;
                 changed = leadership.changed() => changed,
-                changed = moves.changed() => changed,
+                changed = moves.changed(), if is_importing => {
+                    is_importing = false;
+                    changed
+                }
             };
             if changed.is_err() {
                 return;
@@ -137,17 +140,14 @@ impl OrderHazards {
         let Some(handover) = handover.filter(|it| info.created_at_ms <= it.clock_ms) else {
             return Ok(None);
         };
-        let has_partitioned_queue = || {
-            let (queues, has_more) = read::queues(state, namespace, "", 0)?;
-            Ok::<_, ReadError>(has_more || queues.iter().any(|it| it.partitions > 0))
-        };
         let period = if serves_kafka
             && (info.is_log || !read::appenders(state, namespace, queue, None)?.is_empty())
         {
             KAFKA_MEMORY
         } else if serves_kafka
             || read::namespace(state, namespace)?.keys > 0
-            || traits.is_keyed && (traits.is_limited || has_partitioned_queue()?)
+            || traits.is_keyed
+                && (traits.is_limited || read::has_partitioned_queues(state, namespace)?)
         {
             MEMORY
         } else {

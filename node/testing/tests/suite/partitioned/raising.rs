@@ -286,6 +286,17 @@ async fn new_leader_does_not_partition_a_queue_that_may_feed_itself() {
 }
 
 #[tokio::test]
+async fn queues_are_partitioned_one_after_another_without_a_wait() {
+    let (_cluster, client) = start(0).await;
+    create(&client, "next", 0).await;
+    for queue in ["next", "q"] {
+        publish(&client, [Message::new(1).key("k")]).await;
+        let queues = client.queues();
+        queues.repartition(queue, 2, 1, false).await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn lag_limit_and_byte_quota_count_as_limits() {
     for (max_lag, bytes) in [(Some(9), 0), (None, 1 << 30)] {
         let (_cluster, client) = start(0).await;
