@@ -57,6 +57,11 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         let namespaces = client.with_timeout(SLOW).namespaces();
         namespaces.add_partitions("default", PARTITIONS, 0).await
     })?;
+    // A consumer of the whole queue gives held partitions no credit, so it cannot test the hold.
+    for partition in 1..PARTITIONS {
+        let worker = Rc::clone(&progress);
+        stage.add_load(move |client| Rc::clone(&worker).consume(client.partition(partition)));
+    }
     let node = stage.rng.below(stage.world.nodes.len() as u64) as usize;
     stage.fail_power_within(node, 300);
     stage.operator_call("partition the queue", async |client| {
