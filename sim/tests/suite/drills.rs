@@ -127,7 +127,8 @@ fn deprecated_names_run_a_layout() {
 
 fn assert_drill_catches(drill: &str, bugs: &[&str]) {
     let mut uncaught = bugs.to_vec();
-    for seed in 0..4 {
+    // Some bugs need a race, which only about one seed in five has.
+    for seed in 0..24 {
         let args = format!("drill {drill} --seed {seed}");
         sim_ok(&args);
         uncaught.retain(|bug| {
