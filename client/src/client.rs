@@ -27,6 +27,7 @@ use crate::random::{Random, SystemRandom};
 use crate::router::ShardRouter;
 use crate::routes::{Router, Target};
 use crate::schedules::Schedules;
+use crate::schemas::Schemas;
 use crate::subscriptions::Subscriptions;
 use crate::tls::Tls;
 use crate::topology::Topology;
@@ -255,6 +256,11 @@ impl Client {
     /// Manages cron schedules that publish recurring messages.
     pub fn schedules(&self) -> Schedules {
         Schedules::new(self.core.calls.clone())
+    }
+
+    /// Manages the namespace's schema registry.
+    pub fn schemas(&self) -> Schemas {
+        Schemas::new(self.core.calls.unbound())
     }
 
     /// Starts building a transaction.

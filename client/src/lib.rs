@@ -101,6 +101,7 @@ mod router;
 mod routes;
 mod runs;
 mod schedules;
+mod schemas;
 mod select;
 mod session;
 mod settings;
@@ -146,11 +147,13 @@ pub use partitioned::partition_of;
 pub use producer::{Pending, Producer, ProducerBuilder, Receipt};
 pub use queue::{Queue, RawQueue};
 pub use queues::{Peek, Queues, Which};
+pub use quorate_terms::schemas::{Format as SchemaFormat, Level as Compatibility};
 pub use random::{Random, SystemRandom};
 pub use reader::{Reader, StoredMessage};
 pub use request::{REPLY_PARTITION, REPLY_TO};
 pub use runs::{EntryKind, RunDetails, RunId, RunInfo, RunPage, RunState, TimelineEntry};
 pub use schedules::{Cron, Schedule, Schedules};
+pub use schemas::{Schema, SchemaList, SchemaReference, SchemaSubject, SchemaVersion, Schemas};
 pub use select::{Filter, Selector, Start};
 pub use settings::{
     Compression, DeliveryOrder, Forward, NewQueue, OnExhausted, OnFull, QueueSettings, QueueSpec,

@@ -152,6 +152,10 @@ reasons! {
     RunFinished = "RUN_FINISHED",
     /// The journal of the workflow run is at its limit.
     JournalFull = "JOURNAL_FULL",
+    /// The schema registry has no such subject, version or id.
+    UnknownSchema = "UNKNOWN_SCHEMA",
+    /// The schema breaks the compatibility level of its subject.
+    IncompatibleSchema = "INCOMPATIBLE_SCHEMA",
     // end generated
 }
 

@@ -46,6 +46,13 @@ impl Unary for crate::v1::ShowNamespaceRequest { const PATH: &str = "/quorate.v1
 impl Unary for crate::v1::PutScheduleRequest { const PATH: &str = "/quorate.v1.Schedules/Put"; type Answer = crate::v1::PutScheduleResponse; }
 impl Unary for crate::v1::DeleteScheduleRequest { const PATH: &str = "/quorate.v1.Schedules/Delete"; type Answer = crate::v1::DeleteScheduleResponse; }
 impl Unary for crate::v1::ListSchedulesRequest { const PATH: &str = "/quorate.v1.Schedules/List"; type Answer = crate::v1::ListSchedulesResponse; }
+impl Unary for crate::v1::RegisterSchemaRequest { const PATH: &str = "/quorate.v1.Schemas/Register"; type Answer = crate::v1::RegisterSchemaResponse; }
+impl Unary for crate::v1::CheckSchemaRequest { const PATH: &str = "/quorate.v1.Schemas/Check"; type Answer = crate::v1::CheckSchemaResponse; }
+impl Unary for crate::v1::GetSchemaRequest { const PATH: &str = "/quorate.v1.Schemas/Get"; type Answer = crate::v1::GetSchemaResponse; }
+impl Unary for crate::v1::ListSchemasRequest { const PATH: &str = "/quorate.v1.Schemas/List"; type Answer = crate::v1::ListSchemasResponse; }
+impl Unary for crate::v1::ConfigureSchemasRequest { const PATH: &str = "/quorate.v1.Schemas/Configure"; type Answer = crate::v1::ConfigureSchemasResponse; }
+impl Unary for crate::v1::DeleteSchemaRequest { const PATH: &str = "/quorate.v1.Schemas/Delete"; type Answer = crate::v1::DeleteSchemaResponse; }
+impl Unary for crate::v1::DecodeBodiesRequest { const PATH: &str = "/quorate.v1.Schemas/Decode"; type Answer = crate::v1::DecodeBodiesResponse; }
 impl Unary for crate::v1::ListKafkaOffsetsRequest { const PATH: &str = "/quorate.v1.Kafka/ListOffsets"; type Answer = crate::v1::ListKafkaOffsetsResponse; }
 impl Unary for crate::v1::ListKafkaTransactionsRequest { const PATH: &str = "/quorate.v1.Kafka/ListTransactions"; type Answer = crate::v1::ListKafkaTransactionsResponse; }
 impl Unary for crate::v1::AbortKafkaTransactionRequest { const PATH: &str = "/quorate.v1.Kafka/AbortTransaction"; type Answer = crate::v1::AbortKafkaTransactionResponse; }

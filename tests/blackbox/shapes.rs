@@ -304,6 +304,12 @@ fn other_shapes() -> Vec<Pinned> {
         ("transact", "positions:list-number versions:list-number".into(), &["transact --publish orders=m --put order/9=v"]),
         ("schedule create", SCHEDULE.into(), &["schedule create often orders m --cron @hourly", "schedule create keyless newest m --cron @hourly"]),
         ("schedule list", SCHEDULE.into(), &["schedule list"]),
+        ("schema register", "subject:text version:number id:number".into(), &["schema register s {dir}/schema.json"]),
+        ("schema check", "subject:text compatible:bool new_subject:bool".into(), &["schema check s {dir}/schema.json"]),
+        ("schema compatibility", "subject:text|null compatibility:text|null".into(), &["schema compatibility default", "schema compatibility full --subject s"]),
+        ("schema list", "subject:text compatibility:text version:number id:number deleted:bool".into(), &["schema list"]),
+        ("schema show", "subject:text|null version:number|null id:number format:text references:list-object schema:text".into(), &["schema show s", "schema show --id 1"]),
+        ("schema delete", "subject:text versions:list-number permanent:bool".into(), &["schema delete s"]),
         ("schedule delete", "name:text".into(), &["schedule delete often"]),
         ("kv put", "key:text version:number".into(), &["kv put order/3 v --ttl 1h"]),
         ("kv get", ENTRY.into(), &["kv get order/1", "kv get order/3", "kv get bytes"]),
@@ -546,6 +552,7 @@ fn json_output_matches_the_pinned_keys_and_types() {
         r#"{"queues":[{"name":"mail","durable":true}],
         "policies":[{"name":"short","pattern":"^mail$","definition":{"max-length":9}}]}"#,
     );
+    cluster.file("schema.json", "{}");
     let pw = cluster.file("pw", "correct horse\n");
     fs::set_permissions(pw, fs::Permissions::from_mode(0o600)).expect("a mode");
     for (verb, shape, commands) in verbs() {

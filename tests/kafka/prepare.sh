@@ -40,10 +40,8 @@ kafka_python_sources() {
 }
 
 kafkajs() {
-    npm pack --silent kafkajs@2.2.4 >/dev/null
-    sha256sum --check --quiet "$here/pins/kafkajs.txt"
-    mkdir kafkajs
-    unpack 1 ./*.tgz --directory kafkajs
+    cp "$here"/pins/npm/package*.json .
+    npm ci --silent --ignore-scripts --no-audit --no-fund
 }
 
 go_clients() {
@@ -80,5 +78,5 @@ cached kafka-python-2 pins/kafka-python-2.txt venv pins/kafka-python-2.txt
 cached kafka-python pins/kafka-python.txt venv pins/kafka-python.txt
 cached sources pins/sources.txt kafka_python_sources
 cached quixstreams pins/quixstreams.txt venv pins/quixstreams.txt
-cached npm pins/kafkajs.txt kafkajs
+cached npm pins/npm/package-lock.json kafkajs
 cached librdkafka pins/librdkafka.txt librdkafka

@@ -30,7 +30,15 @@ KEYS = 20
 @pytest.mark.parametrize("client", COMMANDS)
 def test_produce_and_consume_in_a_group(start, client):
     command = ["timeout", "120", *COMMANDS[client], start().bootstrap]
-    assert run(command, PROGRAMS, NODE_PATH=f"{WORK}/npm") == EXPECTED
+    assert run(command, PROGRAMS, NODE_PATH=f"{WORK}/npm/node_modules") == EXPECTED
+
+
+def test_kafkajs_serializes_with_registered_schemas(start):
+    cluster = start()
+    registry = f"http://{cluster.nodes[0].http}/registry/default"
+    command = ["timeout", "120", "node", "schemas.cjs", cluster.bootstrap, registry]
+    printed = run(command, PROGRAMS, NODE_PATH=f"{WORK}/npm/node_modules").splitlines()
+    assert printed == [f'{kind} {{"total":{{"cents":7}}}}' for kind in ("AVRO", "JSON", "PROTOBUF")]
 
 
 class Words:

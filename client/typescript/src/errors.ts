@@ -388,6 +388,16 @@ export class JournalFullError extends QuorateError {
   static override readonly reason = 'JOURNAL_FULL';
   declare readonly reason: 'JOURNAL_FULL';
 }
+/** The schema registry has no such subject, version or id. */
+export class UnknownSchemaError extends QuorateError {
+  static override readonly reason = 'UNKNOWN_SCHEMA';
+  declare readonly reason: 'UNKNOWN_SCHEMA';
+}
+/** The schema breaks the compatibility level of its subject. */
+export class IncompatibleSchemaError extends QuorateError {
+  static override readonly reason = 'INCOMPATIBLE_SCHEMA';
+  declare readonly reason: 'INCOMPATIBLE_SCHEMA';
+}
 // end generated
 
 // Code that handles `OutcomeUnknownError` must catch it too. The literal reasons rule out `extends`.

@@ -34,6 +34,7 @@ mod queue;
 mod relay;
 #[cfg(all(test, feature = "node"))]
 mod released_test;
+mod schema;
 #[cfg(feature = "node")]
 mod server;
 mod shard;
@@ -232,6 +233,17 @@ Examples:
 "
     )]
     Schedule(schedule::Cmd),
+    /// Manage the schemas of message bodies.
+    #[command(
+        subcommand,
+        after_help = "\
+Examples:
+  Register a schema, and list the subjects:
+    echo '\"string\"' | quorate schema register orders-key - --format avro
+    quorate schema list
+"
+    )]
+    Schema(schema::Cmd),
     /// Manage exchanges and bindings, which route messages to queues.
     #[command(subcommand)]
     Exchange(exchange::Cmd),
@@ -473,6 +485,7 @@ async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Amqp(subcommand) => Box::pin(amqp::run(subcommand)).await,
         Cmd::Route(args) => route::run(args).await,
         Cmd::Schedule(subcommand) => Box::pin(schedule::run(subcommand)).await,
+        Cmd::Schema(subcommand) => Box::pin(schema::run(subcommand)).await,
         Cmd::Receive(args) => Box::pin(receive::run(args)).await,
         Cmd::Request(args) => request::run(args).await,
         Cmd::Signal(args) => signal::run(args).await,

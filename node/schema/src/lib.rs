@@ -18,37 +18,9 @@ mod text;
 use serde_json::Value;
 
 pub use error::{Incompatible, InvalidSchema, Violation};
-pub use level::{Conflict, Direction, Level};
+pub use level::{Conflict, Direction};
 pub use prefix::Prefixed;
-
-/// A schema language.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// Apache Avro, with bodies in its binary encoding.
-    Avro,
-    /// Protocol Buffers, with the syntax `proto2` or `proto3`.
-    Protobuf,
-    /// JSON Schema, from draft 4 to 2020-12.
-    Json,
-}
-
-impl Format {
-    /// The name in Confluent's API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Avro => "AVRO",
-            Self::Protobuf => "PROTOBUF",
-            Self::Json => "JSON",
-        }
-    }
-
-    /// The format with this [name](Self::name), in any case.
-    pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Avro, Self::Protobuf, Self::Json]
-            .into_iter()
-            .find(|format| format.name().eq_ignore_ascii_case(name))
-    }
-}
+pub use quorate_terms::schemas::{Format, Level};
 
 /// A schema that another one refers to.
 #[derive(Clone, Copy, Debug)]

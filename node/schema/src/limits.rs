@@ -1,7 +1,7 @@
 //! The bounds on schemas and bodies.
 
-/// The size of one schema's text.
-pub const SCHEMA_BYTES_MAX: usize = 256 << 10;
+pub use quorate_terms::limits::SCHEMA_BYTES_MAX;
+
 /// The size of a schema together with everything that it refers to.
 pub const SCHEMA_TOTAL_BYTES_MAX: usize = 1 << 20;
 /// The number of schemas that one refers to, directly or not.

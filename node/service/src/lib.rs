@@ -24,6 +24,7 @@ mod partitions;
 pub mod random;
 pub mod rates;
 pub mod schedules;
+pub mod schemas;
 mod served;
 mod serving;
 pub mod shards;

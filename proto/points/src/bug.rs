@@ -322,6 +322,8 @@ bugs! {
     VoterRemovedFirst = "voter-removed-first", "P1";
     /// Replicas are placed without regard to zones.
     ZoneIgnored = "zone-ignored", "P11";
+    /// A change of the schema registry does not require the state that it has read.
+    SchemaWriteUnconditional = "schema-write-unconditional", "P6";
     /// A split does not copy the deletion of a row that it has already sent.
     DeletionNotCopied = "deletion-not-copied", "P10";
     /// A split releases its namespaces although the state has changed since the last import.

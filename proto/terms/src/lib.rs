@@ -10,6 +10,7 @@ pub mod names;
 pub mod partitions;
 pub mod pattern;
 pub mod routing;
+pub mod schemas;
 pub mod text;
 pub mod workflows;
 

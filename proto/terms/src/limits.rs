@@ -145,6 +145,14 @@ pub const KV_KEYS_MAX: u64 = 1_000_000;
 pub const KV_BYTES_MAX: u64 = 1 << 30;
 /// Bytes that the KV may hold for each key of a namespace's quota.
 pub const KV_BYTES_PER_KEY: u64 = 1024;
+/// Longest text of a schema, in bytes.
+pub const SCHEMA_BYTES_MAX: usize = 256 * 1024;
+/// Longest name of a schema's subject or reference, in bytes.
+pub const SCHEMA_SUBJECT_BYTES_MAX: usize = 256;
+/// Most schema subjects in a namespace.
+pub const SCHEMA_SUBJECTS_MAX: u32 = 100_000;
+/// Most versions of a subject, including soft-deleted ones.
+pub const SCHEMA_VERSIONS_MAX: usize = 1000;
 /// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24
 /// hours.
 pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;

@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 
-const FILES: [&str; 14] = [
+const FILES: [&str; 15] = [
     "quorate/v1/message.proto",
     "quorate/v1/producer.proto",
     "quorate/v1/consumer.proto",
@@ -18,6 +18,7 @@ const FILES: [&str; 14] = [
     "quorate/v1/users.proto",
     "quorate/v1/namespaces.proto",
     "quorate/v1/schedules.proto",
+    "quorate/v1/schemas.proto",
     "quorate/v1/kafka.proto",
     "quorate/v1/topology.proto",
     "quorate/v1/cluster.proto",

@@ -24,6 +24,7 @@ mod recover;
 mod relocate;
 mod restore;
 mod revoke;
+mod schemas;
 mod shards;
 mod snapshot;
 mod stale;
@@ -106,6 +107,8 @@ pub(crate) enum Drill {
     /// A Kafka transaction's partition, and then its coordinator, is recovered from a lagging
     /// replica.
     KafkaRecovery,
+    /// Schema registrations race, while leaders crash.
+    Schemas,
     /// Many days with backups, upgrades, lost disks and a restore.
     Year,
 }
@@ -153,6 +156,7 @@ pub(crate) fn run(
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
         Drill::Failover => failover::run(stage),
+        Drill::Schemas => schemas::run(stage),
         Drill::Forward => forward::run(stage),
         Drill::Neighbours => neighbours::run(stage),
         Drill::Revoke => revoke::run(stage),

@@ -75,6 +75,7 @@ pub const DRILLS: [(&str, &[&str]); 31] = [
     ("recover", &["lost-numbers-reused"]),
     ("founder", &["member-says-new"]),
     ("failover", &["refusal-ignored"]),
+    ("schemas", &["schema-write-unconditional"]),
     ("forward", &["follower-never-forwards"]),
     ("revoke", &["streams-outlive-access"]),
     (

@@ -13,6 +13,7 @@ mod partitions;
 mod permissions;
 mod publish;
 mod receive;
+mod registry;
 mod search;
 mod status;
 mod workflows;

@@ -27,9 +27,30 @@ pub fn calls() -> Vec<Call> {
         queue_calls(),
         subscription_calls(),
         topology_calls(),
+        schema_calls(),
         user_calls(),
     ]
     .concat()
+}
+
+fn schema_calls() -> Vec<Call> {
+    let schema_request = v1::CheckSchemaRequest {
+        schema: Some(v1::Schema {
+            format: "JSON".into(),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    let schema_request = schema_request.encode_to_vec();
+    vec![
+        ("Schemas.Check", Permitted, schema_request.clone()),
+        ("Schemas.Register", Permitted, schema_request),
+        ("Schemas.Configure", Permitted, Vec::new()),
+        ("Schemas.Decode", Permitted, Vec::new()),
+        ("Schemas.Delete", Permitted, Vec::new()),
+        ("Schemas.Get", Permitted, Vec::new()),
+        ("Schemas.List", Permitted, Vec::new()),
+    ]
 }
 
 fn cluster_calls() -> Vec<Call> {

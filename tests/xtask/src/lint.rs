@@ -1,9 +1,9 @@
 //! Formatting, Clippy, rustdoc, the console's checks and licences.
 
-use crate::run::{PRODUCT, SCHEMAS, SIMULATOR, both, cargo, command, root, run};
+use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
 use crate::summary::step;
 
-const WORKSPACES: [&str; 3] = [PRODUCT, SIMULATOR, SCHEMAS];
+const WORKSPACES: [&str; 2] = [PRODUCT, SIMULATOR];
 /// Makes rustdoc warnings errors, but allows links to private items. The client crate denies such
 /// links itself.
 const RUSTDOC: &str =

@@ -6,7 +6,6 @@ use std::process::Command;
 /// The manifests of the workspaces. The simulator builds the product separately.
 pub const PRODUCT: &str = "Cargo.toml";
 pub const SIMULATOR: &str = "sim/Cargo.toml";
-pub const SCHEMAS: &str = "node/schema/Cargo.toml";
 
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))

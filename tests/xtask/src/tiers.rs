@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
-use crate::run::{PRODUCT, SCHEMAS, SIMULATOR, both, cargo, command, succeeds};
+use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, succeeds};
 use crate::summary::{run_tests, runs_started, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
@@ -163,7 +163,6 @@ pub fn suites() -> bool {
         && step("CI cache", || {
             cargo_tests("test --quiet --locked --package xtask -- --ignored")
         }) & tests("chart", PRODUCT, "--test chart")
-            & tests("schemas", SCHEMAS, "")
             & both(processes, simulations)
 }
 

@@ -365,4 +365,12 @@ class JournalFullError(QuorateError):
     """The journal of the workflow run is at its limit."""
 
 
+class UnknownSchemaError(QuorateError):
+    """The schema registry has no such subject, version or id."""
+
+
+class IncompatibleSchemaError(QuorateError):
+    """The schema breaks the compatibility level of its subject."""
+
+
 # end generated

@@ -7,6 +7,7 @@ use quorate_client::{Client, Error, QueueDetails, Reason};
 use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
 
 use super::queue::Queue;
+use super::schemas::Schemas;
 use super::subscription::{Limits, Subscription};
 use super::topology::{Binding, Exchange};
 use super::values::{Permission, Resource, Size, non_default, section};
@@ -41,6 +42,7 @@ section! {
         exchanges: BTreeMap<String, Exchange>,
         bindings: Vec<Binding>,
         policies: Vec<Policy>,
+        schemas: Schemas,
     }
 }
 
@@ -192,6 +194,7 @@ impl Namespace {
                     .insert(exchange.name.clone(), Exchange::of(exchange));
             }
         }
+        self.schemas = if_exists(Schemas::fetch(&client.schemas()).await)?.unwrap_or_default();
         self.policies = policies(client)
             .await
             .map_err(|why| crate::amqp::problems_failure([why.to_string()]))?;

@@ -197,6 +197,8 @@ fn verb_and_kind(action: &Action) -> (&'static str, &'static str) {
         Action::CreateSubscription(_) => ("create", "subscription"),
         Action::UpdateSubscription(_) | Action::SetLimits(_) => ("update", "subscription"),
         Action::DeleteSubscription => ("delete", "subscription"),
+        Action::ImportSchema(..) => ("create", "schema"),
+        Action::SetCompatibility(_) => ("update", "compatibility"),
         Action::CreateUser => ("create", "user"),
         Action::Grant(_) | Action::Revoke(_) => ("update", "user"),
     }
@@ -209,6 +211,7 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
     let queues = || client.in_namespace(&path[0]).queues();
     let subscriptions = || client.in_namespace(&path[0]).subscriptions(&path[1]);
     let topology = || client.in_namespace(&path[0]).topology();
+    let schemas = || client.in_namespace(&path[0]).schemas();
     let done = match action {
         Action::CreateNamespace(quotas, false) => client.namespaces().create(name, quotas).await,
         Action::CreateNamespace(quotas, true) => client
@@ -263,6 +266,11 @@ async fn apply_action(client: &Client, path: &[String], action: Action) -> Resul
         }
         Action::SetLimits(options) => subscriptions().set_options(name, &options).await,
         Action::DeleteSubscription => subscriptions().delete(name).await,
+        Action::ImportSchema(schema, version) => schemas().import(&path[1], &schema, version).await,
+        Action::SetCompatibility(level) => {
+            let subject = path.get(1).map(String::as_str);
+            schemas().set_compatibility(subject, Some(level)).await
+        }
         Action::CreateUser => client.users().create(name, NewUser::default()).await,
         Action::Grant(grant) => client.users().grant(name, grant).await,
         Action::Revoke(grant) => client.users().revoke(name, grant).await,

@@ -6,6 +6,7 @@ pub(super) mod export;
 pub(super) mod import;
 mod plan;
 mod queue;
+mod schemas;
 mod subscription;
 mod topology;
 mod values;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use quorate_amqp::declare::{Policies, Policy};
 use quorate_client::{
-    Binding, Exchange, Forward, Grant, QueueOptions, QueueSpec, Quotas, SubscriptionSettings,
+    Binding, Compatibility, Exchange, Forward, Grant, QueueOptions, QueueSpec, Quotas, Schema,
+    SchemaVersion, SubscriptionSettings,
 };
 use quorate_terms::partitions::{PARTITIONS_MAX, SHARDS_MAX};
 use serde::Serialize;
@@ -58,6 +59,9 @@ pub(super) enum Action {
     SetLimits(quorate_client::SubscriptionOptions),
     /// Deletes a new queue's `default` subscription, if the file lists only others.
     DeleteSubscription,
+    ImportSchema(Schema, SchemaVersion),
+    /// Of the subject in the path, or else of the namespace.
+    SetCompatibility(Compatibility),
     CreateUser,
     Grant(Grant),
     Revoke(Grant),
@@ -277,7 +281,9 @@ impl Plan {
             let planned = self.plan_queue([name, queue], existing, wanted, shards);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
         }
-        self.plan_topology(name, &existing.cloned().unwrap_or_default(), wanted)
+        let existing = existing.cloned().unwrap_or_default();
+        self.0.extend(wanted.schemas.plan(name, &existing.schemas)?);
+        self.plan_topology(name, &existing, wanted)
     }
 
     /// Plans exchanges, bindings and policies. Those missing from the file are kept.

@@ -30,6 +30,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "queue",
             "sub",
             "exchange",
+            "schema",
             "stat",
             "explain",
             "consumers",

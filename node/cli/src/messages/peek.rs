@@ -1,6 +1,6 @@
 //! `quorate peek`: lists messages and their delivery state without leasing them.
 
-use quorate_client::{MessageFailure, MessageState, Peek, PeekedMessage, Selector};
+use quorate_client::{Error, MessageFailure, MessageState, Peek, PeekedMessage, Selector};
 use quorate_terms::limits::PAGE_MAX;
 use serde_json::{Value, json};
 
@@ -9,8 +9,8 @@ use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::json::{message, printable};
 use crate::output::table::table;
-use crate::output::{Format, note_truncated, print_json, print_table};
-use crate::partition::{OfQueue, Part, with_partition};
+use crate::output::{Format, note_truncated, print_json, print_table, warn};
+use crate::partition::{LOOKUP_MAX, OfQueue, Part, with_partition};
 use crate::units::rfc3339;
 
 /// Characters of a body that a table shows.
@@ -78,9 +78,9 @@ pub(crate) async fn list_parked(
         .optional_columns(&["PUBLISHED", "ATTEMPT", "KEY"]);
     let listed = for_each_parked(parts, queue, sub, which, count, |part, peeked| {
         if frame.format == Format::Json {
-            return frame.json(&with_partition(part.number, to_json(peeked)));
+            return frame.json(&with_partition(part.number, to_json(peeked, None)));
         }
-        let [position, _, _, attempt, published, key, body] = row(peeked);
+        let [position, _, _, attempt, published, key, body] = row(peeked, None);
         let reason = match peeked.failures.last() {
             _ if peeked.with_key => "parked with its key".to_owned(),
             failure => failure.map_or_else(String::new, |failure| failure.reason.clone()),
@@ -186,10 +186,13 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             page.messages
                 .truncate(usize::try_from(left).unwrap_or(usize::MAX));
             left -= page.messages.len() as u64;
-            for peeked in &page.messages {
+            for (peeked, decoded) in page.messages.iter().zip(decode(part, &page.messages).await) {
+                let decoded = decoded.as_deref();
                 match args.options.output {
-                    Format::Json => print_json(&with_partition(part.number, to_json(peeked)))?,
-                    Format::Table => out.add_row_in(part, row(peeked)),
+                    Format::Json => {
+                        print_json(&with_partition(part.number, to_json(peeked, decoded)))?
+                    }
+                    Format::Table => out.add_row_in(part, row(peeked, decoded)),
                 }
             }
             if page.next_position <= what.from_position {
@@ -207,7 +210,21 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-fn row(peeked: &PeekedMessage) -> [String; 7] {
+/// The JSON text of each body that has a registered schema. The messages are shown even if the
+/// registry is unavailable.
+async fn decode(part: &Part, messages: &[PeekedMessage]) -> Vec<Option<String>> {
+    let bodies = Vec::from_iter(messages.iter().map(|it| it.body.clone()));
+    let schemas = part.client.with_timeout(LOOKUP_MAX).schemas();
+    schemas.decode(&bodies).await.unwrap_or_else(|error| {
+        // An older node has no registry.
+        if !matches!(error, Error::Protocol(_)) {
+            warn(&format!("failed to decode the bodies: {error}"));
+        }
+        vec![None; bodies.len()]
+    })
+}
+
+fn row(peeked: &PeekedMessage, decoded: Option<&str>) -> [String; 7] {
     [
         peeked.position.to_string(),
         state_name(peeked.state).to_owned(),
@@ -219,17 +236,20 @@ fn row(peeked: &PeekedMessage) -> [String; 7] {
         peeked.attempt.to_string(),
         rfc3339(peeked.published_at_ms),
         printable(&peeked.meta.key, 24),
-        printable(&peeked.body, BODY_CHARS),
+        printable(decoded.map_or(&peeked.body, str::as_bytes), BODY_CHARS),
     ]
 }
 
-fn to_json(peeked: &PeekedMessage) -> Value {
+fn to_json(peeked: &PeekedMessage, decoded: Option<&str>) -> Value {
     let mut object = message(
         peeked.position,
         peeked.published_at_ms,
         &peeked.meta,
         &peeked.body,
     );
+    if let Some(Ok(value)) = decoded.map(serde_json::from_str) {
+        object.insert("decoded".into(), value);
+    }
     object.insert("state".into(), state_name(peeked.state).into());
     if peeked.with_key {
         object.insert("with_key".into(), true.into());

@@ -1,7 +1,7 @@
 //! Namespaces in the reference model. Stored bytes are not counted, because they depend on when the
 //! real machine collects garbage.
 
-use quorate_machine::command::{PutNamespace, Quotas, REFUSED_TOPIC_PREFIX};
+use quorate_machine::command::{PutNamespace, Quotas, REFUSED_TOPIC_PREFIX, SCHEMA_STATE_KEY};
 use quorate_machine::effect::{Effect, key_hash};
 use quorate_machine::reply::{Outcome, Refusal, Reply};
 
@@ -145,7 +145,9 @@ impl Naive {
     pub(crate) fn delete_space(&mut self, name: &str, space: Space) -> Result<(), Refusal> {
         let queues = self.held_in(name, space.id).queues;
         let keys = self.kv.keys().filter(|path| parts(path).0 == name).count() as u64;
-        let is_kept = |key: &str| !self.has_joins || !key.starts_with(REFUSED_TOPIC_PREFIX);
+        let is_kept = |key: &str| {
+            !self.has_joins || !key.starts_with(REFUSED_TOPIC_PREFIX) && key != SCHEMA_STATE_KEY
+        };
         if queues > 0
             || self
                 .kv

@@ -129,4 +129,10 @@ pub enum Act {
     CancelRun = 36,
     /// A workflow run was resumed. Since version 7.
     ResumeRun = 37,
+    /// A version was added to a schema subject. This event and the next two need version 7.
+    RegisterSchema = 38,
+    /// A schema subject or version was deleted.
+    DeleteSchema = 39,
+    /// The compatibility level or mode of schemas was changed.
+    ConfigureSchemas = 40,
 }

@@ -46,7 +46,9 @@ pub use log::{
     UNLIMITED_COUNT, UpdateLog,
 };
 pub use message::{Action, Reschedule, Selector, Unpark};
-pub use namespace::{IDEMPOTENCY_PREFIX, PutNamespace, Quotas, REFUSED_TOPIC_PREFIX};
+pub use namespace::{
+    IDEMPOTENCY_PREFIX, PutNamespace, Quotas, REFUSED_TOPIC_PREFIX, SCHEMA_STATE_KEY,
+};
 pub use partition::{
     AvoidPartitions, Cargo, Definition, ExchangeRoute, Parcel, PartitionQueue, Relay,
     SubDefinition, SubjectRoute, TrimRelayed,

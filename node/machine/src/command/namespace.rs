@@ -10,6 +10,10 @@ pub const IDEMPOTENCY_PREFIX: &str = "\u{10FFFF}once/";
 /// these keys are deleted with their namespace.
 pub const REFUSED_TOPIC_PREFIX: &str = "$kafka/refused/";
 
+/// The KV key with the schema registry's counters and defaults. Since version 7, it is deleted with
+/// its namespace.
+pub const SCHEMA_STATE_KEY: &str = "$kafka/schema/state";
+
 /// Creates, changes or deletes a namespace.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct PutNamespace {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::NamespaceInfo;
 use super::error::ReadError;
 use super::rows;
-use crate::command::REFUSED_TOPIC_PREFIX;
+use crate::command::{REFUSED_TOPIC_PREFIX, SCHEMA_STATE_KEY};
 use crate::limits::{KV_KEY_BYTES_MAX, PAGE_MAX, PEEK_BYTES_MAX, TRANSACTION_PARTS_MAX};
 use crate::lookup;
 use crate::names::KvKey;
@@ -104,13 +104,18 @@ pub fn kept_keys(store: &impl Read, info: &NamespaceInfo) -> Result<u64, ReadErr
     Ok(info.keys.saturating_sub(disposable.len() as u64))
 }
 
-/// Lists up to one page of the keys that start with [`REFUSED_TOPIC_PREFIX`].
+/// Lists up to one page of the keys that are deleted with their namespace.
 pub(crate) fn disposable_keys(
     store: &impl Read,
     namespace: u32,
 ) -> Result<Vec<String>, StoreError> {
     let keys = key::kv_all(namespace);
     let mut found = Vec::new();
+    if let Some(key) = keys.then(SCHEMA_STATE_KEY)
+        && store.get(&key)?.is_some()
+    {
+        found.push(SCHEMA_STATE_KEY.into());
+    }
     let Some(mut from) = keys.then(REFUSED_TOPIC_PREFIX) else {
         return Ok(found);
     };

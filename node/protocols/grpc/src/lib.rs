@@ -17,6 +17,7 @@ mod producer;
 mod queues;
 mod request_stream;
 mod schedules;
+mod schemas;
 mod settings;
 pub mod status;
 mod subscriptions;
@@ -39,6 +40,7 @@ use quorate_proto::v1::namespaces_server::NamespacesServer;
 use quorate_proto::v1::producer_server::ProducerServer;
 use quorate_proto::v1::queues_server::QueuesServer;
 use quorate_proto::v1::schedules_server::SchedulesServer;
+use quorate_proto::v1::schemas_server::SchemasServer;
 use quorate_proto::v1::state_server::StateServer;
 use quorate_proto::v1::subscriptions_server::SubscriptionsServer;
 use quorate_proto::v1::topology_server::TopologyServer;
@@ -256,6 +258,11 @@ impl Api {
             )
             .add_service(
                 KafkaServer::new(self.clone())
+                    .max_decoding_message_size(SETTINGS_BYTES_MAX)
+                    .max_encoding_message_size(usize::MAX),
+            )
+            .add_service(
+                SchemasServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
             )

@@ -210,6 +210,8 @@ fn code(reason: Reason) -> Code {
         Reason::UnknownRun => Code::NotFound,
         Reason::RunFinished => Code::FailedPrecondition,
         Reason::JournalFull => Code::ResourceExhausted,
+        Reason::UnknownSchema => Code::NotFound,
+        Reason::IncompatibleSchema => Code::FailedPrecondition,
         // end generated
     }
 }

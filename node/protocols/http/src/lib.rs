@@ -1,5 +1,5 @@
-//! The HTTP/JSON API under `/v1`, the web console at `/`, and a part of RabbitMQ's API under
-//! `/api`.
+//! The HTTP/JSON API under `/v1`, the web console at `/`, a part of RabbitMQ's API under `/api`,
+//! and the schema [`registry`].
 //!
 //! A request passes the [`gate`], which checks its origin and forwards it to the leader. A handler
 //! in [`routes`] then parses it with [`extract`], calls the node's service layer, and responds with
@@ -17,6 +17,7 @@ mod openapi;
 mod partitions;
 mod problem;
 mod rabbitmq;
+mod registry;
 mod route;
 mod routes;
 
@@ -24,7 +25,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::http::{Method, StatusCode};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response};
 use quorate_net::http::port::Port;
 
 use gate::Gate;
@@ -54,9 +55,13 @@ pub fn routes(port: Port) -> Router {
         let problem = Problem::invalid("no such route").status(StatusCode::NOT_FOUND);
         Ok(problem.action("see /v1/openapi.json for the routes"))
     };
-    let api = api
-        .route_layer(from_fn_with_state(gate, gate::handle_request))
-        .method_not_allowed_fallback(wrong_method);
+    let guard = |routes: Router<_>| {
+        routes
+            .route_layer(from_fn_with_state(gate.clone(), gate::handle_request))
+            .method_not_allowed_fallback(wrong_method)
+    };
+    let registry = guard(registry::routes()).layer(map_response(registry::to_confluent_response));
+    let api = guard(api).merge(registry);
     let api = match gate::cors(&node.settings.cors_origins) {
         Some(cors) => api.layer(cors),
         None => api,

@@ -313,6 +313,8 @@ fn status(reason: Reason) -> StatusCode {
         Reason::UnknownRun => StatusCode::NOT_FOUND,
         Reason::RunFinished => StatusCode::CONFLICT,
         Reason::JournalFull => StatusCode::CONFLICT,
+        Reason::UnknownSchema => StatusCode::NOT_FOUND,
+        Reason::IncompatibleSchema => StatusCode::CONFLICT,
         // end generated
     }
 }

@@ -1,6 +1,6 @@
 //! What all formats share: files as editors save them, references, prefixes and levels.
 
-use quorate_schema::{Direction, Format, Level, Prefixed};
+use quorate_schema::{Direction, Format, Level, Prefixed, Schema};
 use serde_json::json;
 
 use crate::{assert_fails, assert_invalid, assert_verdict, parse, parse_with};
@@ -93,13 +93,17 @@ fn level_decides_the_direction_and_the_number_of_versions() {
         ("FULL_TRANSITIVE", usize::MAX, widening, narrowing),
     ] {
         let level = Level::from_name(name).unwrap();
-        let conflict = |new, old| level.check(new, old, 3).err().map(|it| it.direction);
+        let conflict = |new, old| {
+            Schema::check_level(new, level, old, 3)
+                .err()
+                .map(|it| it.direction)
+        };
         assert_eq!(level.versions_compared(), versions, "{name}");
         assert_eq!(conflict(&wide, &narrow), when_widened, "{name}");
         assert_eq!(conflict(&narrow, &wide), when_narrowed, "{name}");
     }
     assert_fails(
-        Level::default().check(&narrow, &wide, 3),
+        narrow.check_level(Level::default(), &wide, 3),
         "the new schema cannot read version 3: the writer allows a fraction",
     );
 }

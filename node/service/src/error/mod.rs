@@ -48,6 +48,8 @@ pub enum Overload {
     Backups,
     /// A backup holds disk space that the node needs.
     BackupInTheWay,
+    /// The namespace's schema registry is busy with other requests.
+    Schemas,
 }
 
 /// A write was rejected because disk space is low.

@@ -157,5 +157,9 @@ reasons! {
     RunFinished = "RUN_FINISHED", false, "see its outcome with `quorate workflow show`";
     /// The journal of the workflow run is at its limit.
     JournalFull = "JOURNAL_FULL", false, "let the run restart, or raise the limit with `quorate queue update --journal-entries` or `--journal-bytes`";
+    /// The schema registry has no such subject, version or id.
+    UnknownSchema = "UNKNOWN_SCHEMA", false, "list the subjects with `quorate schema list`";
+    /// The schema breaks the compatibility level of its subject.
+    IncompatibleSchema = "INCOMPATIBLE_SCHEMA", false, "change the schema, or the level with `quorate schema compatibility`";
     // end generated
 }

@@ -87,7 +87,7 @@ pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
             format!("{key:?} is reserved for an idempotency key")
         }
         _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
-            format!("{key:?} is reserved for Kafka groups and transactions")
+            format!("{key:?} is reserved for Kafka groups and transactions, and for schemas")
         }
         _ => return Ok(()),
     };

@@ -34,7 +34,9 @@ pub(crate) struct Served {
     pub(crate) schedules: SchedulerState,
     pub(crate) rates: Mutex<rate_history::History>,
     pub(crate) lanes: lanes::Lanes,
+    /// Postponed transactions take turns, so that each is proposed only about twice.
     pub(crate) turns: turns::Turns,
+    pub(crate) schema_turns: turns::Turns,
     pub(crate) relays: relays::Relays,
     /// For idempotency keys: this node's current producer session in each namespace, with the last
     /// sequence number used.
@@ -75,6 +77,7 @@ impl Served {
             rates: Default::default(),
             lanes: Default::default(),
             turns: Default::default(),
+            schema_turns: Default::default(),
             relays: Default::default(),
             idempotency: Default::default(),
             key_use: Default::default(),

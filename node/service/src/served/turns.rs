@@ -1,12 +1,11 @@
-//! Orders the retries of postponed transactions.
+//! Lets a namespace's requests of one kind run one at a time.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-/// One lock per namespace, which its postponed transactions take in turn, so that each transaction
-/// is proposed only about twice.
+/// One lock per namespace.
 #[derive(Default)]
 pub(crate) struct Turns(Mutex<BTreeMap<String, Weak<tokio::sync::Mutex<()>>>>);
 

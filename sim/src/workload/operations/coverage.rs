@@ -51,6 +51,10 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::Append", &[]),
     ("Op::Mark", &[]),
     ("Op::TrimLog", &[]),
+    ("rpc Register", &[]), // in `drills/schemas.rs`, like the next three
+    ("rpc Check", &[]),
+    ("rpc Configure", &[]),
+    ("rpc Decode", &[]),
     ("rpc RemoveMember", &["remove_member"]),
     ("rpc TransferLeader", &["transfer_leader"]),
     ("rpc Drain", &["drain"]),

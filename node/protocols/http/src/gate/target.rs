@@ -30,6 +30,10 @@ pub fn of(route: &str, uri: &Uri) -> Result<Target> {
             .find(|(name, _)| name == wanted)
             .map(|(_, value)| value.into_owned())
     };
+    let segment = |nth| {
+        let encoded = uri.path().split('/').nth(nth).unwrap_or_default();
+        percent_decode_str(encoded).decode_utf8_lossy()
+    };
     Ok(if NODE_ROUTES.contains(&route) {
         Target::Node
     } else if SHARD_ROUTES.contains(&route) {
@@ -40,9 +44,9 @@ pub fn of(route: &str, uri: &Uri) -> Result<Target> {
                 .unwrap_or(FIRST),
         )
     } else if route.starts_with("/api/queues/{vhost}") {
-        let vhost = percent_decode_str(uri.path().split('/').nth(3).unwrap_or_default())
-            .decode_utf8_lossy();
-        Target::Namespace(namespace_of_vhost(&vhost).into())
+        Target::Namespace(namespace_of_vhost(&segment(3)).into())
+    } else if route.starts_with(crate::registry::PREFIX) {
+        Target::Namespace(segment(2).into())
     } else if CATALOGUE_ROUTES
         .iter()
         .any(|prefix| route.starts_with(prefix))

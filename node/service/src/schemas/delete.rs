@@ -1,0 +1,108 @@
+//! Deletes versions. A soft-deleted version is hidden, but its schema still decodes stored messages.
+
+use quorate_machine::command::{Act, Permission};
+
+use super::registry::{Registry, Result, delete, permit};
+use super::rows::{self, ConfigRow, LinkRow, SubjectRow};
+use super::{Deleted, SchemaError};
+use crate::{Context, Service};
+
+impl Service {
+    /// Deletes a version of a subject, or all versions and the subject's settings. Returns the
+    /// numbers. Only soft-deleted versions can be deleted permanently.
+    ///
+    /// # Errors
+    /// See [`SchemaError`]. Some versions may have been deleted permanently.
+    pub async fn delete_schema(
+        &self,
+        context: &Context,
+        subject: &str,
+        number: Option<u32>,
+        is_permanent: bool,
+    ) -> Result<Vec<u32>> {
+        permit(context, Permission::Manage, subject)?;
+        let mut registry = Registry::lock(self, context).await?;
+        let mut row = registry.subject(subject)?;
+        row.version(number, Deleted::Included)?;
+        registry.check_writable(&row)?;
+        let name = number.map_or_else(|| subject.into(), |it| format!("{subject}/{it}"));
+        let mut chosen = row.versions.clone();
+        chosen.retain(|it| number.is_none_or(|number| it.number == number));
+        match chosen.iter().all(|it| it.is_deleted) {
+            true if !is_permanent => return Err(SchemaError::SoftDeleted(name)),
+            false if is_permanent => return Err(SchemaError::NotSoftDeleted(name)),
+            _ => chosen.retain(|it| it.is_deleted == is_permanent),
+        }
+        let numbers = Vec::from_iter(chosen.iter().map(|it| it.number));
+        registry
+            .check_unreferenced(subject, &numbers, is_permanent)
+            .await?;
+        if number.is_none() {
+            row.config = ConfigRow::default();
+        }
+        if is_permanent {
+            // Newest first, because a version may refer to an earlier one.
+            for version in chosen.iter().rev() {
+                registry.erase(&mut row, version.number, version.id).await?;
+            }
+        } else {
+            for version in &mut row.versions {
+                version.is_deleted |= numbers.contains(&version.number);
+            }
+            let put = registry.put_subject(&row)?;
+            registry.commit_deletion(vec![put]).await?;
+        }
+        registry.audit(Act::DeleteSchema, &name).await;
+        Ok(numbers)
+    }
+}
+
+impl Registry<'_> {
+    async fn check_unreferenced(
+        &self,
+        subject: &str,
+        numbers: &[u32],
+        is_permanent: bool,
+    ) -> Result<()> {
+        for number in numbers {
+            for (other, version) in self
+                .linked(&rows::referrers_prefix(subject, *number))
+                .await?
+            {
+                let goes_too = other == subject && numbers.contains(&version.number);
+                if !goes_too && (is_permanent || !version.is_deleted) {
+                    let referrer = format!("{other}/{}", version.number);
+                    return Err(SchemaError::Referenced(
+                        format!("{subject}/{number}"),
+                        referrer,
+                    ));
+                }
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+        Ok(())
+    }
+
+    /// Removes a version, and its schema unless another version has that.
+    async fn erase(&mut self, subject: &mut SubjectRow, number: u32, id: u32) -> Result<()> {
+        let schema = self.schema(id)?;
+        let link = LinkRow {
+            subject: subject.name.clone(),
+            version: number,
+        };
+        let mut keys = schema.link_keys(id, &link);
+        let (uses, _) = self.page::<LinkRow>(&rows::uses_prefix(id), "")?;
+        if uses == [link] {
+            keys.push(rows::schema_key(id));
+            keys.extend((0..schema.parts).map(|part| rows::text_key(id, part)));
+            let index = rows::fingerprint_key(&schema.fingerprint);
+            if self.get(&index)? == Some(id) {
+                keys.push(index);
+            }
+        }
+        subject.versions.retain(|it| it.number != number);
+        let mut puts = Vec::from_iter(keys.into_iter().map(delete));
+        puts.push(self.put_subject(subject)?);
+        self.commit_deletion(puts).await
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests that racing registrations never share an id or a version, while leaders crash and callers
+//! give up.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use quorate_client::{Client, Compatibility, Error, Reason, Schema, SchemaFormat, SchemaVersion};
+
+use super::harness::{Outcome, Stage, ms};
+use crate::disk::Loss;
+
+const RACERS: u64 = 4;
+const SUBJECT: &str = "orders-value";
+
+type Confirmed = Rc<RefCell<Vec<(Schema, SchemaVersion)>>>;
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    stage.operator_call("allow any change", async |client| {
+        let level = Some(Compatibility::None);
+        client
+            .schemas()
+            .set_compatibility(Some(SUBJECT), level)
+            .await
+    })?;
+    let confirmed = Confirmed::default();
+    for racer in 0..RACERS {
+        let confirmed = confirmed.clone();
+        stage.add_load(move |client| race(client, racer, confirmed.clone()));
+    }
+    for loss in [Loss::Nothing, Loss::Unsynced, Loss::Nothing] {
+        let goal = confirmed.borrow().len() + 10;
+        stage.until("registrations", |_| confirmed.borrow().len() >= goal)?;
+        let leader = stage.leader()?;
+        stage.world.crash(leader, loss);
+        stage.heal()?;
+    }
+    let confirmed = confirmed.borrow().clone();
+    let problem = stage.operator_call("compare the registry", move |client| {
+        find_problem(client, confirmed.clone())
+    })?;
+    problem.map_or(Ok(()), Err)
+}
+
+fn schema(racer: u64, nth: u64) -> Schema {
+    Schema::new(
+        SchemaFormat::Json,
+        format!(r#"{{"required":["f{racer}_{nth}"]}}"#),
+    )
+}
+
+async fn race(client: Client, racer: u64, confirmed: Confirmed) {
+    let schemas = client.schemas();
+    for nth in 0..40 {
+        let schema = schema(racer, nth);
+        // A caller that gives up leaves its write in flight, while the next one reads.
+        let _ = tokio::time::timeout(ms(1 + nth), schemas.register(SUBJECT, &schema)).await;
+        let version = loop {
+            match schemas.register(SUBJECT, &schema).await {
+                Ok(version) => break version,
+                Err(_) => tokio::time::sleep(ms(20)).await,
+            }
+        };
+        confirmed.borrow_mut().push((schema, version));
+        tokio::time::sleep(ms(300)).await;
+    }
+}
+
+async fn find_problem(
+    client: Client,
+    confirmed: Vec<(Schema, SchemaVersion)>,
+) -> Result<Option<String>, Error> {
+    let schemas = client.schemas();
+    for (schema, version) in &confirmed {
+        let (found, stored) = schemas.get(SUBJECT, Some(version.number)).await?;
+        if found != *version || stored != *schema {
+            return Ok(Some(format!(
+                "{version:?} was confirmed for {schema:?}, but has {stored:?}"
+            )));
+        }
+    }
+    let versions = schemas.list().await?.subjects.remove(0).versions;
+    let ids = BTreeSet::from_iter(versions.iter().map(|it| it.id));
+    if ids.len() != versions.len() {
+        return Ok(Some(format!("versions share an id: {versions:?}")));
+    }
+    let (first, version) = &confirmed[0];
+    schemas.register("strict", first).await?;
+    let refusal = schemas.check("strict", &schema(RACERS, 0)).await.err();
+    if refusal.is_none_or(|it| it.reason() != Some(&Reason::IncompatibleSchema)) {
+        return Ok(Some("a new required field counts as compatible".into()));
+    }
+    schemas.delete("strict", None).await?;
+    let body = [&[0][..], &version.id.to_be_bytes(), b"{}"].concat();
+    let decoded = schemas.decode(&[body.into()]).await?;
+    Ok((decoded != [Some("{}".into())]).then(|| format!("a body was decoded as {decoded:?}")))
+}
