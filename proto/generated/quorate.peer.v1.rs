@@ -216,6 +216,9 @@ pub struct RelayRequest {
     /// The sender cannot reach the target's leader, and asks the receiver to forward the command.
     #[prost(bool, tag = "5")]
     pub is_detour: bool,
+    /// Only asks for the schema with this id. If the command names a queue, the schema must be a version of its subject.
+    #[prost(uint32, optional, tag = "6")]
+    pub schema_id: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayResponse {
@@ -249,6 +252,12 @@ pub struct RelayResponse {
     /// A workflow has refused a parcel, so later signals and commands for its runs may overtake it.
     #[prost(bool, tag = "10")]
     pub allows_overtaking: bool,
+    /// For a probe: the encoded rules of the queues that it names or reaches.
+    #[prost(bytes = "bytes", repeated, tag = "11")]
+    pub rules: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The encoded schema that was asked for; empty if there is none.
+    #[prost(bytes = "bytes", tag = "12")]
+    pub schema: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupPart {

@@ -3186,6 +3186,15 @@ pub struct QueueSettings {
     /// A run parks once its journal has this size. 0 means 64 MiB.
     #[prost(uint64, optional, tag = "13")]
     pub journal_bytes: ::core::option::Option<u64>,
+    /// The id of a registered schema that every published body must match; 0:
+    /// none. An update keeps this and the next setting if they are absent. Since
+    /// format version 7.
+    #[prost(uint64, optional, tag = "14")]
+    pub schema_id: ::core::option::Option<u64>,
+    /// Every published body must start with a zero byte and the id of a version of
+    /// the subject QUEUE-value, and match that schema.
+    #[prost(bool, optional, tag = "15")]
+    pub schema_prefix: ::core::option::Option<bool>,
 }
 /// Retention policy. It applies to whole publish batches. Every field except
 /// until_done is a limit, and a batch is deleted once it exceeds any limit that

@@ -34,6 +34,20 @@ def test_a_full_queue_nacks_until_it_has_room(client, limit):
     assert client.drain(queue) == "d"
 
 
+@pytest.mark.parametrize("exchange", ["", "amq.direct"])
+def test_a_body_that_breaks_the_schema_is_nacked_alone(client, node, tmp_path, exchange):
+    queue = client.queue()
+    client.channel.queue_bind(queue, "amq.direct", queue)
+    schema = tmp_path / "number.json"
+    schema.write_text('{"type": "integer"}')
+    node.cli("queue", "update", queue, "--schema", schema)
+    client.channel.basic_publish(exchange, queue, "1")
+    with pytest.raises(NackError):
+        client.channel.basic_publish(exchange, queue, "x")
+    client.channel.basic_publish(exchange, queue, "2")
+    assert client.drain(queue) == "12"
+
+
 @pytest.mark.parametrize("arguments", [{}, {"quorate_on_reject": "park"}])
 def test_rejected_messages_do_not_fill_a_queue(client, arguments):
     queue = client.queue(max_length=1, overflow="reject-publish", **arguments)

@@ -111,6 +111,7 @@ fn queue_shapes() -> Vec<Pinned> {
                 LIMITS,
                 "stat:@stat consumers:number compression:text options?:@options",
                 "workflow:bool keep_runs_ms:number journal_entries:number journal_bytes:number",
+                "schema_id:number schema_prefix:bool",
             ]),
             &[
                 "queue show newest",

@@ -46,6 +46,8 @@ pub(crate) struct Queue {
     keep_runs_ms: Option<Millis>,
     journal_entries: Option<u64>,
     journal_bytes: Option<u64>,
+    schema_id: Option<u64>,
+    schema_prefix: Option<bool>,
     // end generated
     retain: Retain,
     routes: Vec<String>,
@@ -76,6 +78,8 @@ impl Queue {
         spec.keep_runs = duration(self.keep_runs_ms);
         spec.journal_entries = self.journal_entries;
         spec.journal_bytes = self.journal_bytes;
+        spec.schema_id = self.schema_id;
+        spec.schema_prefix = self.schema_prefix;
         // end generated
         spec.routes = self.routes;
         spec.retain(client::Retain {
@@ -118,6 +122,12 @@ impl Queue {
         }
         if let Some(value) = spec.journal_bytes.filter(is_not_default) {
             all["journal_bytes"] = value.into();
+        }
+        if let Some(value) = spec.schema_id.filter(is_not_default) {
+            all["schema_id"] = value.into();
+        }
+        if let Some(value) = spec.schema_prefix.filter(is_not_default) {
+            all["schema_prefix"] = value.into();
         }
         // end generated
         all

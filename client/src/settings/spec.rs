@@ -51,6 +51,12 @@ pub struct QueueSpec {
     pub journal_entries: Option<u64>,
     /// A run of a `workflow` parks once its journal has this size. Default: 64 MiB.
     pub journal_bytes: Option<u64>,
+    /// The id of a registered schema that every published body must match. Default: no
+    /// schema.
+    pub schema_id: Option<u64>,
+    /// Whether every published body must name a version of the subject QUEUE-value, as
+    /// those of Kafka's serializers do, and match it.
+    pub schema_prefix: Option<bool>,
     // end generated
     /// The retention policy. By default, messages are kept until every subscription is done.
     pub retain: Retain,
@@ -149,6 +155,20 @@ impl QueueSpec {
         self
     }
 
+    /// Sets [`schema_id`](field@Self::schema_id).
+    #[must_use]
+    pub fn schema_id(mut self, value: u64) -> Self {
+        self.schema_id = Some(value);
+        self
+    }
+
+    /// Sets [`schema_prefix`](field@Self::schema_prefix).
+    #[must_use]
+    pub fn schema_prefix(mut self, value: bool) -> Self {
+        self.schema_prefix = Some(value);
+        self
+    }
+
     // end generated
 
     /// Sets [`retain`](field@Self::retain).
@@ -203,6 +223,8 @@ impl QueueSpec {
                 .transpose()?,
             journal_entries: self.journal_entries,
             journal_bytes: self.journal_bytes,
+            schema_id: self.schema_id,
+            schema_prefix: self.schema_prefix,
             // end generated
             retain: Some(self.retain.encode()?),
             routes: self.routes.clone(),
@@ -223,6 +245,8 @@ impl QueueSpec {
             keep_runs: wire.keep_runs_ms.and_then(nonzero_duration),
             journal_entries: wire.journal_entries.and_then(nonzero),
             journal_bytes: wire.journal_bytes.and_then(nonzero),
+            schema_id: wire.schema_id.and_then(nonzero),
+            schema_prefix: wire.schema_prefix.and_then(nonzero),
             // end generated
             retain: wire.retain.map_or_else(Retain::default, Retain::from_wire),
             routes: wire.routes,
@@ -240,6 +264,8 @@ impl QueueSpec {
             keep_runs: if_changed(self.keep_runs, current.keep_runs),
             journal_entries: if_changed(self.journal_entries, current.journal_entries),
             journal_bytes: if_changed(self.journal_bytes, current.journal_bytes),
+            schema_id: if_changed(self.schema_id, current.schema_id),
+            schema_prefix: if_changed(self.schema_prefix, current.schema_prefix),
             // end generated
             ..self
         }
@@ -257,6 +283,8 @@ impl QueueSpec {
             stored.journal_entries,
         )?;
         check_applied("journal_bytes", self.journal_bytes, stored.journal_bytes)?;
+        check_applied("schema_id", self.schema_id, stored.schema_id)?;
+        check_applied("schema_prefix", self.schema_prefix, stored.schema_prefix)?;
         // end generated
         Ok(())
     }

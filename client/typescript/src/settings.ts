@@ -38,6 +38,13 @@ export interface QueueSettings {
   journalEntries?: number;
   /** A run of a `workflow` parks once its journal has this size. Default: 64 MiB. */
   journalBytes?: number;
+  /** The id of a registered schema that every published body must match. Default: no schema. */
+  schemaId?: number;
+  /**
+   * Whether every published body must name a version of the subject QUEUE-value, as those of Kafka's
+   * serializers do, and match it.
+   */
+  schemaPrefix?: boolean;
   // end generated
   /** Default: keep a message until every subscription is done with it. */
   retain?: Retain;
@@ -197,6 +204,8 @@ const queueChecks = {
   keepRuns: millis,
   journalEntries: count,
   journalBytes: count,
+  schemaId: count,
+  schemaPrefix: boolean,
   // end generated
   retain: shape<Retain>({ untilDone: boolean, age: millis, bytes: count, count, latestPerKey: boolean }),
   routes: check.strings,

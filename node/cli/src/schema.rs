@@ -4,7 +4,9 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use quorate_client::{Compatibility, Reason, Schema, SchemaFormat, SchemaSubject, SchemaVersion};
+use quorate_client::{
+    Client, Compatibility, Reason, Schema, SchemaFormat, SchemaSubject, SchemaVersion,
+};
 use quorate_terms::limits::SCHEMA_BYTES_MAX;
 use quorate_terms::text;
 use serde_json::{Value, json};
@@ -303,30 +305,61 @@ fn report(options: &Options, object: &Value, line: &str) -> Result<(), Failure> 
 
 impl NewVersion {
     fn read(&self) -> Result<Schema, Failure> {
-        let path = self.file.display();
-        let Some(format) = self.format.or_else(|| format_of(&self.file)) else {
-            let problem = format!("cannot tell the language of {path}");
-            return Err(Failure::usage(
-                problem,
-                "add --format json, avro or protobuf",
-            ));
-        };
-        // A byte order mark and CRLF line ends do not count towards the limit.
-        let limit = 4 * SCHEMA_BYTES_MAX as u64;
-        let text = match self.file == Path::new("-") {
-            true => text::read(std::io::stdin(), limit),
-            false => File::open(&self.file)
-                .map_err(text::Error::Io)
-                .and_then(|file| text::read(file, limit)),
-        };
-        let text = text.map_err(|why| {
-            Failure::usage(format!("failed to read {path}: {why}"), "check the file")
-        })?;
-        let references = self.reference.iter();
-        Ok(references.fold(Schema::new(format, text), |schema, it| {
+        let schema = read_file(
+            &self.file,
+            self.format,
+            "add --format json, avro or protobuf",
+        )?;
+        Ok(self.reference.iter().fold(schema, |schema, it| {
             schema.reference(&it.name, &it.subject, it.version)
         }))
     }
+}
+
+/// The option that gives a queue a schema.
+#[derive(clap::Args, Default, PartialEq)]
+pub(crate) struct QueueSchema {
+    /// Refuse bodies that do not match this .json, .avsc or .proto schema. It is registered as the
+    /// next version of the subject QUEUE-value.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["schema_id", "schema_prefix"])]
+    schema: Option<PathBuf>,
+}
+
+impl QueueSchema {
+    /// Registers the schema, if one is given, and returns its id.
+    pub(crate) async fn register(
+        &self,
+        client: &Client,
+        queue: &str,
+    ) -> Result<Option<u64>, Failure> {
+        let Some(file) = &self.schema else {
+            return Ok(None);
+        };
+        let schema = read_file(file, None, "name the file .json, .avsc or .proto")?;
+        let subject = format!("{queue}-value");
+        let version = client.schemas().register(&subject, &schema).await?;
+        Ok(Some(version.id.into()))
+    }
+}
+
+/// `action` is the advice for a file whose language is unknown.
+fn read_file(file: &Path, format: Option<SchemaFormat>, action: &str) -> Result<Schema, Failure> {
+    let path = file.display();
+    let Some(format) = format.or_else(|| format_of(file)) else {
+        let problem = format!("cannot tell the language of {path}");
+        return Err(Failure::usage(problem, action));
+    };
+    // A byte order mark and CRLF line ends do not count towards the limit.
+    let limit = 4 * SCHEMA_BYTES_MAX as u64;
+    let text = match file == Path::new("-") {
+        true => text::read(std::io::stdin(), limit),
+        false => File::open(file)
+            .map_err(text::Error::Io)
+            .and_then(|file| text::read(file, limit)),
+    };
+    let unreadable =
+        |why| Failure::usage(format!("failed to read {path}: {why}"), "check the file");
+    Ok(Schema::new(format, text.map_err(unreadable)?))
 }
 
 fn format_of(path: &Path) -> Option<SchemaFormat> {

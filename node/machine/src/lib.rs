@@ -49,6 +49,7 @@ mod receipts;
 mod refusal;
 pub mod reply;
 mod routes;
+mod rules;
 mod settings;
 mod shared;
 mod slots;

@@ -258,6 +258,21 @@ pub enum Refusal {
     /// The entry has done enough routing or relaying. The command can be proposed again.
     #[error("the leader is busy routing messages of this namespace")]
     Postponed,
+    /// The leader has not validated the messages against this queue's current rule.
+    #[error("the schema or the routes of {0:?} changed during the request")]
+    Unvalidated(String),
+    /// A body breaks its queue's rule. Only the leader's service reports this.
+    #[error("the body of message {index} does not match the schema of {queue:?}: {}{problem}", prefix(.pointer))]
+    SchemaViolation {
+        /// The queue.
+        queue: String,
+        /// The message's index in its batch or transaction.
+        index: u32,
+        /// The field as a JSON Pointer; empty for the whole body.
+        pointer: Box<str>,
+        /// What is wrong with the field.
+        problem: Box<str>,
+    },
     /// Too many dead letters or other copies wait for their targets.
     #[error(
         "the queue is full: {messages} dead letters or other copies ({bytes} bytes) are waiting for their \
@@ -477,5 +492,12 @@ fn describe_limit(what: &str) -> &str {
         "queues with routes that start with the same subject segment"
     } else {
         what
+    }
+}
+
+fn prefix(pointer: &str) -> String {
+    match pointer {
+        "" => String::new(),
+        _ => format!("{pointer}: "),
     }
 }

@@ -151,6 +151,7 @@ fn queues_are_created_listed_shown_and_deleted() {
             &QUEUE_KEYS[..],
             &["stat", "consumers", "compression"],
             &WORKFLOW_KEYS,
+            &["schema_id", "schema_prefix"],
         ]
         .concat(),
     );

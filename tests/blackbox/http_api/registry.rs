@@ -423,3 +423,39 @@ fn peek_decodes_the_bodies_that_have_a_schema() {
             .contains(r#"{"total":{"cents":7}}"#)
     );
 }
+
+#[test]
+fn queue_with_a_schema_file_refuses_other_bodies() {
+    let cluster = Cluster::start(1, &[]);
+    let folder = tempfile::tempdir().expect("a directory");
+    let file = folder.path().join("order.schema.json");
+    let set = |command: &str, required: &str| {
+        let text = format!("\u{feff}{{\r\n\"required\": [{required}]}}\r\n");
+        std::fs::write(&file, text).expect("the file is written");
+        run(
+            &cluster,
+            &format!("queue {command} orders --schema {}", file.display()),
+        )
+        .ok();
+    };
+    let api = Curl::new(&format!(
+        "{}/v1/namespaces/default",
+        cluster.nodes()[0].http_addr
+    ));
+    let publish = |body: &str| api.call("POST /queues/orders/messages", body);
+
+    set("create", r#""sku", "count""#);
+    let refused = publish(r#"{"sku":1}"#);
+    assert_eq!(refused.status, 422, "{refused:?}");
+    assert!(
+        refused.json()["detail"].to_string().contains("count"),
+        "{refused:?}"
+    );
+    let refused = run(&cluster, "publish orders {}").stderr;
+    assert!(refused.contains("does not match the schema"), "{refused}");
+
+    set("update", r#""sku""#);
+    assert_eq!(publish(r#"{"sku":1}"#).status, 201);
+    run(&cluster, "queue update orders --schema-id 0").ok();
+    assert_eq!(publish("no JSON").status, 201);
+}

@@ -4,6 +4,7 @@ import json
 from contextlib import closing
 
 import pytest
+from confluent_kafka import KafkaError, Producer
 from confluent_kafka.schema_registry import Schema, SchemaReference, SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer, AvroSerializer
 from confluent_kafka.schema_registry.error import SchemaRegistryError
@@ -94,6 +95,21 @@ def test_incompatible_change_fails_in_the_serializer(topic, writer):
     with pytest.raises(SchemaRegistryError, match="/a") as raised:
         AvroSerializer(writer, json.dumps(record("R", a="string")))({"a": "1"}, context)
     assert raised.value.http_status_code == 409
+
+
+@pytest.mark.parametrize("is_idempotent", [False, True])
+def test_topic_with_a_rule_takes_only_registered_values(cluster, topic, writer, is_idempotent):
+    context = SerializationContext(topic, MessageField.VALUE)
+    valid = AvroSerializer(writer, json.dumps(record("Valid", a="int")))({"a": 1}, context)
+    foreign = AvroSerializer(writer, '"int"')(1, SerializationContext(f"{topic}-other", MessageField.VALUE))
+    cluster.cli("queue", "create", topic, "--schema-prefix")
+    producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": is_idempotent})
+    codes = []
+    for value in (b"plain", foreign, valid[:5], valid, None):
+        producer.produce(topic, value, b"k", on_delivery=lambda error, _: codes.append(error and error.code()))
+        assert producer.flush(30) == 0
+    assert codes == [KafkaError.INVALID_RECORD] * 3 + [None, None]
+    assert [it.value() for it in read_all(cluster.bootstrap, topic)] == [valid, None]
 
 
 def test_administration(topic, writer):

@@ -19,7 +19,7 @@ use crate::wire::{Big, Reply};
 pub(super) enum Action {
     ListQueues,
     CreateQueue {
-        settings: Queue,
+        settings: Box<Queue>,
         subscription: Subscription,
         partitions: Option<u32>,
         shards: Option<u32>,

@@ -241,6 +241,11 @@ class QueueOptions(SubscriptionOptions, total=False):
     """A run of a `workflow` parks once its journal has this many entries. Default: 25,000."""
     journal_bytes: int | None
     """A run of a `workflow` parks once its journal has this size. Default: 64 MiB."""
+    schema_id: int | None
+    """The id of a registered schema that every published body must match. Default: no schema."""
+    schema_prefix: bool | None
+    """Whether every published body must name a version of the subject QUEUE-value, as those of Kafka's
+    serializers do, and match it."""
     # end generated
     retain: Retain | None
     routes: Sequence[str] | None

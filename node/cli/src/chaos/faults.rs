@@ -447,7 +447,7 @@ impl Interceptor for Hook {
         };
         let faults = Arc::clone(&self.0);
         match faults.before_write(state, &write) {
-            Some(answer) => Intercepted::Answer(answer),
+            Some(answer) => Intercepted::Answer(Box::new(answer)),
             None => Intercepted::Watch(Box::new(move |answer| faults.after_write(&write, answer))),
         }
     }

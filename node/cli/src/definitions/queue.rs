@@ -29,6 +29,8 @@ section! {
         keep_runs: Option<Span>,
         journal_entries: u64,
         journal_bytes: Size,
+        schema_id: u64,
+        schema_prefix: bool,
         // end generated
         options: Option<Options>,
         subscriptions: BTreeMap<String, Subscription>,
@@ -65,6 +67,8 @@ impl Queue {
             keep_runs: spec.keep_runs.map(Span),
             journal_entries: spec.journal_entries.unwrap_or_default(),
             journal_bytes: Size(spec.journal_bytes.unwrap_or_default()),
+            schema_id: spec.schema_id.unwrap_or_default(),
+            schema_prefix: spec.schema_prefix.unwrap_or_default(),
             // end generated
             retain: Retain {
                 until_done: retain.until_done && retain != quorate_client::Retain::until_done(),
@@ -139,6 +143,8 @@ impl Queue {
         spec.keep_runs = self.keep_runs.and_then(|span| non_default(span.0));
         spec.journal_entries = non_default(self.journal_entries);
         spec.journal_bytes = non_default(self.journal_bytes.0);
+        spec.schema_id = non_default(self.schema_id);
+        spec.schema_prefix = non_default(self.schema_prefix);
         // end generated
         spec.routes = self.routes.iter().cloned().collect();
         spec.retain(quorate_client::Retain {

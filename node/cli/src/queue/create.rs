@@ -30,6 +30,8 @@ pub(crate) struct Args {
     name: String,
     #[command(flatten)]
     settings: CreateFlags,
+    #[command(flatten)]
+    schema: crate::schema::QueueSchema,
     /// Delivery order of the default subscription.
     #[arg(long, value_enum, default_value_t = OrderArg::None)]
     order: OrderArg,
@@ -71,6 +73,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .default_subscription(default_subscription);
     let mut new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
     let client = args.options.connect().await?;
+    let registered = args.schema.register(&client, &args.name).await?;
+    new.schema_id = registered.or(new.schema_id);
     let queues = client.queues();
     let later = defer_compression(&queues, &args.name, &mut new).await;
     let is_declared = partitions == 0

@@ -66,6 +66,14 @@ pub(super) struct CreateFlags {
     /// [default: 64 MiB].
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     journal_bytes: Option<u64>,
+    /// The id of a registered schema that every published body must match; at least 1
+    /// [default: no schema].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    schema_id: Option<u64>,
+    /// Whether every published body must name a version of the subject QUEUE-value, as
+    /// those of Kafka's serializers do, and match it.
+    #[arg(long)]
+    schema_prefix: bool,
     // end generated
 }
 
@@ -85,6 +93,8 @@ impl CreateFlags {
         spec.keep_runs = self.keep_runs.filter(is_set);
         spec.journal_entries = self.journal_entries;
         spec.journal_bytes = self.journal_bytes;
+        spec.schema_id = self.schema_id;
+        spec.schema_prefix = self.schema_prefix.then_some(true);
         // end generated
         Ok(spec)
     }
@@ -146,6 +156,13 @@ pub(super) struct UpdateFlags {
     /// A run of a `--workflow` parks once its journal has this size; 0: 64 MiB.
     #[arg(long, value_name = "SIZE", value_parser = units::size)]
     journal_bytes: Option<u64>,
+    /// The id of a registered schema that every published body must match; 0: no schema.
+    #[arg(long, value_name = "N")]
+    schema_id: Option<u64>,
+    /// Whether every published body must name a version of the subject QUEUE-value, as
+    /// those of Kafka's serializers do, and match it.
+    #[arg(long, value_name = "BOOL")]
+    schema_prefix: Option<bool>,
     // end generated
 }
 
@@ -169,6 +186,8 @@ impl UpdateFlags {
             spec.keep_runs = self.keep_runs.or(spec.keep_runs).filter(is_set);
             spec.journal_entries = self.journal_entries.or(spec.journal_entries).filter(is_set);
             spec.journal_bytes = self.journal_bytes.or(spec.journal_bytes).filter(is_set);
+            spec.schema_id = self.schema_id.or(spec.schema_id).filter(is_set);
+            spec.schema_prefix = self.schema_prefix.or(spec.schema_prefix).filter(is_set);
             // end generated
             if spec.max_length.or(spec.max_bytes).is_none() && self.on_full.is_none() {
                 spec.on_full = None;
@@ -211,6 +230,11 @@ pub(super) fn extra_settings_json(spec: &QueueSpec) -> Map<String, Value> {
         (
             "journal_bytes",
             spec.journal_bytes.unwrap_or_default().into(),
+        ),
+        ("schema_id", spec.schema_id.unwrap_or_default().into()),
+        (
+            "schema_prefix",
+            spec.schema_prefix.unwrap_or_default().into(),
         ),
         // end generated
     ];

@@ -32,6 +32,8 @@ pub(crate) struct Args {
     name: String,
     #[command(flatten)]
     settings: UpdateFlags,
+    #[command(flatten)]
+    schema: crate::schema::QueueSchema,
     /// Partition the queue, in order and up to 1024 ways. Raising the number later requires
     /// --remap-keys, and it can never be lowered.
     #[arg(long, value_name = "P", value_parser = partition::count_parser())]
@@ -63,6 +65,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
     let remaps = remaps_keys(&client, &args).await?;
     args.settings.apply(&client, &args.name).await?;
+    set_schema(&client, &args).await?;
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
     }
@@ -87,6 +90,23 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         Format::Json => print_json(&json!({ "name": args.name, "updated": true })),
         Format::Table => print_line(&format!("updated {}", args.name)),
     }
+}
+
+async fn set_schema(client: &Client, args: &Args) -> Result<(), Failure> {
+    if args.schema == Default::default() {
+        return Ok(());
+    }
+    // A mistyped name must not register anything.
+    let queues = client.queues();
+    queues.partitions(&args.name).await?;
+    let id = args.schema.register(client, &args.name).await?;
+    let set = |mut spec: quorate_client::QueueSpec| {
+        spec.schema_id = id;
+        spec.schema_prefix = None;
+        Ok(spec)
+    };
+    queues.modify(&args.name, set).await?;
+    Ok(())
 }
 
 async fn release(client: &Client, name: &str) -> Result<(), Failure> {

@@ -507,12 +507,7 @@ impl Naive {
                 return Err(invalid("exchange"));
             }
         }
-        let first = command
-            .publish
-            .iter()
-            .take(nth as usize)
-            .map(|one| one.lengths.len() as u32)
-            .sum();
+        let first = crate::rules::first_index(command, nth);
         let missed = self.missed_by_stopped_bindings(command, first, &messages)?;
         done.rejected.extend(&missed);
         let mut queues: BTreeMap<String, (Vec<u32>, Vec<Message>)> = BTreeMap::new();
@@ -522,6 +517,9 @@ impl Naive {
             shared.extend(self.is_shared(&message, reached.len()).then_some(index));
             let message = self.with_exchange_delay(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
+                (_, Tolerance::Rejected) if command.invalid.contains(&index) => {
+                    done.rejected.push(index)
+                }
                 (true, _) if missed.contains(&index) => {}
                 (true, Tolerance::None) => {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));
@@ -534,6 +532,9 @@ impl Naive {
                         .extend([(index, message.clone())])
                 }),
             }
+        }
+        for (queue, (indexes, _)) in &queues {
+            self.check_validated(command, queue, indexes)?;
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
         // Partitioned queues go first and are never deferred, because the response must report what

@@ -161,7 +161,11 @@ pub(crate) fn with_omitted_from(
     if given.workflow.is_none() || given.workflow() == existing.workflow() {
         given.workflow = existing.workflow;
     }
+    if given.schema_prefix.is_none() || given.schema_prefix() == existing.schema_prefix() {
+        given.schema_prefix = existing.schema_prefix;
+    }
     for (given, existing) in [
+        (&mut given.schema_id, existing.schema_id),
         (&mut given.keep_runs_ms, existing.keep_runs_ms),
         (&mut given.journal_entries, existing.journal_entries),
         (&mut given.journal_bytes, existing.journal_bytes),

@@ -46,6 +46,7 @@ mod publish;
 mod queues;
 mod ready_limit;
 mod retain;
+mod rules;
 mod sessions;
 mod settle;
 pub mod split;

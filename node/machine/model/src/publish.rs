@@ -78,6 +78,7 @@ impl Naive {
         let messages = split_messages(&command.lengths, &command.messages);
         let queue = self.whole_queue(&command.namespace, &command.queue)?;
         queue.check_messages(&messages, command.attributes)?;
+        let is_validated = [0, command.rule].contains(&queue.settings.rule());
         let queue_id = queue.id;
         let namespace = queue.namespace;
         let without_session = Producer::default();
@@ -124,6 +125,9 @@ impl Naive {
             .filter(|at| !row.receipts.contains_key(&seqs[*at]))
             .map(|at| messages[at].clone())
             .collect();
+        if !new.is_empty() && !is_validated {
+            return Err(Refusal::Unvalidated(command.queue.clone()));
+        }
         let mut placed = self
             .place(&command.namespace, &command.queue, &new)?
             .into_iter();

@@ -17,7 +17,7 @@ use crate::fields;
 use crate::filter::matches_route;
 use crate::naive::{At, Kept, Naive, Queue, Sub, invalid};
 use crate::namespaces::{check, parts, path, stored};
-use crate::partitions::partition;
+use crate::partitions::{Placing, Source, partition};
 use crate::publish::split_messages;
 
 impl Naive {
@@ -50,6 +50,10 @@ impl Naive {
         }
         fields::check_transaction_size(command)?;
         self.check_local_keys(command)?;
+        let published = command.publish.iter().map(|it| &it.queue);
+        for queue in published.chain(command.joins.iter().map(|it| &it.queue)) {
+            self.check_validated(command, queue, &[])?;
+        }
         let undone = std::mem::take(&mut self.undone);
         let done = self.atomically(|own| {
             if let Some(told) = &mut own.told {
@@ -235,7 +239,7 @@ impl Naive {
             _ if self.must_relay_to_first(namespace, queue) => {
                 placed(self.relay_to_first(namespace, queue, &messages)?)
             }
-            "" => self.route_by_subject(namespace, nth, &messages)?,
+            "" => self.route_by_subject(command, nth, &messages)?,
             _ => {
                 self.check_not_deferred(namespace, queue)?;
                 placed(self.publish_to(namespace, queue, &messages, *attributes)?)
@@ -376,18 +380,22 @@ impl Naive {
         if let Some(address) = self.transit.address.clone() {
             return self.publish_addressed(namespace, name, messages, attributes, &address);
         }
-        self.whole_queue(namespace, name)?
-            .check_messages(messages, attributes)?;
+        let is_copy =
+            self.transit.source == Source::Rule && self.transit.placing != Placing::Arrived;
+        let queue = self.whole_queue(namespace, name)?;
+        fields::require(!is_copy || queue.settings.rule() == 0, "queue")?;
+        queue.check_messages(messages, attributes)?;
         self.place(namespace, name, messages)
     }
 
     /// Publishes each message to every queue that has a route for its subject.
     fn route_by_subject(
         &mut self,
-        namespace: &str,
+        command: &Transact,
         nth: u32,
         messages: &[Bytes],
     ) -> Result<Vec<Placed>, Refusal> {
+        let namespace = command.namespace.as_str();
         let content = |bytes: &Bytes| Message::decode(bytes.clone()).unwrap_or_default();
         let takes = |naive: &Self, queue: &Queue, subject: &str| {
             queue
@@ -430,6 +438,15 @@ impl Naive {
             .filter(is_here)
             .map(|(path, _)| path.clone())
             .collect();
+        for path in &paths {
+            let numbered = (crate::rules::first_index(command, nth)..).zip(messages);
+            let routed =
+                numbered.filter(|(_, it)| takes(self, &self.queues[path], &content(it).subject));
+            let indexes = Vec::from_iter(routed.map(|(index, _)| index));
+            if !indexes.is_empty() {
+                self.check_validated(command, parts(path).1, &indexes)?;
+            }
+        }
         for path in paths {
             let row = &self.queues[&path];
             let queue = parts(&path).1.to_owned();

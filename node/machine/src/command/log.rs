@@ -162,6 +162,9 @@ pub struct Append {
     /// batch. Since version 7.
     #[prost(uint32, optional, tag = "9")]
     pub sent_bytes: Option<u32>,
+    /// As in [`super::Publish`].
+    #[prost(uint32, tag = "10")]
+    pub rule: u32,
 }
 
 /// Identifies a batch within the sequence that its producer sends to one partition.

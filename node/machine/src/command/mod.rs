@@ -20,6 +20,7 @@ mod namespace;
 mod partition;
 mod producer;
 mod queue;
+mod rule;
 mod settings;
 mod size;
 mod split;
@@ -55,6 +56,7 @@ pub use partition::{
 };
 pub use producer::{CloseProducer, OpenProducer, Publish};
 pub use queue::{CreateQueue, DeleteQueue, Purge, UpdateQueue};
+pub use rule::{PREFIX_RULE, Validated};
 pub use settings::{Compression, OnExhausted, OnFull, Order, QueueSettings, Retain, Settings};
 pub use size::Measured;
 pub use split::{EndSplit, Import, ImportedRow, Split, SplitOutcome, SplitState};

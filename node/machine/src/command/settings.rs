@@ -41,6 +41,12 @@ pub struct QueueSettings {
     /// The limit on the size of a run's journal, in bytes.
     #[prost(uint64, optional, tag = "12")]
     pub journal_bytes: Option<u64>,
+    /// The id of the schema that bodies must match.
+    #[prost(uint64, optional, tag = "13")]
+    pub schema_id: Option<u64>,
+    /// Whether bodies must name a version of the queue's subject, and match it.
+    #[prost(bool, optional, tag = "14")]
+    pub schema_prefix: Option<bool>,
 }
 
 impl QueueSettings {
@@ -58,6 +64,8 @@ impl QueueSettings {
             keep_runs_ms: given_if_changed(self.keep_runs_ms, existing.keep_runs_ms),
             journal_entries: given_if_changed(self.journal_entries, existing.journal_entries),
             journal_bytes: given_if_changed(self.journal_bytes, existing.journal_bytes),
+            schema_id: given_if_changed(self.schema_id, existing.schema_id),
+            schema_prefix: given_if_changed(self.schema_prefix, existing.schema_prefix),
             ..self
         }
     }

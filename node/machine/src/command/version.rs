@@ -153,6 +153,17 @@ impl Op {
                 "a workflow"
             }
             Op::UpdateQueue(one) if one.queue.has_workflow_settings() => "a workflow",
+            Op::CreateQueue(create)
+            | Op::DeclareQueue(DeclareQueue { create, .. })
+            | Op::PartitionQueue(PartitionQueue { create, .. })
+                if create.queue.has_schema_settings() =>
+            {
+                "a schema"
+            }
+            Op::UpdateQueue(one) if one.queue.has_schema_settings() => "a schema",
+            Op::Publish(one) if one.rule != 0 => "a schema",
+            Op::Append(one) if one.rule != 0 => "a schema",
+            Op::Transact(one) if !one.validated.is_empty() || !one.invalid.is_empty() => "a schema",
             Op::AvoidPartitions(_) => "avoiding a partition",
             Op::Import(_) | Op::EndSplit(_) => "splitting a shard",
             _ => return Ok(()),

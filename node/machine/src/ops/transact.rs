@@ -18,6 +18,7 @@ use super::partitioned::split;
 use super::produce::append;
 use super::produce::messages::Messages;
 use super::produce::producer_session::require_session_in;
+use super::routing::routed::message_count;
 use super::{joins, put, require, workflows};
 use crate::command::{
     Address, Join, Outcome, Put, QuotaUse, Report, RunRef, SettleLease, TakeParked, Transact,
@@ -31,7 +32,7 @@ use crate::tables::{QueueId, SubId};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::workflows::{outcomes, settings};
-use crate::{lookup, quotas, receipts};
+use crate::{lookup, quotas, receipts, rules};
 
 pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
@@ -40,6 +41,7 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
         return Ok(Reply::Transacted(receipt));
     }
     split::check_keys(tx, namespace, command)?;
+    rules::check_named(tx, namespace, command)?;
     let begun = tx.rows.touched();
     let is_routed = command.publish.iter().any(|one| one.queue == EXCHANGES);
     // Limit the entry's routing work here. Its cost depends on the state, so the leader cannot
@@ -371,6 +373,13 @@ fn publish_by_subject<S: Store>(
                 .or_insert_with(|| (*id, Vec::new()))
                 .1
                 .push(at);
+        }
+    }
+    let before = message_count(&command.publish[..nth as usize]);
+    for (queue, (id, some)) in &queues {
+        if let Some(id) = id {
+            let indexes = some.iter().map(|at| before + *at as u32);
+            rules::check_routed(tx, command, *id, queue, indexes)?;
         }
     }
     let is_divided = queues

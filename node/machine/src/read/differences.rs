@@ -55,6 +55,8 @@ pub fn differences(
             keep_runs_ms,
             journal_entries,
             journal_bytes,
+            schema_id,
+            schema_prefix,
             // end generated
         ));
     }

@@ -34,17 +34,9 @@ pub fn routing(
     namespace: &str,
     messages: &[Message],
 ) -> Result<Routing, ReadError> {
-    let version = versions::active(store)?.max(OUTBOXES);
     let namespace = lookup::namespace(store, namespace)?;
     let mut store = ReadOnly(store);
-    let mut tx = Tx::begin(
-        &mut store,
-        0,
-        Budget {
-            rows_max: ROUTING_ROWS_MAX,
-        },
-    )?;
-    tx.version = version;
+    let mut tx = store.begin()?;
     let mut walk = Walk::new(&tx, namespace);
     let mut delays_ms = Vec::new();
     let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
@@ -107,9 +99,50 @@ pub fn routing(
     })
 }
 
+/// The queues that exchanges route messages to, sorted by name. Unlike [`routing`], it leaves it to
+/// the state machine to refuse messages.
+pub fn reached_queues(
+    store: &impl Read,
+    namespace: &str,
+    messages: &[Message],
+) -> Result<Vec<ExchangeRoute>, ReadError> {
+    let namespace = lookup::namespace(store, namespace)?;
+    let mut store = ReadOnly(store);
+    let tx = store.begin()?;
+    let mut walk = Walk::new(&tx, namespace);
+    let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
+    let mut copies = 0;
+    for (nth, message) in (0..).zip(messages) {
+        for (name, id) in walk.targets(&tx, message)?.iter() {
+            let numbers = queues.entry((name.clone(), id.queue)).or_default();
+            numbers.push(nth);
+            copies += 1;
+        }
+        if copies > ROUTED_COPIES_MAX {
+            let what = "copies of the messages in one transaction";
+            let limit = ROUTED_COPIES_MAX;
+            return Err(Refusal::LimitReached { what, limit }.into());
+        }
+    }
+    let route = |((queue, id), numbers)| ExchangeRoute { queue, numbers, id };
+    Ok(queues.into_iter().map(route).collect())
+}
+
 /// A store wrapper that discards writes, so that a query can reuse the routing code that applies
 /// entries. The only write in that code is the replicated time.
 struct ReadOnly<'a, R>(&'a R);
+
+impl<R: Read> ReadOnly<'_, R> {
+    fn begin(&mut self) -> Result<Tx<'_, Self>, ReadError> {
+        let version = versions::active(self.0)?.max(OUTBOXES);
+        let budget = Budget {
+            rows_max: ROUTING_ROWS_MAX,
+        };
+        let mut tx = Tx::begin(self, 0, budget)?;
+        tx.version = version;
+        Ok(tx)
+    }
+}
 
 impl<R: Read> Read for ReadOnly<'_, R> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {

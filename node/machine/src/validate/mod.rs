@@ -64,6 +64,7 @@ pub(crate) fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
     let of_queue = settings::resolve_queue(&command.queue)?;
     filter::check(command.filter.as_ref())?;
     workflows::settings::check_queue(&of_queue)?;
+    crate::rules::check_settings(&of_queue)?;
     forward::check(&command.forward, &command.name)?;
     settings::check_priorities("priorities", &of_queue, resolved.order())?;
     routes::check(&command.routes)

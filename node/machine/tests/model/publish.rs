@@ -237,6 +237,8 @@ impl PublishInput {
                 .iter()
                 .map(attributes)
                 .fold(0, |all, one| all | one),
+            // Some queues get the rule 1.
+            rule: u32::from(!first_seq.is_multiple_of(5)),
         })
     }
 }

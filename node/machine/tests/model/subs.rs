@@ -187,6 +187,7 @@ pub fn update_queue(
         retain,
         trace_bytes,
         compression,
+        schema_id: ttl_ms.is_multiple_of(3).then_some(ttl_ms % 2),
         ..QueueSettings::default()
     };
     Op::UpdateQueue(UpdateQueue {

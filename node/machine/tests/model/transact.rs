@@ -4,7 +4,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 use quorate_machine::command::{
     Cancel, Condition, Join, LeaseRange, Op, PublishTo, Put, Require, RequireLengthBelow,
-    RequireTail, RequireVersion, SettleLease, TakeParked, Transact,
+    RequireTail, RequireVersion, SettleLease, TakeParked, Transact, Validated,
 };
 use quorate_machine::reply::{Found, Outcome, Part, Refusal, Reply, Transacted};
 use quorate_model::naive::{self, At, Naive};
@@ -328,7 +328,15 @@ impl TransactInput {
             };
             PublishTo { queue, ..publish }
         });
+        let mut validated = Vec::from_iter(QUEUES.iter().map(|queue| Validated {
+            queue: (*queue).into(),
+            rule: u32::from(!seq.is_multiple_of(5)),
+            routed: (0..8).collect(),
+        }));
+        validated.sort_by(|a, b| a.queue.cmp(&b.queue));
         Op::Transact(Transact {
+            validated,
+            invalid: Vec::new(),
             record: None,
             addresses: Vec::new(),
             failures: Vec::new(),

@@ -41,6 +41,7 @@ mod poison_messages;
 mod queue_deletion;
 mod queue_options;
 mod retain;
+mod rules;
 mod settle;
 mod splits;
 mod status;

@@ -85,7 +85,7 @@ fn forward_to_dead() -> Forward {
     }
 }
 
-fn jobs_with_forward_rule() -> Op {
+pub fn jobs_with_forward_rule() -> Op {
     Op::CreateQueue(CreateQueue {
         forward: forward_to_dead(),
         ..limited("jobs", 1, OnFull::DropOldest)

@@ -131,12 +131,13 @@ impl Rpc for Api {
             is_probe,
             taken,
             is_detour,
+            schema_id,
         } = request.into_inner();
         self.checked_directory(&cluster_id)?;
         let command =
             Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
-        let purpose = Purpose::of(is_probe, taken);
+        let purpose = Purpose::of(is_probe, taken, schema_id);
         let serving = async {
             if is_detour {
                 return self.0.serve_detour(command, purpose).await;

@@ -167,6 +167,8 @@ pub fn queue_in(
         keep_runs_ms: settings.keep_runs_ms,
         journal_entries: settings.journal_entries,
         journal_bytes: settings.journal_bytes,
+        schema_id: settings.schema_id,
+        schema_prefix: settings.schema_prefix,
         // end generated
         retain: retain_in(settings.retain.unwrap_or_default()),
     };
@@ -188,6 +190,8 @@ pub fn queue_out(settings: &QueueSettings, routes: Vec<String>) -> v1::QueueSett
         keep_runs_ms: settings.keep_runs_ms,
         journal_entries: settings.journal_entries,
         journal_bytes: settings.journal_bytes,
+        schema_id: settings.schema_id,
+        schema_prefix: settings.schema_prefix,
         // end generated
         retain: Some(retain_out(settings.retain)),
         routes,

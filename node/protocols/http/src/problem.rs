@@ -82,8 +82,9 @@ impl Problem {
             .details
             .iter()
             .any(|(_, value)| value == "Idempotency-Key");
+        let breaks_schema = description.details.iter().any(|(key, _)| *key == "pointer");
         let status = match description.reason {
-            Reason::Invalid if is_key => StatusCode::UNPROCESSABLE_ENTITY,
+            Reason::Invalid if is_key || breaks_schema => StatusCode::UNPROCESSABLE_ENTITY,
             reason => status(reason),
         };
         let Description {

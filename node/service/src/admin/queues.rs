@@ -208,6 +208,7 @@ impl Service {
         context: &Context,
         command: UpdateQueue,
     ) -> Result<u64, CommandError> {
+        self.check_schema_id(context, &command.queue).await?;
         self.propose(
             context,
             UpdateQueue {

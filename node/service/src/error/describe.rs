@@ -90,6 +90,10 @@ impl Describe for Unavailable {
                 Description::new(Reason::NoQuorum, message)
             }
             Self::Moving => describe_shards::moving(),
+            Self::RuleChanged => {
+                let message = "a queue's schema or routes changed during the request";
+                Description::new(Reason::NoQuorum, message).action("retry; nothing was stored")
+            }
             Self::Forming => {
                 let message = "no quorum: the cluster has not formed yet; waiting for the other --bootstrap nodes";
                 Description::new(Reason::NoQuorum, message)

@@ -14,6 +14,9 @@ impl Describe for Refusal {
             Self::StepsHeldUp { .. } => {
                 description.action("retry when the shard is back; see `quorate shard list`")
             }
+            Self::SchemaViolation { .. } => {
+                description.action("correct the body; `quorate schema show` prints the schema")
+            }
             Self::BehindStep => {
                 description.action("retry later; `quorate queue show` says what is blocked")
             }
@@ -31,7 +34,8 @@ impl Describe for Refusal {
 
 fn reason(refusal: &Refusal) -> Reason {
     match refusal {
-        Refusal::Invalid { .. } => Reason::Invalid,
+        // Released producers isolate a bad message from its batch only for this reason.
+        Refusal::Invalid { .. } | Refusal::SchemaViolation { .. } => Reason::Invalid,
         Refusal::UnknownNamespace(_) => Reason::UnknownNamespace,
         Refusal::NamespaceExists(_) => Reason::NamespaceExists,
         Refusal::NamespaceInUse { .. } => Reason::NamespaceInUse,
@@ -50,7 +54,7 @@ fn reason(refusal: &Refusal) -> Reason {
         Refusal::UserExists(_) => Reason::UserExists,
         Refusal::LastAdmin => Reason::LastAdmin,
         Refusal::AccessChanged => Reason::AccessChanged,
-        Refusal::Moved => Reason::NoQuorum,
+        Refusal::Moved | Refusal::Unvalidated(_) => Reason::NoQuorum,
         Refusal::RevisionChanged { .. } => Reason::RevisionChanged,
         Refusal::LastSubscription => Reason::LastSubscription,
         Refusal::OutOfRange { .. } => Reason::OutOfRange,
@@ -94,7 +98,15 @@ fn details(refusal: &Refusal) -> Details {
         Refusal::QuotaReached { what, limit } | Refusal::LimitReached { what, limit } => {
             facts([("what", what), ("limit", limit)])
         }
-        Refusal::UnknownQueue(name) | Refusal::QueueExists(name) => facts([("queue", name)]),
+        Refusal::SchemaViolation {
+            queue,
+            index,
+            pointer,
+            ..
+        } => violation_details(queue, *index, pointer),
+        Refusal::UnknownQueue(name) | Refusal::QueueExists(name) | Refusal::Unvalidated(name) => {
+            facts([("queue", name)])
+        }
         Refusal::SettingsDiffer { is_queue, name, .. } => {
             facts([(if *is_queue { "queue" } else { "subscription" }, name)])
         }
@@ -153,12 +165,7 @@ fn details(refusal: &Refusal) -> Details {
             partition,
             messages,
             bytes,
-        } => facts([
-            ("what", &"messages in transit"),
-            ("partition", partition),
-            ("holds", messages),
-            ("bytes", bytes),
-        ]),
+        } => transit_details(*partition, *messages, *bytes),
         Refusal::PartitionRequired { queue, partitions }
         | Refusal::CrossPartition {
             queue, partitions, ..
@@ -182,6 +189,24 @@ fn details(refusal: &Refusal) -> Details {
         | Refusal::StaleLease
         | Refusal::NeverLeased => Vec::new(),
     }
+}
+
+fn transit_details(partition: u32, messages: u64, bytes: u64) -> Details {
+    facts([
+        ("what", &"messages in transit"),
+        ("partition", &partition),
+        ("holds", &messages),
+        ("bytes", &bytes),
+    ])
+}
+
+fn violation_details(queue: &str, index: u32, pointer: &str) -> Details {
+    facts([
+        ("field", &"body"),
+        ("queue", &queue),
+        ("index", &index),
+        ("pointer", &pointer),
+    ])
 }
 
 fn capacity_details(what: &str, holds: u64, more: u64, limit: u64) -> Details {

@@ -243,6 +243,7 @@ impl From<Refusal> for CommandError {
             // Report this as retriable: the command itself is valid, and the user's updated
             // permissions may allow it.
             Refusal::AccessChanged => Self::Unavailable(Unavailable::AccessChanged),
+            Refusal::Unvalidated(_) => Self::Unavailable(Unavailable::RuleChanged),
             Refusal::Moved => Self::Unavailable(Unavailable::Moving),
             refusal => Self::Refused(refusal),
         }

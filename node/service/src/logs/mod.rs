@@ -308,6 +308,12 @@ impl Service {
         batch.sent_bytes = batch
             .sent_bytes
             .filter(|_| served.shard.replica.written_version() >= JOINS);
+        // An invalid batch may be the retry of a stored one, which only the state machine knows.
+        let violation;
+        (batch.rule, violation) = match self.validate_append(context, &batch).await {
+            Err(error @ CommandError::Refused(_)) if batch.sequence.is_some() => (0, Some(error)),
+            rule => (rule?, None),
+        };
         let command = check(
             context,
             Append {
@@ -333,7 +339,10 @@ impl Service {
         let meters = self.meters();
         let since = tokio::time::Instant::now();
         Ok(Box::pin(async move {
-            let done = reply::<Append>(&shard, pending.answer().await);
+            let done = match (reply::<Append>(&shard, pending.answer().await), violation) {
+                (Err(CommandError::Unavailable(Unavailable::RuleChanged)), Some(why)) => Err(why),
+                (done, _) => done,
+            };
             match &done {
                 Ok(Appended::Stored { .. }) => meters.published(count as u32, since.elapsed()),
                 Ok(_) => {}

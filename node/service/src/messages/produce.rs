@@ -256,8 +256,17 @@ impl Session {
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
+        let stored = stored_count(&batch, self.opened.last_seq);
+        let validated =
+            self.service
+                .validate_batch(&self.context, &batch.queue, &batch.messages, stored);
+        let rule = match validated.await {
+            Ok(rule) => rule,
+            Err(e @ CommandError::Unavailable(_)) => return BatchOutcome::NotTaken(e.into()),
+            Err(e) => return BatchOutcome::Refused(e),
+        };
         let command = match self
-            .build_command(batch)
+            .build_command(batch, rule)
             .and_then(|op| check(&self.context, op))
         {
             Ok(command) => command,
@@ -265,6 +274,9 @@ impl Session {
         };
         match self.precheck(&command).await {
             Ok(None) => {}
+            Ok(Some(refusal @ Refusal::Unvalidated(_))) => {
+                return BatchOutcome::NotTaken(CommandError::from(refusal).into());
+            }
             Ok(Some(refusal)) => return BatchOutcome::Refused(refusal.into()),
             Err(e) => return BatchOutcome::NotTaken(e.into()),
         }
@@ -312,7 +324,7 @@ impl Session {
         Ok(self.shard.precheck(command).await?)
     }
 
-    fn build_command(&self, mut batch: Batch) -> Result<Op, CommandError> {
+    fn build_command(&self, mut batch: Batch, rule: u32) -> Result<Op, CommandError> {
         let producer = self.opened.producer;
         let epoch = self.opened.epoch;
         if batch.close && batch.messages.is_empty() {
@@ -350,6 +362,7 @@ impl Session {
             lengths,
             messages,
             attributes,
+            rule,
         }
         .into())
     }
@@ -412,6 +425,15 @@ pub(crate) fn pack_with(
 fn needs_disk_space(batch: &Batch, last_seq: u64) -> bool {
     let end = batch.first_seq.saturating_add(batch.messages.len() as u64);
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
+}
+
+/// How many of the batch's messages were stored when the session was opened, at most. They keep
+/// their receipts under a stricter rule.
+fn stored_count(batch: &Batch, last_seq: u64) -> usize {
+    match batch.first_seq {
+        0 => 0,
+        first => last_seq.saturating_sub(first - 1) as usize,
+    }
 }
 
 /// Responds to batches in the order they were read. Returns the error that ends the stream, if any.

@@ -316,8 +316,7 @@ impl Transaction {
             record,
             addresses,
             failures,
-            routes: Vec::new(),
-            exchange_routes: Vec::new(),
+            ..Transact::default()
         })
     }
 }
@@ -407,7 +406,7 @@ impl Service {
             .publish
             .iter()
             .any(|(queue, _)| queue == quorate_terms::routing::EXCHANGES);
-        let (routes, exchange_routes) = match context.namespace().contains('@') {
+        let routes = match context.namespace().contains('@') {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
@@ -426,6 +425,9 @@ impl Service {
         if transaction.needs_disk_space() || transaction.settle.iter().any(keeps_report) {
             self.check_disk_space(shard)?;
         }
+        let verdict = self
+            .validate_transaction(context, &transaction, &routes)
+            .await?;
         let since = Instant::now();
         let tracer = &self.0.tracer;
         let stored: Vec<Traced> = transaction
@@ -447,15 +449,14 @@ impl Service {
         let settled: Vec<Traced> = settled.collect();
         let reasons = self.reason_set(shard, transaction.settle.iter().map(|(_, _, range)| range));
         let command = transaction.into_command(shard, context.namespace().into(), reasons)?;
-        let command = check(
-            context,
-            Transact {
-                routes,
-                exchange_routes,
-                ..command
-            }
-            .into(),
-        )?;
+        let command = Transact {
+            routes: routes.subjects,
+            exchange_routes: routes.exchanges,
+            validated: verdict.validated,
+            invalid: verdict.invalid,
+            ..command
+        };
+        let command = check(context, command.into())?;
         if let Some(Op::Transact(checked)) = command.op() {
             let served = context.served()?;
             served.key_use.record(checked);
@@ -475,12 +476,7 @@ impl Service {
             }
             (done, _) => done?,
         };
-        if done.fan_out != 0 {
-            Box::pin(self.await_fan_out(context, done.fan_out)).await?;
-        }
-        if !done.duplicate && !done.unroutable.is_empty() {
-            self.0.meters.add_unroutable(done.unroutable.len() as u64);
-        }
+        self.finish_routing(context, &done).await?;
         for traced in settled {
             tracer.report_settled(context, traced, since);
         }
@@ -494,6 +490,21 @@ impl Service {
             return Err(CommandError::Unknown);
         }
         Ok(done)
+    }
+
+    /// Waits for the copies that were left to later entries, and counts unroutable messages.
+    async fn finish_routing(
+        &self,
+        context: &Context,
+        done: &Transacted,
+    ) -> Result<(), CommandError> {
+        if done.fan_out != 0 {
+            Box::pin(self.await_fan_out(context, done.fan_out)).await?;
+        }
+        if !done.duplicate && !done.unroutable.is_empty() {
+            self.0.meters.add_unroutable(done.unroutable.len() as u64);
+        }
+        Ok(())
     }
 
     /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not

@@ -1,9 +1,11 @@
 //! Deletes versions. A soft-deleted version is hidden, but its schema still decodes stored messages.
 
 use quorate_machine::command::{Act, Permission};
+use quorate_machine::read;
+use quorate_storage::state::StateReader;
 
 use super::registry::{Registry, Result, delete, permit};
-use super::rows::{self, ConfigRow, LinkRow, SubjectRow};
+use super::rows::{self, ConfigRow, LinkRow, SubjectRow, VersionRow};
 use super::{Deleted, SchemaError};
 use crate::{Context, Service};
 
@@ -41,6 +43,7 @@ impl Service {
             row.config = ConfigRow::default();
         }
         if is_permanent {
+            self.check_unused(context, &name, &chosen).await?;
             // Newest first, because a version may refer to an earlier one.
             for version in chosen.iter().rev() {
                 registry.erase(&mut row, version.number, version.id).await?;
@@ -54,6 +57,26 @@ impl Service {
         }
         registry.audit(Act::DeleteSchema, &name).await;
         Ok(numbers)
+    }
+
+    /// Refuses to remove a schema that a queue validates with.
+    async fn check_unused(&self, context: &Context, name: &str, all: &[VersionRow]) -> Result<()> {
+        let mut after = String::new();
+        loop {
+            let page =
+                |state: &StateReader<'_>| read::queues(state, context.namespace(), &after, 0);
+            let (mut queues, has_more) = self.read_applied(context, page)?;
+            let is_chosen = |id: u64| all.iter().any(|it| u64::from(it.id) == id);
+            if let Some(user) = queues.iter().find(|it| is_chosen(it.queue.schema_id())) {
+                let queue = format!("the queue {:?}", user.name);
+                return Err(SchemaError::Referenced(name.into(), queue));
+            }
+            match queues.pop().filter(|_| has_more) {
+                Some(last) => after = last.name,
+                None => return Ok(()),
+            }
+            tokio::task::yield_now().await;
+        }
     }
 }
 

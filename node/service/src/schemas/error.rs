@@ -76,7 +76,7 @@ impl Describe for SchemaError {
             }
             Self::Referenced(version, referrer) => {
                 Description::new(Reason::InUse, format!("{referrer} refers to {version}"))
-                    .action("delete the referring version first")
+                    .action("delete or change what refers to it first")
             }
             Self::NotSoftDeleted(what) => invalid(format!(
                 "{what} must be deleted before it is deleted permanently"

@@ -7,17 +7,21 @@
 mod configure;
 mod decode;
 mod delete;
+mod enforce;
 mod error;
 mod lookup;
 mod register;
 mod registry;
 mod rows;
+mod validators;
 
 pub use configure::{Config, Mode};
 pub use error::SchemaError;
 pub use lookup::SubjectPage;
 pub use quorate_schema::{Format, Level};
 pub use register::{Import, Registered};
+pub(crate) use registry::Bundle;
+pub(crate) use validators::Validators;
 
 /// A schema as its author wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]

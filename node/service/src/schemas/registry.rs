@@ -42,22 +42,38 @@ pub(super) struct Registry<'a> {
 }
 
 /// A schema's text with those of all its references, ready to parse.
-pub(super) struct Bundle {
-    format: Format,
+/// Partitions send these to each other, so the tags are frozen.
+#[derive(prost::Message)]
+pub(crate) struct Bundle {
+    /// The name of a [`Format`].
+    #[prost(string, tag = "1")]
+    format: String,
+    #[prost(string, tag = "2")]
     text: String,
-    /// Names and texts, each after those that it needs.
-    references: Vec<(String, String)>,
+    /// Each follows those that it needs.
+    #[prost(message, repeated, tag = "3")]
+    references: Vec<NamedText>,
+}
+
+#[derive(prost::Message)]
+struct NamedText {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, tag = "2")]
+    text: String,
 }
 
 impl Bundle {
     pub(super) fn parse(&self) -> std::result::Result<Schema, InvalidSchema> {
         let references = self.references.iter();
-        let references = references.map(|(name, text)| quorate_schema::Reference { name, text });
-        Schema::parse(self.format, &self.text, &Vec::from_iter(references))
+        let references =
+            references.map(|NamedText { name, text }| quorate_schema::Reference { name, text });
+        let format = Format::from_name(&self.format).unwrap_or(Format::Json);
+        Schema::parse(format, &self.text, &Vec::from_iter(references))
     }
 
-    fn bytes(&self) -> usize {
-        let references = self.references.iter().map(|(_, text)| text.len());
+    pub(super) fn bytes(&self) -> usize {
+        let references = self.references.iter().map(|it| it.text.len());
         self.text.len() + references.sum::<usize>()
     }
 }
@@ -211,7 +227,7 @@ impl<'a> Registry<'a> {
         references: &[ReferenceRow],
     ) -> Result<Bundle> {
         let mut bundle = Bundle {
-            format,
+            format: format.name().into(),
             text,
             references: Vec::new(),
         };
@@ -242,14 +258,15 @@ impl<'a> Registry<'a> {
                 )));
             }
             let row = self.schema(*id)?;
-            if row.format()? != bundle.format {
+            if row.format != bundle.format {
                 let problem = format!("the reference {name:?} has the format {}", row.format);
                 return Err(SchemaError::Invalid(problem));
             }
             self.add_references(bundle, &row.references, seen)?;
-            bundle
-                .references
-                .push((name.clone(), self.text(*id, &row)?));
+            bundle.references.push(NamedText {
+                name: name.clone(),
+                text: self.text(*id, &row)?,
+            });
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ mod order_hazards;
 pub(crate) mod rate_history;
 pub(crate) mod relays;
 pub(crate) mod silence;
-mod turns;
+pub(crate) mod turns;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,6 +37,7 @@ pub(crate) struct Served {
     /// Postponed transactions take turns, so that each is proposed only about twice.
     pub(crate) turns: turns::Turns,
     pub(crate) schema_turns: turns::Turns,
+    pub(crate) validators: crate::schemas::Validators,
     pub(crate) relays: relays::Relays,
     /// For idempotency keys: this node's current producer session in each namespace, with the last
     /// sequence number used.
@@ -78,6 +79,7 @@ impl Served {
             lanes: Default::default(),
             turns: Default::default(),
             schema_turns: Default::default(),
+            validators: Default::default(),
             relays: Default::default(),
             idempotency: Default::default(),
             key_use: Default::default(),

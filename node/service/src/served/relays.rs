@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use quorate_machine::read::QueueRule;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
@@ -13,6 +14,14 @@ use super::silence::SilentShards;
 use crate::shards::ShardId;
 
 const AWAITED_MAX: usize = 4096;
+
+/// The result of a probe for a named queue.
+#[derive(Clone)]
+pub(crate) struct Probed {
+    pub(crate) at: Instant,
+    /// The queue's rule, if it has one.
+    pub(crate) rules: Vec<QueueRule>,
+}
 
 /// What a shard's leader knows about its relays.
 #[derive(Default)]
@@ -31,7 +40,7 @@ pub(crate) struct Relays {
     /// detour began.
     pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
     /// When each combination of namespace, queue and message outline last passed a probe.
-    pub(crate) probed: Mutex<BTreeMap<(String, String, Bytes), Instant>>,
+    pub(crate) probed: Mutex<BTreeMap<(String, String, Bytes), Probed>>,
     pub(crate) awaited: Awaited,
     /// The shards that failed to answer a probe about a join.
     pub(crate) silent: SilentShards,

@@ -14,6 +14,8 @@ pub enum Unavailable {
     NoQuorum,
     /// A split is handing the namespace over to another shard.
     Moving,
+    /// A queue's schema or routes changed after the request's bodies were validated.
+    RuleChanged,
     /// The node is not part of a cluster yet.
     Forming,
     /// The node is about to stop.

@@ -17,7 +17,7 @@ pub enum Intercepted {
     /// The command is proposed, and its result is rewritten if the client is still waiting.
     Watch(Rewrite),
     /// The command is not proposed, and the client receives this result.
-    Answer(Answer),
+    Answer(Box<Answer>),
 }
 
 /// Test hooks that run on a shard's leader. They must not block.

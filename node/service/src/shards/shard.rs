@@ -229,7 +229,7 @@ impl Shard {
             match intercepted.map(|(interceptor, op)| interceptor.command(self.state(), op)) {
                 None | Some(Intercepted::Pass) => None,
                 Some(Intercepted::Watch(rewrite)) => Some(rewrite),
-                Some(Intercepted::Answer(answer)) => return Ok(Pending::ready(answer)),
+                Some(Intercepted::Answer(answer)) => return Ok(Pending::ready(*answer)),
             };
         Ok(self
             .proposer

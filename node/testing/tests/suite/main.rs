@@ -7,6 +7,7 @@ mod jobs;
 mod partitioned;
 mod reservation;
 mod schedules;
+mod schemas;
 mod workflow_edges;
 mod workflow_order;
 mod workflow_patches;

@@ -95,6 +95,8 @@ export const queues = {
   'setting.keep_runs_ms': 'Keep finished runs',
   'setting.journal_entries': 'Maximum journal entries',
   'setting.journal_bytes': 'Maximum journal size',
+  'setting.schema_id': 'Schema id',
+  'setting.schema_prefix': 'Require a schema prefix',
   // end generated
   'settings.danger': 'Irreversible actions',
   'settings.drops': 'Messages outside the retention bounds are removed at once, even if they are not processed.',

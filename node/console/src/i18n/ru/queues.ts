@@ -99,6 +99,8 @@ export const queues: typeof english = {
   'setting.keep_runs_ms': 'Хранить завершённые запуски',
   'setting.journal_entries': 'Предел записей журнала',
   'setting.journal_bytes': 'Предел размера журнала',
+  'setting.schema_id': 'Идентификатор схемы',
+  'setting.schema_prefix': 'Требовать префикс схемы',
   // end generated
   'settings.danger': 'Необратимые действия',
   'settings.drops': 'Сообщения за пределами правил хранения будут удалены сразу, даже необработанные.',

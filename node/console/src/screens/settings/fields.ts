@@ -75,12 +75,14 @@ export const STORAGE = [
   { name: 'keep_runs_ms', kind: 'duration', option: 'keep-runs', needs: ['workflow'] },
   { name: 'journal_entries', kind: 'count', option: 'journal-entries', needs: ['workflow'] },
   { name: 'journal_bytes', kind: 'size', option: 'journal-bytes', needs: ['workflow'] },
+  { name: 'schema_id', kind: 'count', option: 'schema-id' },
   // end generated
   { name: 'retain.until_done', kind: 'flag', option: 'retain' },
   { name: 'retain.latest_per_key', kind: 'flag', option: 'retain', fixed: true },
   // generated: console-flags queue
   { name: 'priorities', kind: 'flag', option: 'priorities' },
   { name: 'workflow', kind: 'flag', option: 'workflow' },
+  { name: 'schema_prefix', kind: 'flag', option: 'schema-prefix' },
   // end generated
 ] as const;
 

@@ -277,6 +277,11 @@ impl Naive {
                 .iter()
                 .for_each(|queue| batches.entry(queue).or_default().push(message.clone()));
         }
+        for (queue, batch) in &batches {
+            let numbered = (crate::rules::first_index(command, nth)..).zip(messages);
+            let routed = numbered.filter(|(_, message)| batch.contains(message));
+            self.check_validated(command, queue, &Vec::from_iter(routed.map(|it| it.0)))?;
+        }
         let mut placed = Vec::new();
         for (queue, batch) in batches {
             let attributes = batch.iter().fold(0, |all, it| {

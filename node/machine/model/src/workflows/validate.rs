@@ -37,7 +37,7 @@ pub(crate) fn queue_settings(given: &QueueSettings) -> Result<(), Refusal> {
             "retain",
         )?;
     }
-    Ok(())
+    crate::rules::check_settings(given)
 }
 
 /// The settings of a subscription of this queue, with the defaults filled in.

@@ -70,6 +70,7 @@ pub(super) fn transact<S: Store>(
         return Ok(Some(Reply::Transacted(receipt)));
     }
     split::check_keys(tx, namespace, command)?;
+    crate::rules::check_named(tx, namespace, command)?;
     let mut publishes = Vec::with_capacity(command.publish.len());
     for PublishTo {
         queue,

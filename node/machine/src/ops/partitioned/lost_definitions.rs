@@ -138,6 +138,8 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         keep_runs_ms,
         journal_entries,
         journal_bytes,
+        schema_id,
+        schema_prefix,
         // end generated
     );
     take_changed!(queue, before.queue, sent.queue; retain.until_done, retain.for_ms, retain.bytes, retain.count);

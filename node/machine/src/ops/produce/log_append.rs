@@ -22,7 +22,7 @@ use crate::tables::row::{self, AppendedBatch, Appender};
 use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
-use crate::{lookup, quotas};
+use crate::{lookup, quotas, rules};
 
 const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
@@ -118,6 +118,7 @@ fn store_batch<S: Store>(
     command: &Append,
     transaction: u64,
 ) -> Result<AppendedBatch, Stop> {
+    rules::check_batch(tx, id, &command.queue, command.rule)?;
     let queue = tx.queue(id)?;
     let count = command.lengths.len();
     let is_log = queue.log.is_some();

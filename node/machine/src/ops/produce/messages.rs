@@ -140,7 +140,16 @@ impl<'a> Messages<'a> {
             .into());
         }
         let is_chosen = tx.placing == Placing::Chosen;
+        let has_arrived = tx.placing == Placing::Arrived;
         let row = tx.queue(queue)?;
+        // No leader validates copies, so they wait at their source.
+        if self.forwarded && !has_arrived && row.settings.rule() != 0 {
+            return Err(Refusal::Invalid {
+                field: "queue",
+                problem: "it has a schema, so it takes no forwarded copies or dead letters".into(),
+            }
+            .into());
+        }
         if row.workflow.is_some() && !self.is_copy {
             self.check_inputs()?;
             if let Some(Partitioning { count, own, .. }) = row.partitioning {

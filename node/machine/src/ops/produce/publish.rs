@@ -14,13 +14,13 @@ use super::producer_session::{require_session, require_session_in};
 use crate::command::Publish;
 use crate::error::{Done, Stop};
 use crate::limits::{PRODUCER_UNACKED_MAX, RECEIPTS_DROPPED_MIN};
-use crate::lookup;
 use crate::reply::{PositionRun, Refusal, Reply, Span};
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, ProducerRun};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 use crate::versions::PAGED_LANES;
+use crate::{lookup, rules};
 
 pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     let Publish {
@@ -38,11 +38,15 @@ pub(crate) fn publish<S: Store>(tx: &mut Tx<'_, S>, command: Publish) -> Done {
     };
     all.check_attributes(tx, id)?;
     if command.producer == 0 && command.epoch == 0 && command.first_seq == 0 {
+        rules::check_batch(tx, id, &command.queue, command.rule)?;
         let positions = append::plan_or_defer(tx, id, all)?.execute(tx)?;
         return Ok(reply(positions, tx.sent.span));
     }
     let known = check_session(tx, id.namespace, &command)?;
     let (mut positions, earlier) = read_receipts(tx, id, &command, known)?;
+    if known < lengths.len() as u64 {
+        rules::check_batch(tx, id, &command.queue, command.rule)?;
+    }
     let rest = all.slice(known as usize..lengths.len())?;
     let plan = append::plan_or_defer(
         tx,

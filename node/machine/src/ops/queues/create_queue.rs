@@ -17,7 +17,7 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::workflows::settings::resolve_sub;
-use crate::{quotas, routes, settings, tombstone};
+use crate::{quotas, routes, rules, settings, tombstone};
 
 pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) -> Done {
     let namespace = lookup::namespace(&tx.rows, &command.namespace)?;
@@ -61,6 +61,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     counts.subscriptions += 1;
     let former = tombstone::take(tx, &mut counts, namespace, name)?;
     *tx.namespace(namespace)? = counts;
+    rules::note(tx, namespace, &queue_settings)?;
 
     let created_at_ms = tx.now_ms;
     tx.rows.insert(&name_key, row::of_u64(id.queue))?;

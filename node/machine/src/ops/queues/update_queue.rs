@@ -10,7 +10,7 @@ use crate::store::Store;
 use crate::subs::sweep;
 use crate::tables::{SubId, key};
 use crate::tx::Tx;
-use crate::{lookup, routes, settings, workflows};
+use crate::{lookup, routes, rules, settings, workflows};
 
 pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) -> Done {
     let id = lookup::queue(&tx.rows, &command.namespace, &command.name)?;
@@ -35,6 +35,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         .into());
     }
     workflows::settings::check_queue(&queue)?;
+    rules::check_settings(&queue)?;
     if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
         let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
                        retention.bytes with a Kafka client";
@@ -49,6 +50,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         // Delete what has already left the retention, so that wider limits do not bring it back.
         garbage::sweep_unneeded(tx, id)?;
     }
+    rules::note(tx, id.namespace, &queue)?;
     let row = tx.queue(id)?;
     if before != queue || has_other_routes {
         row.settings = queue;

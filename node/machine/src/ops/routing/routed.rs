@@ -23,7 +23,7 @@ use crate::tables::QueueId;
 use crate::tables::row::{StoredParcel, Target};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
-use crate::{lookup, outbox, quotas};
+use crate::{lookup, outbox, quotas, rules};
 
 /// A queue, and the indexes of its messages.
 type Routed<'t> = (&'t (String, QueueId), Vec<u32>);
@@ -73,6 +73,12 @@ pub(crate) fn publish<S: Store>(
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
     for (at, targets) in (0..).zip(&targets) {
+        if let Some(rejected) = &mut batch.rejected
+            && command.invalid.binary_search(&(before + at)).is_ok()
+        {
+            rejected.insert(at);
+            continue;
+        }
         let is_rejected = batch
             .rejected
             .as_ref()
@@ -82,6 +88,9 @@ pub(crate) fn publish<S: Store>(
         targets
             .iter()
             .for_each(|target| queues.entry(target).or_default().push(at));
+    }
+    for ((name, id), some) in &queues {
+        rules::check_routed(tx, command, *id, name, some.iter().map(|at| before + at))?;
     }
     // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
     let mut queues = Vec::from_iter(queues);
@@ -127,7 +136,7 @@ pub(crate) fn publish<S: Store>(
     Ok(batch.copies.release(tx)?)
 }
 
-fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
+pub(crate) fn message_count<'a>(batches: impl IntoIterator<Item = &'a PublishTo>) -> u32 {
     batches
         .into_iter()
         .map(|batch| batch.lengths.len() as u32)

@@ -90,7 +90,7 @@ pub fn publish(queue: &str, session: ProducerSession, first_seq: u64, bodies: &[
         acked_seq: 0,
         lengths,
         messages,
-        attributes: 0,
+        ..Publish::default()
     }
 }
 

@@ -238,6 +238,15 @@ with_delivery! {
         /// update that leaves it out keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         journal_bytes: Option<u64>,
+        /// The id of a registered schema that every published body must match. Default: no
+        /// schema. An update that leaves it out keeps it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        schema_id: Option<u64>,
+        /// Whether every published body must name a version of the subject QUEUE-value, as
+        /// those of Kafka's serializers do, and match it. An update that leaves it out keeps
+        /// it.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        schema_prefix: Option<bool>,
         // end generated
         /// Creates it with so many partitions; 1 means none. An update keeps the number.
         #[serde(skip_serializing_if = "Option::is_none")]
@@ -293,6 +302,8 @@ impl QueueSettings {
             keep_runs_ms: stored.keep_runs_ms.and_then(unless_default),
             journal_entries: stored.journal_entries.and_then(unless_default),
             journal_bytes: stored.journal_bytes.and_then(unless_default),
+            schema_id: stored.schema_id.and_then(unless_default),
+            schema_prefix: stored.schema_prefix.and_then(unless_default),
             // end generated
             retain: Some(Retain {
                 until_done,
@@ -329,6 +340,8 @@ impl QueueSettings {
             keep_runs_ms: self.keep_runs_ms,
             journal_entries: self.journal_entries,
             journal_bytes: self.journal_bytes,
+            schema_id: self.schema_id,
+            schema_prefix: self.schema_prefix,
             // end generated
             retain: command::Retain {
                 until_done,

@@ -13,7 +13,7 @@ mod join_order;
 mod joins;
 mod onward;
 mod overtake;
-mod probe;
+pub(crate) mod probe;
 mod removals;
 mod send;
 mod take;

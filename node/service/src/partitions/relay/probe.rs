@@ -5,7 +5,7 @@
 //! that a full queue delays no other. The probe for a named queue only catches misspellings: if it
 //! gets no answer, the transaction commits and its messages wait.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
 use quorate_machine::command::{Cargo, ExchangeRoute, Parcel, Publish, Relay, SubjectRoute};
 use quorate_machine::message::{Message, attributes};
-use quorate_machine::read::{self, ReadError};
+use quorate_machine::read::{self, QueueRule, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_raft::directory::RelayResponse;
 use quorate_terms::joins::{EVENT_PREFIX, STEP_FIELD};
@@ -24,6 +24,8 @@ use tokio::time::{Instant, timeout};
 use super::Purpose;
 use crate::error::{CommandError, Unavailable};
 use crate::messages::transactions::Transaction;
+use crate::schemas::Bundle;
+use crate::served::relays::Probed;
 use crate::shards::Shard;
 use crate::{Context, Service};
 
@@ -56,8 +58,14 @@ pub(super) const MAY_BE_ELSEWHERE: u64 = 9;
 /// Not a refusal: a step could still complete the fan-in or event.
 pub(super) const AWAITS_STEP: u64 = 10;
 
-/// The routes of a transaction's subjects and exchanges.
-pub(crate) type Routes = (Vec<SubjectRoute>, Vec<ExchangeRoute>);
+/// What partition 0 knows about a transaction's targets.
+#[derive(Default)]
+pub(crate) struct Routes {
+    pub subjects: Vec<SubjectRoute>,
+    pub exchanges: Vec<ExchangeRoute>,
+    /// The rules of the queues that its messages name or reach.
+    pub rules: Vec<QueueRule>,
+}
 
 impl Service {
     /// Refuses a transaction with messages that partition 0 could not pass on. Otherwise applies
@@ -89,20 +97,21 @@ impl Service {
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
-        // The cancel of a waiter is relayed too, so probe its queue. The probe uses a message with
-        // a key, which every queue accepts.
+        // The cancel of a waiter is relayed too, so probe its queue.
         for cancel in all
             .cancel
             .iter()
             .filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue))
         {
-            let keyed = Message {
-                key: Bytes::from_static(b"k"),
-                ..Message::default()
-            };
+            let keyed = keyed();
             outlines.insert((cancel.queue.clone(), keyed.encode_to_vec().into()), keyed);
         }
-        if outlines.is_empty() && all.publish.iter().all(|(queue, _)| queue != EXCHANGES) {
+        let joined = all.joins.iter().map(|it| it.queue.clone());
+        let joined = BTreeSet::from_iter(joined.filter(|it| !it.is_empty() && !is_local(it)));
+        if outlines.is_empty()
+            && joined.is_empty()
+            && all.publish.iter().all(|(queue, _)| queue != EXCHANGES)
+        {
             return Ok(Routes::default());
         }
         // The response must not reveal to an unauthorized caller what exists.
@@ -115,7 +124,18 @@ impl Service {
             .buffered(CONCURRENCY_MAX)
             .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
-            Ok((subjects, exchanges)) => Ok((subjects.into_iter().flatten().collect(), exchanges)),
+            Ok((mut each, mut routes)) => {
+                // A join checks its queue itself, so these probes only fetch the rules.
+                for queue in joined {
+                    let encoded = keyed().encode_to_vec().into();
+                    each.extend(self.probe_one(context, queue, encoded, keyed()).await.ok());
+                }
+                for one in each {
+                    routes.subjects.extend(one.subjects);
+                    routes.rules.extend(one.rules);
+                }
+                Ok(routes)
+            }
             Err(error) => fail_unless_committed(&served.shard, all, error)
                 .await
                 .map(|()| Routes::default()),
@@ -126,14 +146,14 @@ impl Service {
         &self,
         context: &Context,
         all: &mut Transaction,
-    ) -> Result<Vec<ExchangeRoute>, CommandError> {
+    ) -> Result<Routes, CommandError> {
         let batches = all
             .publish
             .iter_mut()
             .filter(|(queue, _)| queue == EXCHANGES);
         let routed: Vec<&mut Bytes> = batches.flat_map(|(_, messages)| messages).collect();
         if routed.is_empty() {
-            return Ok(Vec::new());
+            return Ok(Routes::default());
         }
         let bodiless = |encoded: &&mut Bytes| {
             Message {
@@ -167,10 +187,31 @@ impl Service {
             .encode_to_vec()
             .into();
         }
-        let routes = answer.routes.into_iter().map(ExchangeRoute::decode);
-        routes
-            .collect::<Result<_, _>>()
-            .map_err(|e| CommandError::Internal(e.to_string()))
+        Ok(Routes {
+            exchanges: decode_all(answer.routes)?,
+            rules: decode_all(answer.rules)?,
+            ..Routes::default()
+        })
+    }
+
+    /// Gets a schema from partition 0. With `of_queue`, it must be a version of that queue's
+    /// subject.
+    pub(crate) async fn fetch_schema(
+        &self,
+        namespace: &str,
+        id: u32,
+        of_queue: Option<&str>,
+    ) -> Result<Option<Bundle>, CommandError> {
+        let namespace = bind(namespace, 0);
+        let first = self.0.directory.catalogue().shard_of(&namespace);
+        let command = Relay {
+            namespace,
+            queue: of_queue.unwrap_or_default().into(),
+            ..Relay::default()
+        };
+        let answer = self.deliver(command, Purpose::Schema(id)).await;
+        let schema = answer.map_err(|_| Unavailable::ShardDown(first))?.schema;
+        Ok(decode_all(Some(schema).filter(|it| !it.is_empty()))?.pop())
     }
 
     async fn probe_partition_zero(
@@ -201,16 +242,19 @@ impl Service {
         queue: String,
         messages: Bytes,
         message: Message,
-    ) -> Result<Option<SubjectRoute>, CommandError> {
+    ) -> Result<Routes, CommandError> {
         let namespace = bind(context.namespace(), 0);
         let cache = &context.served()?.relays.probed;
         let key = (namespace, queue.clone(), messages.clone());
-        if cache
-            .lock()
-            .get(&key)
-            .is_some_and(|at| at.elapsed() < CACHE_TTL)
-        {
-            return Ok(None);
+        let known = cache.lock().get(&key).cloned();
+        let is_fresh = known.as_ref().is_some_and(|it| it.at.elapsed() < CACHE_TTL);
+        // Without an answer, the last known rule still applies.
+        let mut routes = Routes {
+            rules: known.map(|it| it.rules).unwrap_or_default(),
+            ..Routes::default()
+        };
+        if is_fresh {
+            return Ok(routes);
         }
         let parcel = Parcel {
             lengths: vec![messages.len() as u32],
@@ -220,28 +264,48 @@ impl Service {
         if queue.is_empty() {
             let answer = self.probe_partition_zero(context, &queue, parcel).await?;
             check(&answer, "")?;
-            return Ok(Some(SubjectRoute {
+            routes.subjects.push(SubjectRoute {
                 subject: message.subject,
                 queues: answer.queues,
-            }));
+            });
+            routes.rules = decode_all(answer.rules)?;
+            return Ok(routes);
         }
         if let Ok(Ok(answer)) =
             timeout(TIMEOUT, self.probe_partition_zero(context, &queue, parcel)).await
         {
             check(&answer, &queue)?;
+            routes.rules = decode_all(answer.rules)?;
         }
         let mut cache = cache.lock();
         if cache.len() >= REMEMBERED_MAX {
             cache.clear();
         }
-        cache.insert(key, Instant::now());
-        Ok(None)
+        let at = Instant::now();
+        let rules = routes.rules.clone();
+        cache.insert(key, Probed { at, rules });
+        Ok(routes)
     }
+}
+
+/// A message that every queue accepts.
+fn keyed() -> Message {
+    Message {
+        key: Bytes::from_static(b"k"),
+        ..Message::default()
+    }
+}
+
+fn decode_all<T: prost::Message + Default>(
+    all: impl IntoIterator<Item = Bytes>,
+) -> Result<Vec<T>, CommandError> {
+    let decoded: Result<_, _> = all.into_iter().map(T::decode).collect();
+    decoded.map_err(|e| CommandError::Internal(e.to_string()))
 }
 
 /// Decodes a message. An invalid message becomes empty here, and is rejected when its command is
 /// built.
-pub(super) fn decode(encoded: &Bytes) -> Message {
+pub(crate) fn decode(encoded: &Bytes) -> Message {
     let is_admitted = quorate_machine::admit(encoded, || u64::MAX).is_ok();
     is_admitted
         .then(|| Message::decode(encoded.clone()).ok())
@@ -288,7 +352,7 @@ pub(super) async fn check_all(
 
 /// Fails with `error`, unless an earlier attempt already committed the transaction before the error
 /// arose.
-pub(super) async fn fail_unless_committed(
+pub(crate) async fn fail_unless_committed(
     shard: &Shard,
     all: &Transaction,
     error: CommandError,
@@ -345,27 +409,35 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
     );
     let namespace = command.namespace.as_str();
     let first = all.first().cloned().unwrap_or_default();
-    let none = RelayResponse::default;
     let (found, _) = shard
-        .read(|state| match command.queue.as_str() {
-            "" => Ok(RelayResponse {
-                queues: read::routed_to(state, namespace, &first.subject)?,
-                ..none()
-            }),
-            EXCHANGES => {
-                let read::Routing { routes, delays_ms } = read::routing(state, namespace, &all)?;
-                let routes = routes
-                    .iter()
-                    .map(|route| route.encode_to_vec().into())
-                    .collect();
-                Ok(RelayResponse {
-                    routes,
-                    delays_ms,
-                    ..none()
-                })
+        .read(|state| {
+            let mut answer = RelayResponse::default();
+            let queues = match command.queue.as_str() {
+                "" => {
+                    answer.queues = read::routed_to(state, namespace, &first.subject)?;
+                    answer.queues.clone()
+                }
+                EXCHANGES => {
+                    let read::Routing { routes, delays_ms } =
+                        read::routing(state, namespace, &all)?;
+                    answer.routes = routes.iter().map(|it| it.encode_to_vec().into()).collect();
+                    answer.delays_ms = delays_ms;
+                    routes.into_iter().map(|it| it.queue).collect()
+                }
+                queue => {
+                    read::check_target(state, (namespace, queue), &first, attributes(&first))?;
+                    vec![queue.into()]
+                }
+            };
+            if read::has_rules(state, namespace)? {
+                for queue in queues {
+                    let rule = read::rule(state, namespace, &queue)?;
+                    answer
+                        .rules
+                        .extend(rule.map(|it| Bytes::from(it.encode_to_vec())));
+                }
             }
-            queue => read::check_target(state, (namespace, queue), &first, attributes(&first))
-                .map(|()| none()),
+            Ok(answer)
         })
         .await?;
     encode_refusal(found)

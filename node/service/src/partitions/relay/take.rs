@@ -1,5 +1,6 @@
 //! Handles incoming relays for the partitions in shards that this node leads.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -28,12 +29,15 @@ pub enum Purpose {
     Probe,
     /// The source asks which of these accepted parcels have not reached their final partition.
     Follow(Vec<u64>),
+    /// The source asks partition 0 for the schema with this id.
+    Schema(u32),
 }
 
 impl Purpose {
     /// Derives the purpose from the fields of a peer's request.
-    pub fn of(is_probe: bool, taken: Vec<u64>) -> Self {
+    pub fn of(is_probe: bool, taken: Vec<u64>, schema_id: Option<u32>) -> Self {
         match is_probe {
+            _ if let Some(id) = schema_id => Self::Schema(id),
             _ if !taken.is_empty() => Self::Follow(taken),
             true => Self::Probe,
             false => Self::Store,
@@ -50,6 +54,7 @@ impl Purpose {
             Self::Store => {}
             Self::Probe => request.is_probe = true,
             Self::Follow(taken) => request.taken = taken,
+            Self::Schema(id) => request.schema_id = Some(id),
         }
         request
     }
@@ -75,10 +80,12 @@ impl Service {
                 .await_copy(shard, catalogue.revision)
                 .await?;
         }
-        Op::Relay(command.clone()).validate()?;
+        if !matches!(purpose, Purpose::Schema(_)) {
+            Op::Relay(command.clone()).validate()?;
+        }
         let namespace = command.namespace.clone();
         let answer = match purpose {
-            Purpose::Store => self.take_relay(&served, command).await,
+            Purpose::Store => self.take_valid(&served, command).await,
             Purpose::Probe if command.cargo() == Cargo::Joins => {
                 joins::answer(&served, &command).await
             }
@@ -86,6 +93,15 @@ impl Service {
                 served.answer_oldest_unsent_probe(&command).await
             }
             Purpose::Probe => probe::answer(shard, &command).await,
+            Purpose::Schema(id) => {
+                let of_queue = Some(command.queue.as_str()).filter(|it| !it.is_empty());
+                let found = self.load_schema(served.clone(), &namespace, id, of_queue);
+                let schema = Box::pin(found).await?.map(|it| it.encode_to_vec());
+                Ok(RelayResponse {
+                    schema: schema.unwrap_or_default().into(),
+                    ..RelayResponse::default()
+                })
+            }
             Purpose::Follow(taken) => {
                 let (onward, _) = shard
                     .read(|state| read::onward(state, &command, &taken))
@@ -102,6 +118,27 @@ impl Service {
             true => Err(Unavailable::NoQuorum.into()),
             false => answer,
         }
+    }
+
+    /// Takes a relay's parcels up to the first that breaks its queue's rule. That one stays at its
+    /// source.
+    async fn take_valid(
+        &self,
+        served: &Arc<Served>,
+        mut command: Relay,
+    ) -> Result<RelayResponse, CommandError> {
+        let next = command.parcels.first().map_or(0, |it| it.number);
+        if command.cargo() == Cargo::Unplaced
+            && let Some(refusal) = self.hold_back_invalid(served, &mut command).await?
+            && command.parcels.is_empty()
+        {
+            return Ok(RelayResponse {
+                next,
+                blocked: refusal.to_string(),
+                ..RelayResponse::default()
+            });
+        }
+        self.take_relay(served, command).await
     }
 
     async fn take_relay(

@@ -1,0 +1,207 @@
+//! Tests that a queue with a rule takes only what the leader has validated against that rule.
+
+use std::assert_matches;
+
+use prost::Message as _;
+use quorate_machine::command::{
+    CreateQueue, Join, Op, PREFIX_RULE, Publish, PublishTo, QueueSettings, Transact, UpdateQueue,
+    Validated,
+};
+use quorate_machine::message::Message;
+use quorate_machine::read;
+use quorate_machine::reply::{Outcome, Refusal, Reply};
+
+use crate::both::Both;
+use crate::exchanges::bind;
+use crate::fan_out::send;
+use crate::outbox::{declare, jobs_with_forward_rule, target};
+
+fn with_schema(id: u64) -> QueueSettings {
+    QueueSettings {
+        schema_id: Some(id),
+        ..QueueSettings::default()
+    }
+}
+
+fn update(name: &str, queue: QueueSettings) -> Op {
+    Op::UpdateQueue(UpdateQueue {
+        name: name.into(),
+        queue,
+        ..UpdateQueue::default()
+    })
+}
+
+/// The queue `q` has the rule 7, a route and a binding.
+fn start() -> Both {
+    let create = CreateQueue {
+        name: "q".into(),
+        queue: with_schema(7),
+        routes: vec!["a".into()],
+        ..CreateQueue::default()
+    };
+    Both::with([Op::CreateQueue(create), bind("amq.fanout", "q", "")])
+}
+
+fn message() -> Vec<u8> {
+    let message = Message {
+        subject: "a".into(),
+        ..Message::default()
+    };
+    message.encode_to_vec()
+}
+
+fn publish(rule: u32) -> Op {
+    let (lengths, messages) = Publish::pack(&[message()]);
+    Op::Publish(Publish {
+        queue: "q".into(),
+        lengths,
+        messages,
+        rule,
+        ..Publish::default()
+    })
+}
+
+/// A transaction with two messages.
+fn transaction(queue: &str) -> Transact {
+    let (lengths, messages) = Publish::pack(&[message(), message()]);
+    let batch = PublishTo {
+        queue: queue.into(),
+        lengths,
+        messages,
+        attributes: 0,
+    };
+    Transact {
+        publish: vec![batch],
+        ..Transact::default()
+    }
+}
+
+fn through_exchange() -> Transact {
+    let Op::Transact(command) = send("amq.fanout", &["a", "b"]) else {
+        panic!("it is a transaction");
+    };
+    command
+}
+
+fn validated(mut command: Transact, rule: u32, routed: &[u32]) -> Op {
+    command.validated = vec![Validated {
+        queue: "q".into(),
+        rule,
+        routed: routed.to_vec(),
+    }];
+    Op::Transact(command)
+}
+
+fn unvalidated() -> Outcome {
+    Err(Refusal::Unvalidated("q".into()))
+}
+
+fn length(both: &Both) -> u64 {
+    let stat = read::stat(&both.store, "default", "q", "");
+    stat.expect("the queue exists").length
+}
+
+#[test]
+fn batch_must_have_passed_the_current_rule() {
+    let mut both = start();
+    for rule in [0, 6, PREFIX_RULE] {
+        assert_eq!(both.try_run(publish(rule)), unvalidated());
+    }
+    both.run(publish(7));
+    // An update that omits the rule keeps it.
+    both.run(update("q", QueueSettings::default()));
+    assert_eq!(both.try_run(publish(0)), unvalidated());
+    both.run(update("q", with_schema(8)));
+    assert_eq!(both.try_run(publish(7)), unvalidated());
+    both.run(update("q", with_schema(0)));
+    both.run(publish(7));
+    assert_eq!(length(&both), 2);
+}
+
+#[test]
+fn transaction_must_list_the_rule_of_a_named_queue() {
+    let join = Join {
+        key: "fan-in/a".into(),
+        of: 1,
+        queue: "q".into(),
+        message: message().into(),
+        ..Join::default()
+    };
+    let joining = Transact {
+        joins: vec![join],
+        ..Transact::default()
+    };
+    for (command, stored) in [(transaction("q"), 2), (joining, 1)] {
+        let mut both = start();
+        assert_eq!(both.try_run(Op::Transact(command.clone())), unvalidated());
+        assert_eq!(
+            both.try_run(validated(command.clone(), 6, &[])),
+            unvalidated()
+        );
+        both.run(validated(command, 7, &[]));
+        assert_eq!(length(&both), stored);
+    }
+}
+
+#[test]
+fn transaction_must_list_each_routed_message() {
+    for command in [transaction(""), through_exchange()] {
+        let mut both = start();
+        assert_eq!(both.try_run(Op::Transact(command.clone())), unvalidated());
+        assert_eq!(
+            both.try_run(validated(command.clone(), 7, &[1])),
+            unvalidated()
+        );
+        both.run(validated(command, 7, &[0, 1]));
+        assert_eq!(length(&both), 2);
+    }
+}
+
+#[test]
+fn invalid_message_for_an_exchange_is_rejected_alone() {
+    let mut both = start();
+    let command = Transact {
+        invalid: vec![0],
+        ..through_exchange()
+    };
+    let reply = both.try_run(validated(command, 7, &[1]));
+    assert_matches!(reply, Ok(Reply::Transacted(done)) if done.rejected == [0]);
+    assert_eq!(length(&both), 1);
+}
+
+#[test]
+fn copies_wait_at_their_source_while_the_target_has_a_rule() {
+    for source in [jobs_with_forward_rule(), declare("jobs", "", &[])] {
+        let mut both = Both::with([target("dead", 9), update("dead", with_schema(7)), source]);
+        both.publish("abc");
+        both.wait();
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("", [2, 0, 0])
+        );
+        both.run(update("dead", with_schema(0)));
+        both.wait();
+        assert_eq!(
+            (both.bodies("dead").as_str(), both.counts()),
+            ("ab", [0, 2, 0])
+        );
+    }
+}
+
+#[test]
+fn conflicting_settings_are_refused() {
+    let both_kinds = QueueSettings {
+        schema_prefix: Some(true),
+        ..QueueSettings::default()
+    };
+    for queue in [both_kinds, with_schema(1 << 31)] {
+        let refused = start().try_run(update("q", queue));
+        assert_matches!(
+            refused,
+            Err(Refusal::Invalid {
+                field: "schema_id",
+                ..
+            })
+        );
+    }
+}
