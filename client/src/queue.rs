@@ -12,6 +12,7 @@ use crate::message::{Encoder, Message};
 use crate::producer::ProducerBuilder;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
+use crate::{Schema, SchemaFormat, Schemas};
 
 /// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle
 /// does not check that the queue exists.
@@ -85,6 +86,20 @@ impl<T, C> Queue<T, C> {
     /// The queue's name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Registers a JSON Schema, such as `schemars::schema_for!(T)`, as a version of the subject
+    /// `NAME-value`. Returns its id, for [`QueueSpec::schema_id`](crate::QueueSpec::schema_id()).
+    ///
+    /// # Errors
+    /// As for [`Schemas::register`], and [`Error::Config`] if the value has no JSON form.
+    pub async fn register_schema(&self, schema: &impl serde::Serialize) -> Result<u64, Error> {
+        let text = serde_json::to_string(schema)
+            .map_err(|why| Error::Config(format!("the schema is not JSON: {why}")))?;
+        let schemas = Schemas::new(self.core.calls.unbound());
+        let subject = format!("{}-value", self.name);
+        let schema = Schema::new(SchemaFormat::Json, text);
+        Ok(schemas.register(&subject, &schema).await?.id.into())
     }
 }
 

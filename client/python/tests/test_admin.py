@@ -5,6 +5,8 @@ from support import until
 
 from quorate import Client, aio, errors, options
 
+OF_SCHEMAS = {"schema_id", "schema_prefix"}
+
 
 def test_a_queue_from_creation_to_deletion(client, quorate_cluster):
     queue = client.queue("q")
@@ -136,7 +138,7 @@ def test_settings_are_read_in_the_form_that_sets_them(client, queue):
     found = first.settings()
     assert found == {**found, **given, "max_bytes": None, "keep_status": None}
     of_runs = {"workflow": True, "keep_runs": minute, "journal_entries": 100, "journal_bytes": 1 << 20}
-    assert found.keys() == options.QueueOptions.__annotations__.keys() - of_runs.keys()
+    assert found.keys() == options.QueueOptions.__annotations__.keys() - of_runs.keys() - OF_SCHEMAS
     (flow := client.queue("flow")).create(**of_runs)
     flow.update(**flow.settings())
     assert of_runs.items() <= flow.settings().items()

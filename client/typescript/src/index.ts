@@ -31,7 +31,7 @@ export type {
   PublishManyOptions,
   PublishOptions,
 } from './producer';
-export type { Queue, RepartitionOptions, RequestOptions } from './queue';
+export type { Queue, RepartitionOptions, RequestOptions, StandardJsonSchema } from './queue';
 export type { Receipt } from './receipt';
 export type { Schedule, ScheduleOptions, Schedules } from './schedules';
 export type {

@@ -3,6 +3,7 @@ import * as check from './check';
 import { type Codec, decode, json } from './codec';
 import { Consumer, type ConsumerOptions } from './consumer';
 import type { Engine } from './engine';
+import { stringify } from './json';
 import { type LogMessage, type LogOptions, readLog } from './log';
 import { messageChecks, outgoing } from './message';
 import type { BatchHandler, Handler, ResultHandler } from './middleware';
@@ -37,6 +38,20 @@ export interface RepartitionOptions extends CallOptions {
   remapKeys?: boolean;
   /** Partitions that the namespace lacks are added on at most so many shards. Default: one for each. */
   shards?: number;
+}
+
+/** A value that implements Standard JSON Schema, such as a schema of Zod or ArkType. */
+export interface StandardJsonSchema {
+  readonly '~standard': { readonly jsonSchema: { readonly input: (options: { target: string }) => object } };
+}
+
+function schemaText(schema: StandardJsonSchema | object): string {
+  // The schemas of ArkType are functions.
+  if (Object(schema) !== schema) check.expected('schema', 'a JSON Schema or a Standard JSON Schema');
+  if (!('~standard' in schema)) return stringify(schema);
+  const convert = schema['~standard'].jsonSchema;
+  if (!convert) check.expected('schema', 'convertible to a JSON Schema');
+  return stringify(convert.input({ target: 'draft-2020-12' }));
 }
 
 const repartitionOptions = check.shape<RepartitionOptions>({
@@ -101,6 +116,11 @@ export class Queue<T = unknown> extends Publisher<T> {
   /** The settings, in the form that `create` takes. What is not set is left out. */
   settings(options?: CallOptions): Promise<QueueSettings> {
     return readSettings(this.#engine, this.name, 'default', options);
+  }
+
+  /** Registers a JSON Schema as a version of the subject `NAME-value`. Returns the id for `schemaId`. */
+  async registerSchema(schema: StandardJsonSchema | object, options?: CallOptions): Promise<number> {
+    return this.#admin({ register_schema: schemaText(schema) }, options);
   }
 
   /** The number of partitions, or 0 if the queue is not partitioned. */

@@ -57,6 +57,12 @@ fn assert_code(reply: &Reply, code: u64) {
     assert_eq!(found, (status, Some(code)), "{reply:?}");
 }
 
+#[track_caller]
+fn assert_error(reply: &Reply, code: u64, text: &str) {
+    assert_code(reply, code);
+    assert!(reply.body.contains(text), "{reply:?}");
+}
+
 #[test]
 fn equal_schemas_share_an_id_across_spellings_and_subjects() {
     let cluster = Cluster::start(3, &[]);
@@ -64,6 +70,9 @@ fn equal_schemas_share_an_id_across_spellings_and_subjects() {
     let plain = json!({ "schema": r#"{"type":"array","items":"int"}"# });
     let saved =
         json!({ "schema": "\u{feff}{\r\n \"items\": \"int\",\r\n \"type\": \"array\"\r\n}\r\n" });
+    until("the follower knows its leader", s(30), || {
+        (registry.call("GET /subjects", "").status == 200).then_some(())
+    });
     assert_eq!(register(&registry, "a", &plain), 1);
     assert_eq!(register(&registry, "a", &saved), 1);
     assert_eq!(register(&registry, "b%2F%C3%A9", &saved), 1);
@@ -85,9 +94,8 @@ fn equal_schemas_share_an_id_across_spellings_and_subjects() {
         assert_code(&registry.call(request, ""), code);
     }
     let mistyped = registry_of(&cluster, cluster.follower(), "shpo");
-    mistyped
-        .call("GET /subjects/a/versions", "")
-        .fails(422, "UNKNOWN_NAMESPACE");
+    let refused = mistyped.call("GET /subjects/a/versions", "");
+    assert_error(&refused, 422, "UNKNOWN_NAMESPACE");
 }
 
 #[test]
@@ -95,7 +103,11 @@ fn level_decides_which_versions_a_change_must_fit() {
     let (_cluster, registry) = single_node();
     register(&registry, "s", &record("R", &["a"]));
     let wider = record("R", &["a", "b"]);
-    post(&registry, "s", &wider).fails(409, "cannot read version 1: /b");
+    assert_error(
+        &post(&registry, "s", &wider),
+        409,
+        "cannot read version 1: /b",
+    );
     let check = "POST /compatibility/subjects/s/versions/latest?verbose=True";
     assert_eq!(
         registry.ok(check, wider.to_string())["is_compatible"],
@@ -111,7 +123,7 @@ fn level_decides_which_versions_a_change_must_fit() {
         "PUT /config/s",
         r#"{"compatibility":"BACKWARD_TRANSITIVE"}"#,
     );
-    post(&registry, "s", &only_b).fails(409, "version 1");
+    assert_error(&post(&registry, "s", &only_b), 409, "version 1");
     registry.ok("PUT /config/s", r#"{"compatibility":"BACKWARD"}"#);
     assert_eq!(register(&registry, "s", &only_b), 3);
     assert_code(
@@ -139,7 +151,11 @@ fn unsupported_and_oversized_requests_store_nothing() {
     ] {
         assert_code(&post(&registry, "s", &body), 42201);
     }
-    post(&registry, ":.context:s", &record("R", &[])).fails(400, "contexts");
+    assert_error(
+        &post(&registry, ":.context:s", &record("R", &[])),
+        400,
+        "contexts",
+    );
     assert_eq!(registry.get("/subjects?deleted=true"), json!([]));
 
     // This text needs four keys, and their boundaries fall inside characters.
@@ -227,7 +243,7 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
     };
     let writer = login("writer", "default", "publish");
     let reader = login("reader", "default", "consume");
-    let stranger = login("stranger", "other", "admin");
+    let stranger = login("stranger", "other", "manage");
 
     let schema = record("R", &[]);
     register(&writer, "orders-value", &schema);
@@ -269,7 +285,11 @@ fn quota_refuses_new_schemas_but_not_known_ones_or_deletions() {
     let (cluster, registry) = single_node();
     register(&registry, "s", &record("R", &["a"]));
     run(&cluster, "namespace update default --max-bytes 1").ok();
-    post(&registry, "t", &record("T", &[])).fails(422, "QUOTA_REACHED");
+    assert_error(
+        &post(&registry, "t", &record("T", &[])),
+        422,
+        "QUOTA_REACHED",
+    );
     assert_eq!(register(&registry, "s", &record("R", &["a"])), 1);
     run(&cluster, "schema delete s --permanent").ok();
 }
@@ -438,11 +458,8 @@ fn queue_with_a_schema_file_refuses_other_bodies() {
         )
         .ok();
     };
-    let api = Curl::new(&format!(
-        "{}/v1/namespaces/default",
-        cluster.nodes()[0].http_addr
-    ));
-    let publish = |body: &str| api.call("POST /queues/orders/messages", body);
+    let api = api_of(&cluster, 0);
+    let publish = |body: &str| api.call("POST /v1/queues/orders/messages", body);
 
     set("create", r#""sku", "count""#);
     let refused = publish(r#"{"sku":1}"#);

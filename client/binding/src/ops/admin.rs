@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_client::{
-    Compression, Error, QueueSpec, Queues, Reason, Selector, StatDetails, Unparked,
+    Compression, Error, QueueSpec, Queues, Reason, Schema, SchemaFormat, Selector, StatDetails,
+    Unparked,
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -24,6 +25,8 @@ pub(super) enum Action {
         partitions: Option<u32>,
         shards: Option<u32>,
     },
+    /// Registers the text of a JSON Schema for the queue. Replies with its id.
+    RegisterSchema(String),
     Partitions,
     Repartition {
         partitions: u32,
@@ -101,6 +104,12 @@ pub(super) async fn run(
                 update::apply_compression_on_create(&state.client, &queue, compression).await?;
             }
             created.into()
+        }
+        Action::RegisterSchema(text) => {
+            let schemas = state.client.schemas();
+            let schema = Schema::new(SchemaFormat::Json, text);
+            let version = schemas.register(&format!("{queue}-value"), &schema).await?;
+            version.id.into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),
         Action::Repartition {

@@ -72,6 +72,15 @@ def encode(codec: Codec[T], value: T) -> bytes:
     return bytes(body)
 
 
+def schema_text(codec: Codec[Any], schema: object) -> str:
+    """The text of `schema`, or of the JSON Schema of the codec's type if that is `None`."""
+    if schema is None:
+        if codec is ANY or not isinstance(codec, Json):
+            raise ConfigError("the queue has no JSON type; pass a JSON Schema")
+        schema = codec.schema()
+    return encode(ANY, schema).decode()
+
+
 def json_text(value: object, what: str, bytes_max: int) -> str:
     if len(body := encode(ANY, value)) > bytes_max:
         raise EncodeError(f"{what} is longer than {bytes_max} bytes")

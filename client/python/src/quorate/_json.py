@@ -38,6 +38,14 @@ class Json:
             )
         return self._checked(value)
 
+    def schema(self) -> dict[str, Any]:
+        """The JSON Schema of the bodies that `decode` accepts."""
+        if not _has_model(self._kind, []):
+            return msgspec.json.schema(self._kind, schema_hook=_model_schema)
+        import pydantic
+
+        return pydantic.TypeAdapter(self._kind).json_schema()
+
     def _checked(self, value: Any) -> bytes:
         body = _dump(_plain(value)).encode()
         if self._kind is not Any:

@@ -437,7 +437,32 @@ mod tests {
             .chain(refusals)
             .map(Describe::describe)
             .chain([of_http])
+            .chain(schema_samples())
             .collect()
+    }
+
+    fn schema_samples() -> [Description; 4] {
+        use quorate_service::schemas::{Conflict, Direction, Incompatible, Level, SchemaError};
+        let conflict = Conflict {
+            version: 1,
+            direction: Direction::Backward,
+            cause: Incompatible {
+                field: "/a".into(),
+                problem: String::new(),
+            },
+        };
+        let violation = Refusal::SchemaViolation {
+            queue: "q".into(),
+            index: 0,
+            pointer: "/a".into(),
+            problem: "".into(),
+        };
+        [
+            SchemaError::UnknownVersion("s".into(), 1).describe(),
+            SchemaError::UnknownId(1).describe(),
+            SchemaError::Incompatible(Level::Full, conflict).describe(),
+            violation.describe(),
+        ]
     }
 
     /// The cells after the first, in the table rows for a reason:

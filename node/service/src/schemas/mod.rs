@@ -18,7 +18,7 @@ mod validators;
 pub use configure::{Config, Mode};
 pub use error::SchemaError;
 pub use lookup::SubjectPage;
-pub use quorate_schema::{Format, Level};
+pub use quorate_schema::{Conflict, Direction, Format, Incompatible, Level};
 pub use register::{Import, Registered};
 pub(crate) use registry::Bundle;
 pub(crate) use validators::Validators;

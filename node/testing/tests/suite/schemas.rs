@@ -121,6 +121,7 @@ async fn rule_needs_its_schema() {
 
     create(&client, 0).await;
     let schemas = client.schemas();
+    schemas.delete("up-to-5", None).await.unwrap();
     let error = schemas
         .delete_permanently("up-to-5", None)
         .await

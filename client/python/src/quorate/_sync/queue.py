@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
@@ -114,6 +114,10 @@ class Queue(BaseQueue[T]):
     def settings(self) -> QueueOptions:
         """Returns the settings, with those of the subscription `default` if it exists."""
         return block(self._core.settings())
+
+    def register_schema(self, schema: Mapping[str, Any] | None = None) -> int:
+        """Registers a JSON Schema, by default that of the queue's type. Returns the id for `schema_id`."""
+        return block(self._core.register_schema(schema))
 
     def partitions(self) -> int:
         """Returns the number of partitions, or 0 if the queue is not partitioned."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from .. import _wire
-from .._codec import Codec, T, decode, json_codec
+from .._codec import Codec, T, decode, json_codec, schema_text
 from .._job import Handled
 from .._link import Link
 from .._message import Message, outgoing
@@ -167,6 +167,10 @@ class Queue(BaseQueue[T]):
         found, data = await self._link.call("inspect", (self._name, "default", "settings"))
         wire = {"partitions": None, "compression": None} | found["queue"] | (found["subscription"] or {})
         return cast(QueueOptions, _wire.settings(wire, data))
+
+    async def register_schema(self, schema: Mapping[str, Any] | None = None) -> int:
+        """Registers a JSON Schema, by default that of the queue's type. Returns the id for `schema_id`."""
+        return int(await self._default._admin({"register_schema": schema_text(self._codec, schema)}))
 
     async def partitions(self) -> int:
         """Returns the number of partitions, or 0 if the queue is not partitioned."""
