@@ -40,6 +40,7 @@ def reader(cluster):
 def round_trip(cluster, topic, serializer, deserializer, value):
     """Returns the value as the deserializer and as `quorate peek` see it."""
     context = SerializationContext(topic, MessageField.VALUE)
+    cluster.cli("sub", "create", topic, "default")
     write(cluster.bootstrap, topic, [serializer(value, context)])
     [message] = read_all(cluster.bootstrap, topic)
     peeked = json.loads(cluster.cli("peek", topic, "-o", "json"))
@@ -53,14 +54,21 @@ def with_reference(client, topic, kind, name, money, order):
 
 
 def record(name, **fields):
-    return {"type": "record", "name": name, "fields": [{"name": key, "type": it} for key, it in fields.items()]}
+    return {
+        "type": "record",
+        "name": name,
+        "fields": [{"name": key, "type": it} for key, it in fields.items()],
+    }
 
 
 def test_avro(cluster, topic, writer, reader):
     money = record("shop.Money", cents="long")
     order = record("shop.Order", sku="string", total="shop.Money")
     schema = with_reference(writer, topic, "AVRO", "shop.Money", money, order)
-    assert round_trip(cluster, topic, AvroSerializer(writer, schema), AvroDeserializer(reader), ORDER) == (ORDER, ORDER)
+    assert round_trip(cluster, topic, AvroSerializer(writer, schema), AvroDeserializer(reader), ORDER) == (
+        ORDER,
+        ORDER,
+    )
 
 
 def test_json_schema(cluster, topic, writer, reader):
@@ -102,11 +110,13 @@ def test_topic_with_a_rule_takes_only_registered_values(cluster, topic, writer, 
     context = SerializationContext(topic, MessageField.VALUE)
     valid = AvroSerializer(writer, json.dumps(record("Valid", a="int")))({"a": 1}, context)
     foreign = AvroSerializer(writer, '"int"')(1, SerializationContext(f"{topic}-other", MessageField.VALUE))
-    cluster.cli("queue", "create", topic, "--schema-prefix")
+    cluster.cli("queue", "update", topic, "--schema-prefix=true")
     producer = Producer({"bootstrap.servers": cluster.bootstrap, "enable.idempotence": is_idempotent})
     codes = []
     for value in (b"plain", foreign, valid[:5], valid, None):
-        producer.produce(topic, value, b"k", on_delivery=lambda error, _: codes.append(error and error.code()))
+        producer.produce(
+            topic, value, b"k", on_delivery=lambda error, _: codes.append(error and error.code())
+        )
         assert producer.flush(30) == 0
     assert codes == [KafkaError.INVALID_RECORD] * 3 + [None, None]
     assert [it.value() for it in read_all(cluster.bootstrap, topic)] == [valid, None]

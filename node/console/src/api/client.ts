@@ -5,7 +5,9 @@ import type { Problem } from './types';
 /** A request as data, so that it can be both sent and shown as a curl command. */
 export interface Call {
   method?: string;
-  /** Below `v1/`. */
+  /** Default: `v1`. */
+  root?: 'registry';
+  /** Below the root. */
   path: string;
   params?: Params;
   headers?: Record<string, string>;
@@ -37,7 +39,7 @@ export function onUnauthorized(listener: () => void) {
 }
 
 /** Relative, so that the console works behind a path prefix. */
-export const urlOf = (call: Call): string => `v1/${call.path}${queryString(call.params ?? {})}`;
+export const urlOf = (call: Call): string => `${call.root ?? 'v1'}/${call.path}${queryString(call.params ?? {})}`;
 
 export const bodyOf = (call: Call): string | undefined =>
   call.json === undefined ? call.jsonText : JSON.stringify(call.json);

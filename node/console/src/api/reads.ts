@@ -20,7 +20,7 @@ export const BODY_PAGE_BYTES = 64 * 1024;
 /** One request scans at most 20,000 messages; this many are made before the user has to ask for more. */
 export const SCANS_MAX = 10;
 
-const query = <T>(call: Call): Query<T> => ({ id: urlOf(call), load: (signal) => send<T>(call, signal) });
+export const query = <T>(call: Call): Query<T> => ({ id: urlOf(call), load: (signal) => send<T>(call, signal) });
 const get = <Name extends keyof Schemas>(call: Call) => query<Schemas[Name]>(call);
 
 /** Follows `next`, and merges the pages, until `isEnough` or the bound. */

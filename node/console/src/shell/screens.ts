@@ -12,6 +12,7 @@ import Overview from '../screens/overview/Overview.svelte';
 import Publish from '../screens/publish/Publish.svelte';
 import Queues from '../screens/queues/Queues.svelte';
 import Schedules from '../screens/schedules/Schedules.svelte';
+import Schemas from '../screens/schemas/Schemas.svelte';
 import Users from '../screens/users/Users.svelte';
 import Workflows from '../screens/workflows/Workflows.svelte';
 
@@ -23,6 +24,7 @@ export const SCREENS = [
   { id: 'exchanges', letter: 'e', view: Exchanges },
   { id: 'publish', letter: 'p', view: Publish },
   { id: 'schedules', letter: 's', view: Schedules },
+  { id: 'schemas', letter: 'h', view: Schemas },
   { id: 'consumers', letter: 'n', view: Consumers },
   { id: 'kafka-groups', letter: 'f', view: KafkaGroups },
   { id: 'kv', letter: 'v', view: Kv },

@@ -7,6 +7,7 @@ import { load } from './load';
 import { messages } from './messages';
 import { partitions } from './partitions';
 import { queues } from './queues';
+import { schemas } from './schemas';
 import { workflows } from './workflows';
 
 export const en = {
@@ -18,6 +19,7 @@ export const en = {
   ...load,
   ...messages,
   ...partitions,
+  ...schemas,
   ...workflows,
   ...admin,
 };

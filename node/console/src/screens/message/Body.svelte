@@ -1,5 +1,6 @@
 <script lang="ts">
   import * as reads from '../../api/reads';
+  import * as registry from '../../api/registry';
   import type { Excerpt } from '../../api/types';
   import Field from '../../components/Field.svelte';
   import Problem from '../../components/Problem.svelte';
@@ -9,6 +10,7 @@
   import { bytesOf, hexPage, textPage, type Bytes } from '../../lib/bytes';
   import { prettyJson } from '../../lib/json';
   import { visibleLines } from '../../lib/visible';
+  import { poll } from '../../state/poll.svelte';
   import { link, linkHere, route } from '../../state/route.svelte';
   import { Task } from '../../state/task.svelte';
 
@@ -24,9 +26,16 @@
 
   const bytes = $derived(whole ?? bytesOf(message.body, message.body_base64));
   const pages = $derived(Math.ceil(bytes.length / PAGE));
-  const json = $derived(message.truncated ? undefined : prettyJson(message.body ?? ''));
+  const isWhole = $derived(!message.truncated || whole !== undefined);
+  const name = $derived(`${queue} ${route.partition} ${message.position}`);
+  const bySchema = poll(() => (isWhole ? registry.decoded(name, bytes) : undefined), 0);
+  const decoded = $derived(bySchema.data?.json);
+  const json = $derived(prettyJson(decoded ?? (message.truncated ? '' : (message.body ?? ''))));
   const views = $derived([...(json ? (['json'] as const) : []), 'text', 'hex'] as const);
-  const view = $derived(views.find((it) => it === route.params.body) ?? (message.body_base64 ? 'hex' : views[0]));
+  const view = $derived(
+    views.find((it) => it === route.params.body) ?? (message.body_base64 && !decoded ? 'hex' : views[0]),
+  );
+  const label = (id: (typeof views)[number]) => t(id === 'json' && decoded ? 'body.decoded' : `body.${id}`);
 
   const load = async () => (whole ??= message.truncated ? await reads.body(queue, message.position).load() : bytes);
 
@@ -52,7 +61,7 @@
     <Tabs
       label={t('message.body')}
       current={view ?? ''}
-      tabs={views.map((id) => ({ id, label: t(`body.${id}`), href: linkHere({ body: id }) }))}
+      tabs={views.map((id) => ({ id, label: label(id), href: linkHere({ body: id }) }))}
     />
     <span class="muted">{byteSize(message.body_bytes)}</span>
   </div>

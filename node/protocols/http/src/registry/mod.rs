@@ -64,6 +64,7 @@ pub fn routes() -> Router<Node> {
             "/compatibility/subjects/{subject}/versions/{version}",
             post(subjects::check),
         ),
+        ("/decode", post(schemas::decode)),
         ("/config", config()),
         ("/config/{subject}", config()),
         ("/mode", mode()),

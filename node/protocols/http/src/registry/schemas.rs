@@ -2,11 +2,13 @@
 
 use axum::Json;
 use axum::response::Response;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use quorate_service::schemas::Version;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Params, Result, json};
-use crate::extract::Caller;
+use super::{Error, Params, Result, json};
+use crate::extract::{Caller, JsonBody};
 use crate::json::respond::large_response;
 
 /// Tools probe this route to see whether the registry is up.
@@ -51,6 +53,23 @@ pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response>
     let uses = uses(&caller, &params).await?.into_iter();
     let all = uses.map(|(name, it)| json!({ "subject": name, "version": it.number }));
     Ok(caller.json_response(&params.window(all))?)
+}
+
+#[derive(Deserialize)]
+pub(super) struct Encoded {
+    /// In Base64.
+    body: String,
+}
+
+/// Converts a body to JSON text, for the console. Confluent's API has no such route.
+pub(super) async fn decode(caller: Caller, JsonBody(given): JsonBody<Encoded>) -> Result<Response> {
+    let body = BASE64_STANDARD.decode(given.body);
+    let body = body.map_err(|_| Error::new(422, "the body is not Base64"))?;
+    let service = caller.service();
+    let mut texts = service
+        .decode_bodies(&caller.context, vec![body.into()])
+        .await?;
+    Ok(caller.json_response(&json!({ "json": texts.pop().flatten() }))?)
 }
 
 async fn uses(caller: &Caller, params: &Params) -> Result<Vec<(String, Version)>> {
