@@ -1,6 +1,8 @@
 //! Refuses messages that the leader has not validated against their queue's current rule. This
 //! closes the gap between the leader's lookup of a rule and the command's place in the log.
 
+use quorate_simpoint::{Bug, planted};
+
 use crate::command::{QueueSettings, Transact};
 use crate::error::Stop;
 use crate::lookup;
@@ -99,7 +101,7 @@ pub(crate) fn check_routed<S: Store>(
         let covers = |index| it.routed.binary_search(&index).is_ok();
         it.rule == rule && indexes.into_iter().all(covers)
     });
-    match is_validated {
+    match is_validated || planted(Bug::StaleRuleAccepted) {
         true => Ok(()),
         false => Err(Refusal::Unvalidated(name.into()).into()),
     }

@@ -324,6 +324,8 @@ bugs! {
     ZoneIgnored = "zone-ignored", "P11";
     /// A change of the schema registry does not require the state that it has read.
     SchemaWriteUnconditional = "schema-write-unconditional", "P6";
+    /// The state machine takes messages that were not validated against their queue's current rule.
+    StaleRuleAccepted = "stale-rule-accepted", "P7";
     /// A split does not copy the deletion of a row that it has already sent.
     DeletionNotCopied = "deletion-not-copied", "P10";
     /// A split releases its namespaces although the state has changed since the last import.

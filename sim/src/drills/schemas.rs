@@ -1,17 +1,20 @@
 //! Tests that racing registrations never share an id or a version, while leaders crash and callers
-//! give up.
+//! give up. Then tests that no invalid body passes a queue's rule while that changes.
 
-use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use quorate_client::{Client, Compatibility, Error, Reason, Schema, SchemaFormat, SchemaVersion};
+use quorate_client::{
+    Client, Compatibility, Error, QueueSpec, Reason, Schema, SchemaFormat, SchemaVersion,
+};
 
 use super::harness::{Outcome, Stage, ms};
 use crate::disk::Loss;
 
 const RACERS: u64 = 4;
 const SUBJECT: &str = "orders-value";
+const QUEUE: &str = "guarded";
 
 type Confirmed = Rc<RefCell<Vec<(Schema, SchemaVersion)>>>;
 
@@ -39,7 +42,76 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let problem = stage.operator_call("compare the registry", move |client| {
         find_problem(client, confirmed.clone())
     })?;
-    problem.map_or(Ok(()), Err)
+    problem.map_or(Ok(()), Err)?;
+    change_rules(stage)
+}
+
+/// The rule comes with a short time to live, so a body that passes it expires.
+fn change_rules(stage: &mut Stage) -> Outcome {
+    let id = stage.operator_call("create a queue", async |client| {
+        client
+            .queues()
+            .create_from(QUEUE, &QueueSpec::new())
+            .await?;
+        let version = client.schemas().register("rule", &schema(0, 0)).await?;
+        Ok(u64::from(version.id))
+    })?;
+    let counts = Rc::<Counts>::default();
+    for _ in 0..RACERS {
+        let counts = counts.clone();
+        stage.add_load(move |client| publish_invalid(client, counts.clone()));
+    }
+    for round in 0..6 {
+        let has_rule = round % 2 == 0;
+        if round % 3 == 2 {
+            let leader = stage.leader()?;
+            stage.fail_power_within(leader, 10);
+        }
+        stage.operator_call("change the rule", move |client| async move {
+            let change = |mut spec: QueueSpec| {
+                spec.schema_id = has_rule.then_some(id);
+                spec.ttl = has_rule.then_some(ms(1));
+                Ok(spec)
+            };
+            client.queues().modify(QUEUE, change).await
+        })?;
+        let count = if has_rule {
+            &counts.refused
+        } else {
+            &counts.stored
+        };
+        let goal = count.get() + 2 * RACERS;
+        stage.until("the rule takes effect", |_| count.get() >= goal)?;
+    }
+    counts.is_closed.set(true);
+    stage.heal()?;
+    let stat = stage.operator_call("count the messages", async |client| {
+        client.queues().stat(QUEUE, "").await
+    })?;
+    let is_right = stat.expired == 0 && stat.length >= counts.stored.get();
+    is_right.ok_or_else(|| format!("{} bodies were confirmed: {stat:?}", counts.stored.get()))
+}
+
+#[derive(Default)]
+struct Counts {
+    stored: Cell<u64>,
+    refused: Cell<u64>,
+    is_closed: Cell<bool>,
+}
+
+async fn publish_invalid(client: Client, counts: Rc<Counts>) {
+    let queue = client.queue::<BTreeMap<String, u32>>(QUEUE);
+    while !counts.is_closed.get() {
+        let all = client.transaction().publish(&queue, BTreeMap::new());
+        match all.commit().await {
+            Ok(_) => counts.stored.update(|it| it + 1),
+            Err(error) if error.reason() == Some(&Reason::Invalid) => {
+                counts.refused.update(|it| it + 1);
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(ms(2)).await;
+    }
 }
 
 fn schema(racer: u64, nth: u64) -> Schema {

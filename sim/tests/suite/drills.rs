@@ -75,7 +75,10 @@ pub const DRILLS: [(&str, &[&str]); 31] = [
     ("recover", &["lost-numbers-reused"]),
     ("founder", &["member-says-new"]),
     ("failover", &["refusal-ignored"]),
-    ("schemas", &["schema-write-unconditional"]),
+    (
+        "schemas",
+        &["schema-write-unconditional", "stale-rule-accepted"],
+    ),
     ("forward", &["follower-never-forwards"]),
     ("revoke", &["streams-outlive-access"]),
     (

@@ -125,19 +125,18 @@ impl Rpc for Api {
         &self,
         request: Request<wire::RelayRequest>,
     ) -> Result<Response<wire::RelayResponse>, Status> {
+        let request = request.into_inner();
+        let purpose = Purpose::of(&request);
         let wire::RelayRequest {
             cluster_id,
             command,
-            is_probe,
-            taken,
             is_detour,
-            schema_id,
-        } = request.into_inner();
+            ..
+        } = request;
         self.checked_directory(&cluster_id)?;
         let command =
             Relay::decode(command).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let stopping = self.0.until_stopping();
-        let purpose = Purpose::of(is_probe, taken, schema_id);
         let serving = async {
             if is_detour {
                 return self.0.serve_detour(command, purpose).await;

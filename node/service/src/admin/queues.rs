@@ -208,15 +208,17 @@ impl Service {
         context: &Context,
         command: UpdateQueue,
     ) -> Result<u64, CommandError> {
-        self.check_schema_id(context, &command.queue).await?;
-        self.propose(
+        let name = command.name.clone();
+        let settings = command.queue;
+        let namespace = context.namespace().into();
+        let update = self.propose(
             context,
             UpdateQueue {
-                namespace: context.namespace().into(),
+                namespace,
                 ..command
             },
-        )
-        .await
+        );
+        self.with_rule(context, &name, settings, update).await
     }
 
     /// Removes all of a queue's messages that are not leased.

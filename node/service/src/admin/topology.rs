@@ -22,7 +22,10 @@ impl Service {
         command.create.namespace = context.namespace().into();
         self.check_disk_space_for_queue(context, &command.create.name)?;
         self.await_deletion(context, &command.create.name).await?;
-        self.propose(context, command).await
+        let name = command.create.name.clone();
+        let settings = command.create.queue;
+        let declare = self.propose(context, command);
+        self.with_rule(context, &name, settings, declare).await
     }
 
     /// A queue with its options, and the applied index of the read.

@@ -47,7 +47,6 @@ impl Service {
             ..create
         };
         self.check_disk_space_for_queue(context, &create.name)?;
-        self.check_schema_id(context, &create.queue).await?;
         self.await_deletion(context, &create.name).await?;
         let CreateQueue {
             name,
@@ -77,9 +76,8 @@ impl Service {
             filter: filter.as_ref(),
             forward: &forward,
         };
-        let done = self
-            .propose_any(context, check(context, command)?, None)
-            .await;
+        let create = self.propose_any(context, check(context, command)?, None);
+        let done = self.with_rule(context, &name, own, create).await;
         let done = done.map_err(|error| {
             self.with_differences(context, error, &name, "", Some(&own), delivery)
         })?;

@@ -17,7 +17,7 @@ use super::validators::{Body, Report};
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
 use crate::messages::transactions::Transaction;
-use crate::partitions::relay::probe::{Routes, decode, fail_unless_committed};
+use crate::partitions::relay::probe::{CACHE_TTL, Routes, decode, fail_unless_committed};
 use crate::served::Served;
 use crate::{Context, Service};
 
@@ -169,7 +169,7 @@ impl Service {
     }
 
     /// Removes a relay's parcels from the first invalid one on, and returns its refusal. Their
-    /// source could not ask for the rule, or had not learned of its change.
+    /// source could not ask for the rule.
     pub(crate) async fn hold_back_invalid(
         &self,
         served: &Arc<Served>,
@@ -178,6 +178,14 @@ impl Service {
         let Some(rule) = local_rule(served, &relay.namespace, &relay.queue)? else {
             return Ok(None);
         };
+        // These may have been accepted before the rule was set, like the queue's stored messages.
+        let recent = served
+            .relays
+            .rule_set
+            .used_within(&relay.namespace, 2 * CACHE_TTL);
+        if recent.contains(&relay.queue) {
+            return Ok(None);
+        }
         for (
             at,
             Parcel {
@@ -198,8 +206,32 @@ impl Service {
         Ok(None)
     }
 
+    /// Runs a command that gives a queue these settings. A new rule applies in all partitions when
+    /// this returns.
+    pub(crate) async fn with_rule<T>(
+        &self,
+        context: &Context,
+        queue: &str,
+        settings: QueueSettings,
+        command: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
+        if settings.schema_id.is_none() && settings.schema_prefix.is_none() {
+            return command.await;
+        }
+        context.permit(Need::To(Permission::Manage, Subject::Queue(queue)))?;
+        self.check_schema_id(context, &settings).await?;
+        let served = context.served()?;
+        let namespace = context.namespace();
+        if local_rule(served, namespace, queue)?.map_or(0, |it| it.rule) != settings.rule() {
+            served.relays.rule_set.record(namespace, queue);
+        }
+        let done = command.await;
+        Box::pin(self.report_new_rule(&served.shard, namespace)).await;
+        done
+    }
+
     /// Refuses settings whose schema is not registered, because the queue would accept nothing.
-    pub(crate) async fn check_schema_id(
+    async fn check_schema_id(
         &self,
         context: &Context,
         settings: &QueueSettings,
@@ -207,7 +239,6 @@ impl Service {
         let Ok(id @ 1..) = u32::try_from(settings.schema_id()) else {
             return Ok(());
         };
-        context.permit(Need::Something)?;
         let found = Box::pin(self.fetch_schema(context.namespace(), id, None)).await?;
         found.map(drop).ok_or_else(|| {
             let field = "schema_id";

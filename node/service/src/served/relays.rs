@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,6 +11,7 @@ use quorate_machine::read::QueueRule;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
+use super::last_use::LastUse;
 use super::silence::SilentShards;
 use crate::shards::ShardId;
 
@@ -19,6 +21,8 @@ const AWAITED_MAX: usize = 4096;
 #[derive(Clone)]
 pub(crate) struct Probed {
     pub(crate) at: Instant,
+    /// [`Relays::rule_changes`] before the probe.
+    pub(crate) rule_changes: u64,
     /// The queue's rule, if it has one.
     pub(crate) rules: Vec<QueueRule>,
 }
@@ -41,6 +45,10 @@ pub(crate) struct Relays {
     pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
     /// When each combination of namespace, queue and message outline last passed a probe.
     pub(crate) probed: Mutex<BTreeMap<(String, String, Bytes), Probed>>,
+    /// How many changes of rules have been reported. Each outdates the earlier probes.
+    pub(crate) rule_changes: AtomicU64,
+    /// When each queue's rule was last set through this leader.
+    pub(crate) rule_set: LastUse,
     pub(crate) awaited: Awaited,
     /// The shards that failed to answer a probe about a join.
     pub(crate) silent: SilentShards,

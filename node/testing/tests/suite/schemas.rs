@@ -89,6 +89,30 @@ async fn transaction_with_an_invalid_body_stores_nothing_in_any_partition() {
 }
 
 #[tokio::test]
+async fn partition_that_lacks_the_queue_applies_a_new_rule_at_once() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let queues = client.queues();
+    let wide = QueueSpec::new().partitions(2).shards(2);
+    queues.create_from("wide", &wide).await.unwrap();
+    queues.create_from("q", &QueueSpec::new()).await.unwrap();
+    let queue = client.queue::<Value>("q");
+    let commit = |n| {
+        client
+            .partition(1)
+            .transaction()
+            .publish(&queue, body(n))
+            .commit()
+    };
+    commit(6).await.unwrap();
+    let id = register(&client, 5).await;
+    queues.modify("q", |it| Ok(it.schema_id(id))).await.unwrap();
+    assert_violation(commit(6).await, 0);
+    commit(5).await.unwrap();
+    assert_eq!(length(&client).await, 2);
+}
+
+#[tokio::test]
 async fn new_leader_applies_a_rule_that_was_set_just_before() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();

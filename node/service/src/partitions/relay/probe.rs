@@ -6,6 +6,7 @@
 //! gets no answer, the transaction commits and its messages wait.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,9 +31,10 @@ use crate::shards::Shard;
 use crate::{Context, Service};
 
 pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
-const CACHE_TTL: Duration = Duration::from_secs(10);
+pub(crate) const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The total timeout for the probes about one fan-in or event.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENCY_MAX: usize = 16;
 const REMEMBERED_MAX: usize = 1024;
 // Refusal codes in a response's `next`. With any other value, `blocked` says why the message is
@@ -214,6 +216,21 @@ impl Service {
         Ok(decode_all(Some(schema).filter(|it| !it.is_empty()))?.pop())
     }
 
+    /// Makes the leaders of a namespace's partitions ask for its rules again. One that cannot be
+    /// reached does so within [`CACHE_TTL`].
+    pub(crate) async fn report_new_rule(&self, shard: &Shard, namespace: &str) {
+        let all = read::partition_shards(&shard.state().read(), namespace).unwrap_or_default();
+        let one_per_shard = BTreeMap::from_iter(all.into_iter().map(|(k, id)| (id, k)));
+        let report = |partition| {
+            let command = Relay {
+                namespace: bind(namespace, partition),
+                ..Relay::default()
+            };
+            timeout(REPORT_TIMEOUT, self.deliver(command, Purpose::NewRule))
+        };
+        futures::future::join_all(one_per_shard.into_values().map(report)).await;
+    }
+
     async fn probe_partition_zero(
         &self,
         context: &Context,
@@ -244,10 +261,14 @@ impl Service {
         message: Message,
     ) -> Result<Routes, CommandError> {
         let namespace = bind(context.namespace(), 0);
-        let cache = &context.served()?.relays.probed;
+        let relays = &context.served()?.relays;
+        let cache = &relays.probed;
+        let rule_changes = relays.rule_changes.load(Ordering::Relaxed);
         let key = (namespace, queue.clone(), messages.clone());
         let known = cache.lock().get(&key).cloned();
-        let is_fresh = known.as_ref().is_some_and(|it| it.at.elapsed() < CACHE_TTL);
+        let is_fresh = known
+            .as_ref()
+            .is_some_and(|it| it.at.elapsed() < CACHE_TTL && it.rule_changes == rule_changes);
         // Without an answer, the last known rule still applies.
         let mut routes = Routes {
             rules: known.map(|it| it.rules).unwrap_or_default(),
@@ -283,7 +304,14 @@ impl Service {
         }
         let at = Instant::now();
         let rules = routes.rules.clone();
-        cache.insert(key, Probed { at, rules });
+        cache.insert(
+            key,
+            Probed {
+                at,
+                rule_changes,
+                rules,
+            },
+        );
         Ok(routes)
     }
 }

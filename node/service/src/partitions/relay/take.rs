@@ -1,6 +1,7 @@
 //! Handles incoming relays for the partitions in shards that this node leads.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use prost::Message as _;
@@ -31,16 +32,19 @@ pub enum Purpose {
     Follow(Vec<u64>),
     /// The source asks partition 0 for the schema with this id.
     Schema(u32),
+    /// Partition 0 reports that a queue's rule has changed.
+    NewRule,
 }
 
 impl Purpose {
     /// Derives the purpose from the fields of a peer's request.
-    pub fn of(is_probe: bool, taken: Vec<u64>, schema_id: Option<u32>) -> Self {
-        match is_probe {
-            _ if let Some(id) = schema_id => Self::Schema(id),
-            _ if !taken.is_empty() => Self::Follow(taken),
-            true => Self::Probe,
-            false => Self::Store,
+    pub fn of(request: &RelayRequest) -> Self {
+        match request.schema_id {
+            Some(id) => Self::Schema(id),
+            None if request.has_new_rule => Self::NewRule,
+            None if !request.taken.is_empty() => Self::Follow(request.taken.clone()),
+            None if request.is_probe => Self::Probe,
+            None => Self::Store,
         }
     }
 
@@ -55,6 +59,7 @@ impl Purpose {
             Self::Probe => request.is_probe = true,
             Self::Follow(taken) => request.taken = taken,
             Self::Schema(id) => request.schema_id = Some(id),
+            Self::NewRule => request.has_new_rule = true,
         }
         request
     }
@@ -80,7 +85,7 @@ impl Service {
                 .await_copy(shard, catalogue.revision)
                 .await?;
         }
-        if !matches!(purpose, Purpose::Schema(_)) {
+        if !matches!(purpose, Purpose::Schema(_) | Purpose::NewRule) {
             Op::Relay(command.clone()).validate()?;
         }
         let namespace = command.namespace.clone();
@@ -93,6 +98,10 @@ impl Service {
                 served.answer_oldest_unsent_probe(&command).await
             }
             Purpose::Probe => probe::answer(shard, &command).await,
+            Purpose::NewRule => {
+                served.relays.rule_changes.fetch_add(1, Ordering::Relaxed);
+                Ok(RelayResponse::default())
+            }
             Purpose::Schema(id) => {
                 let of_queue = Some(command.queue.as_str()).filter(|it| !it.is_empty());
                 let found = self.load_schema(served.clone(), &namespace, id, of_queue);
