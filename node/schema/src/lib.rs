@@ -37,6 +37,7 @@ pub struct Schema {
     text: String,
     canonical: String,
     parsed: Parsed,
+    memory_bytes: usize,
 }
 
 #[derive(Debug)]
@@ -57,15 +58,18 @@ impl Schema {
         text: &str,
         references: &[Reference<'_>],
     ) -> Result<Self, InvalidSchema> {
-        let references = text::check_references(text, references)?;
         let mut text = text::clean(text)?;
+        if format == Format::Protobuf {
+            text = protobuf::source_of(text)?;
+        }
+        let references = text::check_references(&text, references)?;
+        let imported: usize = references.iter().map(|it| it.text.len()).sum();
         let (canonical, parsed) = match format {
             Format::Avro => {
                 let (canonical, schema) = avro::parse(&text, &references)?;
                 (canonical, Parsed::Avro(schema))
             }
             Format::Protobuf => {
-                text = protobuf::source_of(text)?;
                 let (canonical, schema) = protobuf::parse(&text, &references)?;
                 (canonical, Parsed::Protobuf(schema))
             }
@@ -74,7 +78,12 @@ impl Schema {
                 (canonical, Parsed::Json(Box::new(schema)))
             }
         };
+        let compiled = match &parsed {
+            Parsed::Json(schema) => schema.compiled_bytes(),
+            _ => 0,
+        };
         Ok(Self {
+            memory_bytes: 16 * (text.len() + imported) + compiled,
             text,
             canonical,
             parsed,
@@ -100,6 +109,19 @@ impl Schema {
     /// keys, and Protobuf's comments and custom options, but not defaults or Avro's `doc`.
     pub fn canonical(&self) -> &str {
         &self.canonical
+    }
+
+    /// An estimate of the memory that this value holds.
+    pub fn memory_bytes(&self) -> usize {
+        self.memory_bytes
+    }
+
+    /// For Protobuf, the name of the message that [`Self::validate`] expects.
+    pub fn message_name(&self) -> Option<String> {
+        match &self.parsed {
+            Parsed::Protobuf(schema) => Some(schema.first_message().ok()?.full_name().into()),
+            _ => None,
+        }
     }
 
     /// For Protobuf, the file descriptor in Base64, with `name` as the file's path.

@@ -34,7 +34,7 @@ pub(crate) fn check_references<'a>(
     references: &[Reference<'a>],
 ) -> Result<Vec<Import<'a>>, InvalidSchema> {
     let mut imports: Vec<Import<'a>> = Vec::new();
-    let mut bytes = text.len().min(SCHEMA_BYTES_MAX);
+    let mut bytes = text.len();
     for Reference { name, text } in references {
         let text = clean(text).map_err(|error| error.in_reference(name))?;
         match imports.iter().find(|import| import.name == *name) {
@@ -75,18 +75,24 @@ pub(crate) struct JsonExtent {
     /// The number of values. An empty object or array counts twice.
     pub(crate) values: usize,
     pub(crate) depth: usize,
+    /// The longest run of digits in a number.
+    pub(crate) digits: usize,
 }
 
 impl JsonExtent {
     pub(crate) fn of(text: &[u8]) -> Self {
         let mut extent = Self {
             values: 1,
-            depth: 0,
+            ..Self::default()
         };
+        let mut digits = 0;
         let mut depth = 0_usize;
         let mut is_in_string = false;
         let mut bytes = text.iter();
         while let Some(byte) = bytes.next() {
+            let is_digit = !is_in_string && byte.is_ascii_digit();
+            digits = if is_digit { digits + 1 } else { 0 };
+            extent.digits = extent.digits.max(digits);
             match byte {
                 b'"' => is_in_string = !is_in_string,
                 b'\\' if is_in_string => drop(bytes.next()),
@@ -111,6 +117,7 @@ fn extent_ignores_brackets_and_commas_in_strings() {
     let expected = JsonExtent {
         values: 7,
         depth: 3,
+        digits: 1,
     };
     assert_eq!(extent, expected);
 }

@@ -114,7 +114,9 @@ impl DiskRunner for Threads {
             pollster::block_on(actor);
             let _ = tell.send(());
         };
-        match thread::Builder::new().name(name.to_owned()).spawn(work) {
+        // Compiling a deep schema needs more than the default. Unused pages cost no memory.
+        let builder = thread::Builder::new().stack_size(32 << 20);
+        match builder.name(name.to_owned()).spawn(work) {
             Ok(thread) => Running(Kind::Thread { ended, thread }),
             Err(error) => {
                 tracing::error!(%error, name, "failed to start a disk I/O thread");

@@ -92,29 +92,34 @@ impl Checker<'_> {
 
     fn check_union(&mut self, branches: &[TypeId], writer_id: TypeId) -> Result<(), Incompatible> {
         let writer = &self.writer.types[writer_id];
-        let mut first_failure = None;
+        let mut matching = Vec::new();
         for branch in branches {
             if self.matches(&self.reader.types[*branch], writer)? {
-                match self.check(*branch, writer_id) {
-                    Ok(()) => return Ok(()),
-                    Err(failure) => drop(first_failure.get_or_insert(failure)),
-                }
+                matching.push(*branch);
             }
         }
-        Err(first_failure.unwrap_or_else(|| {
-            Incompatible::new(format!(
+        // Libraries read a named type with the branch of the same full name, or else the first.
+        let full_name = |of: &Type| of.name.as_ref().map(|name| name.full.clone());
+        let exact =
+            (matching.iter()).find(|it| full_name(&self.reader.types[**it]) == full_name(writer));
+        match exact.or_else(|| matching.first()) {
+            Some(branch) => self.check(*branch, writer_id),
+            None => Err(Incompatible::new(format!(
                 "the reader's union has no branch for the writer's {}",
                 writer.describe()
-            ))
-        }))
+            ))),
+        }
     }
 
     fn check_fields(&mut self, reader: &[Field], writer: &[Field]) -> Result<(), Incompatible> {
         self.proofs.charge(writer.len())?;
         let written: BTreeMap<_, _> = writer.iter().map(|it| (&it.name, it.of)).collect();
+        let kept = BTreeSet::from_iter(reader.iter().map(|it| &it.name));
         for field in reader {
             self.proofs.charge(1 + field.aliases.len())?;
-            let mut names = once(&field.name).chain(&field.aliases);
+            // A written value goes to only one field.
+            let aliases = field.aliases.iter().filter(|it| !kept.contains(it));
+            let mut names = once(&field.name).chain(aliases);
             let verdict = match names.find_map(|name| written.get(name)) {
                 Some(written) => self.check(field.of, *written),
                 None if field.default.is_some() => Ok(()),

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 
-use super::{Field, Kind, Schema, TypeId};
+use super::{Field, Kind, Schema, Type, TypeId};
 use crate::Violation;
 use crate::limits::{BODY_VALUES_MAX, DEPTH_MAX, validation_steps_max};
 use crate::numbers::{float_to_json, read_zigzag};
@@ -56,7 +56,8 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
 
     fn value(&mut self, id: TypeId, depth: usize) -> Result<Value, Violation> {
         self.charge(1)?;
-        Ok(match &self.schema.types[id].kind {
+        let Type { kind, decimal, .. } = &self.schema.types[id];
+        Ok(match kind {
             Kind::Null => Value::Null,
             Kind::Boolean => match self.array()? {
                 [byte @ (0 | 1)] => (byte == 1).into(),
@@ -76,11 +77,11 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
             }
             Kind::Bytes => {
                 let bytes = self.bytes()?;
-                Self::build(|| STANDARD.encode(bytes).into())
+                Self::build(|| bytes_to_json(bytes, *decimal))
             }
             Kind::Fixed(size) => {
                 let bytes = self.take(*size)?;
-                Self::build(|| STANDARD.encode(bytes).into())
+                Self::build(|| bytes_to_json(bytes, *decimal))
             }
             Kind::String => {
                 let text = self.string()?;
@@ -201,6 +202,21 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
     fn take(&mut self, length: usize) -> Result<&'a [u8], Violation> {
         self.rest.split_off(..length).ok_or_else(ends_early)
     }
+}
+
+/// A decimal of up to 128 bits becomes its digits, as a string.
+fn bytes_to_json(bytes: &[u8], decimal: Option<(usize, usize)>) -> Value {
+    let (Some((_, scale @ ..=38)), [first, rest @ ..], ..=16) = (decimal, bytes, bytes.len())
+    else {
+        return STANDARD.encode(bytes).into();
+    };
+    let high = i128::from(first.cast_signed());
+    let units = (rest.iter()).fold(high, |all, byte| all << 8 | i128::from(*byte));
+    let mut text = format!("{:0width$}", units.unsigned_abs(), width = scale + 1);
+    if scale > 0 {
+        text.insert(text.len() - scale, '.');
+    }
+    format!("{}{text}", if units < 0 { "-" } else { "" }).into()
 }
 
 fn ends_early() -> Violation {

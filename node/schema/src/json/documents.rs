@@ -24,6 +24,16 @@ const DEFAULT_DRAFTS: [&str; 3] = [
     "http://json-schema.org/draft-04/schema#",
 ];
 
+const MODERN_KEYWORDS: [&str; 7] = [
+    "dependentRequired",
+    "dependentSchemas",
+    "maxContains",
+    "minContains",
+    "prefixItems",
+    "unevaluatedItems",
+    "unevaluatedProperties",
+];
+
 /// Returns the canonical text, and the document with an explicit `$schema`.
 pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
     let mut document = parse_json(text)?;
@@ -33,8 +43,11 @@ pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
         check_against_draft(&document)?;
         return Ok((canonical, document));
     }
+    // An older draft would ignore these keywords, and so hide a mistake in one.
+    let is_modern = (MODERN_KEYWORDS.iter()).any(|it| canonical.contains(&format!("\"{it}\":")));
+    let drafts = if is_modern { 1 } else { DEFAULT_DRAFTS.len() };
     let mut first_failure = None;
-    for draft in DEFAULT_DRAFTS {
+    for draft in DEFAULT_DRAFTS.into_iter().take(drafts) {
         document["$schema"] = draft.into();
         match check_against_draft(&document) {
             Ok(()) => return Ok((canonical, document)),
@@ -51,7 +64,18 @@ fn check_against_draft(document: &Value) -> Result<(), InvalidSchema> {
             document["$schema"]
         )));
     }
-    jsonschema::meta::validate(document).map_err(|error| match error.instance_path().as_str() {
+    check_subschema(document, Draft::default().detect(document))
+}
+
+pub(super) fn check_subschema(schema: &Value, draft: Draft) -> Result<(), InvalidSchema> {
+    let checked = match draft {
+        Draft::Draft4 => jsonschema::draft4::meta::validate(schema),
+        Draft::Draft6 => jsonschema::draft6::meta::validate(schema),
+        Draft::Draft7 => jsonschema::draft7::meta::validate(schema),
+        Draft::Draft201909 => jsonschema::draft201909::meta::validate(schema),
+        _ => jsonschema::draft202012::meta::validate(schema),
+    };
+    checked.map_err(|error| match error.instance_path().as_str() {
         "" => InvalidSchema::new(error),
         path => InvalidSchema::new(format!("{path}: {error}")),
     })

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use referencing::{Draft, Registry, Resolver};
 use serde_json::{Map, Value};
 
-use super::documents::ROOT_URI;
+use super::compiled;
+use super::documents::{ROOT_URI, check_subschema};
 use super::meter::Costs;
 use super::node::{IN_PLACE, Node, NodeId, Types, canonical};
 use super::pattern::Patterns;
@@ -20,7 +21,7 @@ const HEIGHT_MAX: usize = 32;
 /// The bound on a body's depth times the schema's height, which determines the stack's size.
 const RECURSION_MAX: usize = 512;
 
-const ASSERTIONS: [&str; 21] = [
+const ASSERTIONS: [&str; 19] = [
     "minimum",
     "maximum",
     "exclusiveMinimum",
@@ -30,8 +31,6 @@ const ASSERTIONS: [&str; 21] = [
     "maxLength",
     "pattern",
     "format",
-    "contentEncoding",
-    "contentMediaType",
     "minItems",
     "maxItems",
     "uniqueItems",
@@ -72,6 +71,8 @@ pub(super) struct Graph {
     pub(super) nodes: Vec<Node>,
     pub(super) patterns: Arc<Patterns>,
     pub(super) costs: Costs,
+    /// The number of subschemas that the library compiles, at most.
+    pub(super) compiled: usize,
 }
 
 impl Graph {
@@ -87,6 +88,9 @@ impl Graph {
         while let Some((schema, scope)) = builder.found.get(nodes.len()).cloned() {
             nodes.push(builder.node(schema, &scope)?);
         }
+        compiled::check_depth(&nodes)?;
+        let uris = builder.found.iter().map(|(_, it)| it.resolver.base_uri());
+        let compiled = compiled::count(&nodes, uris)?;
 
         let mut patterns = Patterns::default();
         let mut extents = vec![None; nodes.len()];
@@ -109,6 +113,7 @@ impl Graph {
             nodes,
             patterns: Arc::new(patterns),
             costs,
+            compiled,
         })
     }
 }
@@ -179,6 +184,10 @@ impl<'r> Builder<'r> {
                 resolver,
                 draft: target_draft,
             };
+            // The check of a document skips what is under keywords that its draft does not know.
+            if !self.ids.contains_key(&std::ptr::from_ref(target)) {
+                check_subschema(target, target_draft).map_err(|it| it.in_reference(uri))?;
+            }
             let id = self.add(target, scope);
             node.subschemas.insert("$ref", vec![(String::new(), id)]);
             if draft <= Draft::Draft7 {

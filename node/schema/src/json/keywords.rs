@@ -23,7 +23,7 @@ impl Written<'_> {
             Types::NULL | Types::BOOLEAN => Ok(()),
             Types::STRING => {
                 self.check_counts(reader, "minLength", "maxLength")?;
-                self.check_equal(reader, &["format", "contentEncoding", "contentMediaType"])
+                self.check_equal(reader, &["format"])
             }
             Types::ARRAY => {
                 self.check_counts(reader, "minItems", "maxItems")?;

@@ -21,6 +21,8 @@ const ERROR_PATH_BYTES_MAX: usize = 1024;
 pub(super) struct Costs {
     pub(super) per_value: usize,
     pub(super) per_key_byte: usize,
+    /// What the body's longest number adds to the cost of reading one.
+    pub(super) per_number: usize,
     pub(super) per_error: usize,
     pub(super) depth_max: usize,
 }
@@ -96,6 +98,11 @@ impl<'a> MeteredNode<'a> {
 
     pub(super) fn charge_error(&self) {
         self.charge(self.meter.map_or(0, |meter| meter.costs.per_error));
+    }
+
+    fn charge_number(&self) -> bool {
+        let meter = self.meter.filter(|_| self.value.is_number());
+        self.charge(1 + meter.map_or(0, |meter| meter.costs.per_number))
     }
 
     /// Wraps a member or an element, unless the validation must end.
@@ -179,7 +186,7 @@ impl<'a> Node<'a, Metered> for MeteredNode<'a> {
     }
 
     fn as_number(&self) -> Option<Number> {
-        self.charge(1).then(|| self.value.as_number())?
+        self.charge_number().then(|| self.value.as_number())?
     }
 
     fn as_boolean(&self) -> Option<bool> {
@@ -204,7 +211,7 @@ impl<'a> Node<'a, Metered> for MeteredNode<'a> {
             Value::Array(_) | Value::Object(_) => {
                 jsonschema::json::cmp::equal(&self.to_value(), expected)
             }
-            _ => self.charge(1) && self.value.equals_value(expected),
+            _ => self.charge_number() && self.value.equals_value(expected),
         }
     }
 

@@ -4,6 +4,7 @@
 //! one value can cause, and [`meter`] counts the values that the library visits.
 
 mod compatibility;
+mod compiled;
 mod documents;
 mod graph;
 mod keywords;
@@ -21,7 +22,7 @@ use serde_json::Value;
 
 pub(crate) use compatibility::can_read;
 use graph::Graph;
-use meter::{Meter, Metered};
+use meter::{Costs, Meter, Metered};
 
 use crate::limits::{BODY_VALUES_MAX, validation_steps_max};
 use crate::text::{Import, JsonExtent};
@@ -47,7 +48,13 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
         .backtrack_limit(pattern::FEW_BACKTRACKS)
         .size_limit(pattern::PROGRAM_BYTES_MAX)
         .dfa_size_limit(pattern::CACHE_BYTES_MAX);
-    let validator = jsonschema::options_for::<Metered>()
+    // Only drafts 6 and 7 assert these, and a new draft must not change what is valid.
+    let encodings = ["base16", "base32", "base32hex", "base64", "base64url"].into_iter();
+    let options = encodings.fold(jsonschema::options_for::<Metered>(), |options, name| {
+        options.without_content_encoding_support(name)
+    });
+    let validator = options
+        .without_content_media_type_support("application/json")
         .offline()
         .with_base_uri(documents::ROOT_URI)
         .with_registry(&registry)
@@ -64,14 +71,22 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
 impl Schema {
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Violation> {
         let document = JsonText::parse(check_size(body)?).map_err(not_json)?;
-        let meter = Meter::new(self.graph.costs, validation_steps_max(body.len()));
+        let costs = Costs {
+            per_number: longest_number(body) / 4,
+            ..self.graph.costs
+        };
+        let meter = Meter::new(costs, validation_steps_max(body.len()));
         let is_valid = self.validator.is_valid(meter.wrap(document.root()));
         meter.finish()?;
-        is_valid.ok_or_else(|| self.explain(document.root()))
+        is_valid.ok_or_else(|| self.explain(document.root(), costs))
     }
 
-    fn explain(&self, body: JsonTextNode<'_>) -> Violation {
-        let meter = Meter::for_errors(self.graph.costs, EXPLANATION_STEPS_MAX);
+    pub(crate) fn compiled_bytes(&self) -> usize {
+        512 * self.graph.compiled + self.graph.patterns.memory_bytes()
+    }
+
+    fn explain(&self, body: JsonTextNode<'_>, costs: Costs) -> Violation {
+        let meter = Meter::for_errors(costs, EXPLANATION_STEPS_MAX);
         let error = self.validator.validate(meter.wrap(body)).err();
         match error.filter(|_| meter.finish().is_ok()) {
             Some(error) => describe(most_specific(&error)),
@@ -91,6 +106,16 @@ fn check_size(body: &[u8]) -> Result<&[u8], Violation> {
         )));
     }
     Ok(body)
+}
+
+/// The longest run of digits outside strings, or 0 if all are short. The library parses a number
+/// again for each keyword.
+fn longest_number(body: &[u8]) -> usize {
+    let is_number = |bytes: &[u8; 32]| bytes.iter().all(u8::is_ascii_digit);
+    match body.as_chunks().0.iter().any(is_number) {
+        true => JsonExtent::of(body).digits,
+        false => 0,
+    }
 }
 
 fn not_json(error: serde_json::Error) -> Violation {

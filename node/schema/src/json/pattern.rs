@@ -14,9 +14,9 @@ use super::meter::{Metered, MeteredNode};
 use crate::InvalidSchema;
 
 /// The engine does not report its work. So a match is tried with this limit first, and is charged
-/// for [`MANY_BACKTRACKS`] only if that was not enough.
+/// for each of [`MORE_BACKTRACKS`] only if that was not enough.
 pub(super) const FEW_BACKTRACKS: usize = 256;
-const MANY_BACKTRACKS: usize = 16_384;
+const MORE_BACKTRACKS: [usize; 2] = [4096, 16_384];
 pub(super) const PROGRAM_BYTES_MAX: usize = 16 << 20;
 pub(super) const CACHE_BYTES_MAX: usize = 256 << 10;
 const TEXT_BYTES_MAX: usize = 4096;
@@ -37,8 +37,9 @@ pub(super) struct Pattern {
     text: String,
     positions: usize,
     quick: Regex,
-    /// Set if the pattern needs backtracking.
-    thorough: Option<Regex>,
+    /// Empty unless the pattern needs backtracking.
+    thorough: Vec<Regex>,
+    is_quadratic: bool,
 }
 
 impl Patterns {
@@ -56,7 +57,14 @@ impl Patterns {
         let invalid = "this pattern is not a valid regular expression";
         let costly = "the schema's patterns are too large or repeat too much, with this one";
         (text.len() <= TEXT_BYTES_MAX).ok_or(costly)?;
-        let translated = jsonschema_regex::to_rust_regex(text).map_err(|()| invalid)?;
+        // JavaScript takes the hyphen in `[\w-.]` literally, unless the pattern has the flag `u`.
+        let translated = jsonschema_regex::to_rust_regex(text)
+            .map(String::from)
+            .or_else(|()| {
+                let escaped = text.replace(r"\w-", r"\w\-").replace(r"\d-", r"\d\-");
+                jsonschema_regex::to_rust_regex(&escaped).map(String::from)
+            })
+            .map_err(|()| invalid)?;
         let size = Size::of(&Expr::parse_tree(&translated).map_err(|_| invalid)?.expr);
         // With backtracking, each part of the pattern may become a program of its own.
         let copies = if size.backtracks { 8 } else { 1 };
@@ -74,11 +82,16 @@ impl Patterns {
             text: text.into(),
             positions: size.positions,
             quick: build(FEW_BACKTRACKS)?,
-            thorough: size
-                .backtracks
-                .then(|| build(MANY_BACKTRACKS))
-                .transpose()?,
+            thorough: (MORE_BACKTRACKS.into_iter())
+                .filter(|_| size.backtracks)
+                .map(build)
+                .collect::<Result<_, _>>()?,
+            is_quadratic: size.is_quadratic,
         })
+    }
+
+    pub(super) fn memory_bytes(&self) -> usize {
+        128 * self.weight
     }
 
     pub(super) fn get(&self, text: &str) -> Option<&Arc<Pattern>> {
@@ -106,19 +119,22 @@ impl Pattern {
     ) -> Option<bool> {
         // An automaton follows all positions at once, but rarely has more than a few active.
         let scan = 1 + text.len() * (16 + self.positions.min(text.len())) / 128;
-        let Some(thorough) = &self.thorough else {
+        if self.thorough.is_empty() {
             return charge(scan).then(|| self.quick.is_match(text).ok())?;
-        };
+        }
         let per_backtrack = 1 + text.len() / 64;
-        [(&self.quick, FEW_BACKTRACKS), (thorough, MANY_BACKTRACKS)]
-            .into_iter()
-            .take_while(|(_, backtracks)| charge(scan + backtracks * per_backtrack))
+        let scans = if self.is_quadratic { text.len() } else { 1 };
+        std::iter::once((&self.quick, FEW_BACKTRACKS))
+            .chain(self.thorough.iter().zip(MORE_BACKTRACKS))
+            .take_while(|(_, backtracks)| {
+                charge((scan.saturating_mul(scans)).saturating_add(backtracks * per_backtrack))
+            })
             .find_map(|(regex, _)| regex.is_match(text).ok())
     }
 
     /// The cost as a key of `patternProperties`, which the library matches itself.
     pub(super) fn steps_per_key_byte(&self) -> usize {
-        1 + self.positions / 128 + if self.thorough.is_some() { 16 } else { 0 }
+        1 + self.positions / 128 + if self.thorough.is_empty() { 0 } else { 16 }
     }
 }
 
@@ -149,6 +165,12 @@ struct Size {
     /// The same, with Unicode classes counted by their much larger automata.
     weight: usize,
     backtracks: bool,
+    /// It can match a text of any length.
+    is_unbounded: bool,
+    /// It has a lookaround that is unbounded.
+    rescans: bool,
+    /// It repeats such a lookaround.
+    is_quadratic: bool,
 }
 
 impl Size {
@@ -158,9 +180,15 @@ impl Size {
             size.positions += child.positions;
             size.weight += child.weight;
             size.backtracks |= child.backtracks;
+            size.is_unbounded |= child.is_unbounded;
+            size.rescans |= child.rescans;
+            size.is_quadratic |= child.is_quadratic;
         }
+        size.rescans |= size.is_unbounded && matches!(expr, Expr::LookAround(..));
         match expr {
             Expr::Repeat { lo, hi, .. } => {
+                size.is_unbounded |= *hi == usize::MAX;
+                size.is_quadratic |= size.rescans && *hi > 16;
                 let count = if *hi == usize::MAX { *lo } else { *hi }.clamp(1, WEIGHT_MAX);
                 size.positions = (size.positions.max(1) * count).min(WEIGHT_MAX);
                 size.weight = (size.weight.max(1) * count).min(WEIGHT_MAX);

@@ -59,6 +59,10 @@ fn check_fields(
 ) -> Result<(), Incompatible> {
     for read in reader.fields() {
         let written = writer.get_field(read.number());
+        if (writer.get_extension(read.number())).is_some_and(|it| it.kind() != read.kind()) {
+            let problem = "the writer has an extension of another type with this number";
+            return Err(Incompatible::new(problem).within(read.name()));
+        }
         let verdict = match &written {
             _ if read.is_required() && !written.as_ref().is_some_and(|it| it.is_required()) => Err(
                 Incompatible::new("the reader requires this field, and the writer does not"),
@@ -106,6 +110,16 @@ fn check_type(
             "the reader's {:?} cannot read the writer's {:?}",
             read.kind(),
             written.kind()
+        )));
+    }
+    // In proto2, an unknown value leaves its field unset.
+    if let (Kind::Enum(known), Kind::Enum(all)) = (read.kind(), written.kind())
+        && read.is_required()
+        && let Some(lost) = (all.values()).find(|it| known.get_value(it.number()).is_none())
+    {
+        return Err(Incompatible::new(format!(
+            "the reader requires this field, and its enum lacks {}",
+            lost.name()
         )));
     }
     let may_be_packed =

@@ -24,7 +24,15 @@ pub(crate) fn validate(message: &MessageDescriptor, mut body: &[u8]) -> Result<(
 }
 
 pub(crate) fn decode(message: MessageDescriptor, body: &[u8]) -> Result<Json, Violation> {
-    let steps_left = BODY_VALUES_MAX;
+    // Each value gets a copy of its field's name, and perhaps of an enum's.
+    let pool = message.parent_pool();
+    let fields = pool
+        .all_messages()
+        .filter_map(|it| it.fields().map(|it| it.name().len()).max());
+    let values = pool
+        .all_enums()
+        .filter_map(|it| it.values().map(|it| it.name().len()).max());
+    let steps_left = BODY_VALUES_MAX / (1 + fields.chain(values).max().unwrap_or(0) / 64);
     Validator { steps_left }.message(&message, &mut { body }, None, 0)?;
     let message = DynamicMessage::decode(message, body).map_err(Violation::new)?;
     Ok(message_to_json(&message))

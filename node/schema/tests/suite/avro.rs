@@ -302,3 +302,33 @@ fn named_type_is_compared_wherever_it_is_used() {
     assert_verdict(&reader("double"), &writer, "");
     assert_verdict(&reader("int"), &writer, "/b/x: the reader's int");
 }
+
+#[test]
+fn each_written_value_has_one_place_in_the_reader() {
+    let union = |symbols: &[&str]| {
+        let one = |name, symbols| json!({"type": "enum", "name": name, "symbols": symbols});
+        parse(
+            Format::Avro,
+            json!([one("a.E", symbols), one("b.E", &["A", "B"])]),
+        )
+    };
+    assert_verdict(&union(&["A"]), &union(&["A", "B"]), "the symbol B");
+
+    let of = |fields| {
+        parse(
+            Format::Avro,
+            json!({"type": "record", "name": "R", "fields": fields}),
+        )
+    };
+    let kept = json!({"name": "x", "type": "int"});
+    let reader = of(json!([kept, {"name": "z", "type": "int", "aliases": ["x"]}]));
+    assert_verdict(&reader, &of(json!([kept])), "no default");
+}
+
+#[test]
+fn decimal_is_shown_with_its_digits() {
+    let decimal = json!({"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2});
+    let schema = parse(Format::Avro, decimal);
+    assert_eq!(schema.decode(&[4, 0x07, 0xcf]).unwrap(), "19.99");
+    assert_eq!(schema.decode(&[2, 0xfb]).unwrap(), "-0.05");
+}

@@ -253,3 +253,28 @@ fn layout_and_key_order_do_not_make_another_schema() {
     assert_eq!(one.canonical(), other.canonical());
     assert_ne!(one.text(), other.text());
 }
+
+#[test]
+fn mistakes_are_not_hidden_by_an_older_draft() {
+    let divisor = json!({"$ref": "#/$defs/a", "$defs": {"a": {"multipleOf": 0}}});
+    assert_invalid(Format::Json, divisor, "multipleOf");
+    let dependency = json!({"dependentRequired": {"a": "b"}});
+    assert_invalid(Format::Json, dependency, "dependentRequired");
+}
+
+#[test]
+fn content_keywords_assert_nothing_in_any_draft() {
+    let schema = json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "contentEncoding": "base64",
+        "contentMediaType": "application/json",
+    });
+    parse(Format::Json, schema).validate(br#""!""#).unwrap();
+}
+
+#[test]
+fn hyphen_after_a_class_is_literal() {
+    let schema = parse(Format::Json, json!({"pattern": r"^[\w-.]+$"}));
+    schema.validate(br#""a-b.c""#).unwrap();
+    schema.validate(br#""a,b""#).unwrap_err();
+}

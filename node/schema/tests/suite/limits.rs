@@ -212,7 +212,7 @@ fn json_references_may_not_loop_or_multiply_for_one_value() {
     );
     assert_invalid(
         Format::Json,
-        chain(5000, |next| next, json!({})),
+        chain(1500, |next| next, json!({})),
         "more than 32 deep",
     );
     let multiplying = chain(
@@ -318,7 +318,7 @@ fn comparisons_are_limited() {
     let arrays = |last| {
         parse(
             Format::Json,
-            chain(3000, |next| json!({"items": next}), last),
+            chain(900, |next| json!({"items": next}), last),
         )
     };
     assert_verdict(
@@ -334,4 +334,51 @@ fn comparisons_are_limited() {
         &writer,
         "too complex to compare",
     );
+}
+
+#[test]
+fn chain_of_references_through_items_is_limited() {
+    let link = |next| json!({"items": {"items": next}});
+    parse(Format::Json, chain(600, link, json!({})));
+    assert_invalid(Format::Json, chain(700, link, json!({})), "2000 subschemas");
+    let cycle = chain(700, link, json!({"items": {"$ref": "#/$defs/0"}}));
+    assert_invalid(Format::Json, cycle, "2000 subschemas");
+}
+
+#[test]
+fn paths_through_ids_are_limited() {
+    let layers = |count: usize| {
+        let node = |side, at: usize| {
+            let next = |side| json!({"$ref": format!("urn:{side}:{}", at + 1)});
+            let fields = json!({"a": next("a"), "b": next("b")});
+            let fields = if at < count { fields } else { json!({}) };
+            let schema = json!({"$id": format!("urn:{side}:{at}"), "properties": fields});
+            (format!("{side}{at}"), schema)
+        };
+        let defs = (0..=count).flat_map(|at| [node("a", at), node("b", at)]);
+        json!({"$defs": Map::from_iter(defs), "$ref": "urn:a:0"})
+    };
+    parse(Format::Json, layers(4));
+    assert_invalid(Format::Json, layers(40), "too many paths");
+}
+
+#[test]
+fn long_numbers_and_repeated_lookaheads_are_charged() {
+    let bounds = Vec::from_iter((0..1000).map(|it| json!({"minimum": -it})));
+    let schema = parse(Format::Json, json!({"allOf": bounds}));
+    schema.validate(b"0.1").unwrap();
+    let long = format!("0.{}", "1".repeat(100_000));
+    assert_fails(schema.validate(long.as_bytes()), "too");
+
+    let text = |length| json!("a".repeat(length)).to_string().into_bytes();
+    let schema = parse(Format::Json, json!({"pattern": "^(?:(?=.*a.{12}$).)*"}));
+    assert_fails(schema.validate(&text(8000)), "too");
+    let schema = parse(Format::Json, json!({"pattern": "^((?!<script).)*$"}));
+    schema.validate(&text(2000)).unwrap();
+}
+
+#[test]
+fn memory_estimate_counts_patterns() {
+    let schema = parse(Format::Json, json!({"pattern": r"^\p{L}{1,100}$"}));
+    assert!(schema.memory_bytes() > 2 << 20);
 }

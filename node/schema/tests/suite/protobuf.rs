@@ -321,3 +321,17 @@ fn compatibility_depends_on_numbers_and_encodings() {
         "package is \"a\"",
     );
 }
+
+#[test]
+fn proto2_has_closed_enums_and_extensions() {
+    let file = |text: &str| parse(Format::Protobuf, format!("syntax = 'proto2'; {text}"));
+    let with = |values| {
+        file(&format!(
+            "message M {{ required E e = 1; }} enum E {{ {values} }}"
+        ))
+    };
+    assert_verdict(&with("A = 0;"), &with("A = 0; B = 1;"), "its enum lacks B");
+    let writer = file("message M { extensions 9; } extend M { optional string s = 9; }");
+    let reader = file("message M { optional int32 s = 9; }");
+    assert_verdict(&reader, &writer, "an extension of another type");
+}

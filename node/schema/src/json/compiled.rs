@@ -1,0 +1,87 @@
+//! Bounds the validator that the library builds, which can be far larger than a schema's text.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::node::{Node, NodeId};
+use crate::InvalidSchema;
+
+/// The length of a chain of subschemas. Dropping a validator recurses along it.
+const CHAIN_MAX: usize = 2000;
+/// The number of compiled subschemas, beyond four copies of each.
+const COPIES_MAX: usize = 20_000;
+
+fn children(node: &Node) -> impl Iterator<Item = NodeId> {
+    node.subschemas.values().flatten().map(|(_, id)| *id)
+}
+
+/// Removes the leaves until only the subschemas that lead to a cycle remain. A chain has at most
+/// all of those, and one from each round.
+pub(super) fn check_depth(nodes: &[Node]) -> Result<(), InvalidSchema> {
+    let mut parents = vec![Vec::new(); nodes.len()];
+    let mut pending = vec![0_usize; nodes.len()];
+    for (id, node) in nodes.iter().enumerate() {
+        for child in children(node) {
+            parents[child].push(id);
+            pending[id] += 1;
+        }
+    }
+    let mut leaves = Vec::from_iter((0..nodes.len()).filter(|id| pending[*id] == 0));
+    let mut longest = nodes.len();
+    while !leaves.is_empty() {
+        longest -= leaves.len() - 1;
+        let mut next = Vec::new();
+        for &parent in leaves.iter().flat_map(|leaf| &parents[*leaf]) {
+            pending[parent] -= 1;
+            next.extend((pending[parent] == 0).then_some(parent));
+        }
+        leaves = next;
+    }
+    (longest <= CHAIN_MAX).ok_or_else(|| {
+        InvalidSchema::new(format!(
+            "more than {CHAIN_MAX} subschemas are nested or recursive, through `$ref`"
+        ))
+    })
+}
+
+/// The subschemas that share a base URI.
+#[derive(Default)]
+struct Resource {
+    size: usize,
+    next: BTreeSet<usize>,
+}
+
+/// The library compiles a resource once for each path of resources that leads to it. `uris` has the
+/// base URI of each node.
+pub(super) fn count(
+    nodes: &[Node],
+    uris: impl Iterator<Item = impl Ord>,
+) -> Result<usize, InvalidSchema> {
+    let mut numbers = BTreeMap::new();
+    let owners = Vec::from_iter(uris.map(|uri| {
+        let next = numbers.len();
+        *numbers.entry(uri).or_insert(next)
+    }));
+    let mut all = Vec::from_iter(numbers.values().map(|_| Resource::default()));
+    for (node, owner) in nodes.iter().zip(&owners) {
+        all[*owner].size += 1;
+        all[*owner].next.extend(children(node).map(|id| owners[id]));
+    }
+    let limit = COPIES_MAX + 4 * nodes.len();
+    let left = visit(&all, 0, &mut vec![false; all.len()], limit).ok_or_else(|| {
+        InvalidSchema::new("too many paths of `$ref` lead through subschemas with an `$id`")
+    })?;
+    Ok(limit - left)
+}
+
+fn visit(all: &[Resource], at: usize, on_path: &mut [bool], left: usize) -> Option<usize> {
+    let Resource { size, next } = &all[at];
+    let mut left = left.checked_sub(*size)?;
+    on_path[at] = true;
+    for next in next {
+        if !on_path[*next] {
+            left = visit(all, *next, on_path, left)?;
+        }
+    }
+    on_path[at] = false;
+    Some(left)
+}
