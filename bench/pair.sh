@@ -15,7 +15,7 @@ usage() {
 usage: [ROWS='ROW…'] bench/pair.sh PROGRAM… [--runs 5] [--seconds 5]
 
 Ratios are to the first program. The rows: $rows
-Only on request: single transact transact-2000 publish-json pipeline-json keyed-json
+Only on request: single transact transact-2000 publish-json validate-json pipeline-json keyed-json
 END
 }
 
@@ -39,6 +39,7 @@ work() {
     pipeline-500 | pipeline-2000) echo pipeline --rate "${1#*-}" ;;
     pipeline | transact) echo "$1" ;;
     publish-json) echo publish --producers 16 --body json ;;
+    validate-json) echo publish --producers 16 --body json --schema-id 1 ;;
     pipeline-json) echo pipeline --body json ;;
     keyed-json) echo pipeline --body json --keys 10000 ;;
     single) echo pipeline --producers 64 --consumers 64 --window 1 ;;
@@ -85,6 +86,9 @@ without_leader() {
 measure() {
     local row=$1 quorate=${programs[$3]} report
     start quorate || exit 1
+    if [[ $row == validate-json ]]; then
+        "$quorate" schema register orders "$bench/order.schema.json" --endpoint "$(quorate_endpoints)" >/dev/null || exit 1
+    fi
     load "$row" 1 >/dev/null
     case $row in
     kill-leader) report=$(without_leader "$row" KILL 1) ;;

@@ -7,7 +7,7 @@ mod workflow;
 
 use std::time::Duration;
 
-use quorate_client::{Client, DeliveryOrder, NewQueue, Random as _, SystemRandom};
+use quorate_client::{Client, DeliveryOrder, NewQueue, QueueSpec, Random as _, SystemRandom};
 use quorate_load::{BYTES_MIN, Backlog, Load, ORDER_BYTES_MIN, Run};
 use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, TRANSACTION_PARTS_MAX};
 use tokio::time::Instant;
@@ -107,6 +107,9 @@ pub(super) struct Args {
     /// Compression of the benchmark's queues [default: lz4].
     #[arg(long, value_enum)]
     compression: Option<CompressionArg>,
+    /// The id of a registered schema that the queues validate bodies with.
+    #[arg(long, value_name = "N")]
+    schema_id: Option<u64>,
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
@@ -258,6 +261,12 @@ async fn measure(
                 .queues()
                 .set_compression(name, compression.into())
                 .await?;
+        }
+    }
+    if let Some(id) = args.schema_id {
+        for name in &names[..args.queues as usize] {
+            let validate = |spec: QueueSpec| Ok(spec.schema_id(id));
+            client.queues().modify(name, validate).await?;
         }
     }
     match work {
