@@ -10,9 +10,10 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::message::{Encoder, Message};
 use crate::producer::ProducerBuilder;
+use crate::queues::schema::close_objects;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
-use crate::{Schema, SchemaFormat, Schemas};
+use crate::{Queues, Schema, SchemaFormat};
 
 /// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle
 /// does not check that the queue exists.
@@ -88,18 +89,18 @@ impl<T, C> Queue<T, C> {
         &self.name
     }
 
-    /// Registers a JSON Schema, such as `schemars::schema_for!(T)`, as a version of the subject
-    /// `NAME-value`. Returns its id, for [`QueueSpec::schema_id`](crate::QueueSpec::schema_id()).
+    /// Like [`Queues::enforce_schema`], for the JSON Schema of a type, such as
+    /// `schemars::schema_for!(T)`. Unknown fields are refused, so that the type can gain optional
+    /// ones later.
     ///
     /// # Errors
-    /// As for [`Schemas::register`], and [`Error::Config`] if the value has no JSON form.
-    pub async fn register_schema(&self, schema: &impl serde::Serialize) -> Result<u64, Error> {
-        let text = serde_json::to_string(schema)
+    /// As for [`Queues::enforce_schema`], and [`Error::Config`] if the value has no JSON form.
+    pub async fn enforce_schema(&self, schema: &impl serde::Serialize) -> Result<u64, Error> {
+        let schema = serde_json::to_value(schema)
             .map_err(|why| Error::Config(format!("the schema is not JSON: {why}")))?;
-        let schemas = Schemas::new(self.core.calls.unbound());
-        let subject = format!("{}-value", self.name);
-        let schema = Schema::new(SchemaFormat::Json, text);
-        Ok(schemas.register(&subject, &schema).await?.id.into())
+        let schema = Schema::new(SchemaFormat::Json, close_objects(schema).to_string());
+        let queues = Queues::new(self.core.calls.unbound());
+        queues.enforce_schema(&self.name, &schema).await
     }
 }
 

@@ -25,6 +25,8 @@ export default defineConfig(
       '@typescript-eslint/no-unused-vars': ['error', { ignoreUsingDeclarations: true }],
     },
   },
+  // It grows with the generated list of reasons.
+  { files: ['**/src/errors.ts'], rules: { 'max-lines': 'off' } },
   {
     // Tests load internal modules without types, and reject with values that are not errors.
     files: ['**/tests/*.ts'],

@@ -219,9 +219,9 @@ pub struct RelayRequest {
     /// Only asks for the schema with this id. If the command names a queue, the schema must be a version of its subject.
     #[prost(uint32, optional, tag = "6")]
     pub schema_id: ::core::option::Option<u32>,
-    /// Only reports that a queue's rule has changed, so that the receiver probes again.
-    #[prost(bool, tag = "7")]
-    pub has_new_rule: bool,
+    /// Only reports a queue's new rule, encoded. One without a queue reports that schemas were deleted.
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    pub new_rule: ::core::option::Option<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RelayResponse {

@@ -2,6 +2,7 @@
 
 mod kafka;
 mod partitions;
+pub(crate) mod schema;
 mod spec;
 
 use std::time::{SystemTime, UNIX_EPOCH};

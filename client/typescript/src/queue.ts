@@ -45,13 +45,16 @@ export interface StandardJsonSchema {
   readonly '~standard': { readonly jsonSchema: { readonly input: (options: { target: string }) => object } };
 }
 
-function schemaText(schema: StandardJsonSchema | object): string {
+function schemaToWire(schema: StandardJsonSchema | object): { text: string; is_derived: boolean } {
   // The schemas of ArkType are functions.
   if (Object(schema) !== schema) check.expected('schema', 'a JSON Schema or a Standard JSON Schema');
-  if (!('~standard' in schema)) return stringify(schema);
+  // Zod also gives `~standard` to the JSON Schemas that it generates.
+  if (Object.hasOwn(schema, '$schema') || !('~standard' in schema)) {
+    return { text: stringify(schema), is_derived: false };
+  }
   const convert = schema['~standard'].jsonSchema;
   if (!convert) check.expected('schema', 'convertible to a JSON Schema');
-  return stringify(convert.input({ target: 'draft-2020-12' }));
+  return { text: stringify(convert.input({ target: 'draft-2020-12' })), is_derived: true };
 }
 
 const repartitionOptions = check.shape<RepartitionOptions>({
@@ -118,9 +121,12 @@ export class Queue<T = unknown> extends Publisher<T> {
     return readSettings(this.#engine, this.name, 'default', options);
   }
 
-  /** Registers a JSON Schema as a version of the subject `NAME-value`. Returns the id for `schemaId`. */
-  async registerSchema(schema: StandardJsonSchema | object, options?: CallOptions): Promise<number> {
-    return this.#admin({ register_schema: schemaText(schema) }, options);
+  /**
+   * Makes the queue refuse bodies that break a schema, and returns its id. It is registered as a version of the
+   * subject `NAME-value`. An earlier version does not replace a later one.
+   */
+  async enforceSchema(schema: StandardJsonSchema | object, options?: CallOptions): Promise<number> {
+    return this.#admin({ enforce_schema: schemaToWire(schema) }, options);
   }
 
   /** The number of partitions, or 0 if the queue is not partitioned. */

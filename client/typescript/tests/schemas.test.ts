@@ -7,12 +7,19 @@ const order = { type: 'object', properties: { count: { type: 'integer' } } };
 test('a queue refuses bodies that break its schema', async (t) => {
   const { queue } = await setUp(t);
   const standard = { '~standard': { jsonSchema: { input: () => order } } };
-  const schemaId = await queue.registerSchema(standard);
-  assert.equal(await queue.registerSchema(order), schemaId);
-  await assert.rejects(queue.registerSchema({ '~standard': {} }), ConfigError);
+  const id = await queue.enforceSchema(standard);
+  assert.equal(await queue.enforceSchema({ ...order, additionalProperties: false }), id);
+  await assert.rejects(queue.enforceSchema({ '~standard': {} }), ConfigError);
 
-  await queue.update({ schemaId });
   await queue.publish({ count: 1 });
   await assert.rejects(queue.publish({ count: 'many' }), InvalidError);
+  await assertStats(queue, { length: 1 });
+});
+
+test('a generated JSON Schema is registered as it is', async (t) => {
+  const { queue } = await setUp(t);
+  const generated = { $schema: 'https://json-schema.org/draft/2020-12/schema', ...order };
+  await queue.enforceSchema(Object.defineProperty(generated, '~standard', { value: {} }));
+  await queue.publish({ count: 1, more: true });
   await assertStats(queue, { length: 1 });
 });

@@ -15,7 +15,7 @@ use crate::Failure;
 use crate::options::Options;
 use crate::output::json::printable;
 use crate::output::table::table;
-use crate::output::{Format, print_json, print_line, print_table};
+use crate::output::{Format, print_json, print_line, print_table, warn};
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
@@ -194,6 +194,11 @@ async fn check(args: NewVersion) -> Result<(), Failure> {
         Err(error) if error.reason() == Some(&Reason::UnknownSchema) => true,
         found => found.map(|_| false)?,
     };
+    let meant = subject_of(&args.subject);
+    if is_new && schemas.get(&meant, None).await.is_ok() {
+        let problem = format!("subject {:?} not found", args.subject);
+        return Err(Failure::new(problem, format!("use the subject {meant}")));
+    }
     let object = json!({ "subject": args.subject, "compatible": true, "new_subject": is_new });
     let line = match is_new {
         true => format!(
@@ -326,20 +331,71 @@ pub(crate) struct QueueSchema {
 }
 
 impl QueueSchema {
+    /// Like [`Self::register`], but a queue that exists must have this schema already.
+    pub(crate) async fn for_new_queue(
+        &self,
+        client: &Client,
+        queue: &str,
+    ) -> Result<Option<u64>, Failure> {
+        let Some(schema) = self.read()? else {
+            return Ok(None);
+        };
+        if client.queues().partitions(queue).await.is_ok() {
+            let words = |it: &Schema| String::from_iter(it.text.split_whitespace());
+            let latest = client.schemas().get(&subject_of(queue), None).await;
+            if !latest.is_ok_and(|(_, latest)| words(&latest) == words(&schema)) {
+                return Err(Failure::new(
+                    format!("queue {queue:?} exists, and does not have this schema"),
+                    format!("run `quorate queue update {queue} --schema FILE`"),
+                ));
+            }
+        }
+        register_for(client, queue, &schema).await.map(Some)
+    }
+
     /// Registers the schema, if one is given, and returns its id.
     pub(crate) async fn register(
         &self,
         client: &Client,
         queue: &str,
     ) -> Result<Option<u64>, Failure> {
-        let Some(file) = &self.schema else {
-            return Ok(None);
-        };
-        let schema = read_file(file, None, "name the file .json, .avsc or .proto")?;
-        let subject = format!("{queue}-value");
-        let version = client.schemas().register(&subject, &schema).await?;
-        Ok(Some(version.id.into()))
+        match self.read()? {
+            Some(schema) => register_for(client, queue, &schema).await.map(Some),
+            None => Ok(None),
+        }
     }
+
+    fn read(&self) -> Result<Option<Schema>, Failure> {
+        let read = |file| read_file(file, None, "name the file .json, .avsc or .proto");
+        self.schema.as_deref().map(read).transpose()
+    }
+}
+
+async fn register_for(client: &Client, queue: &str, schema: &Schema) -> Result<u64, Failure> {
+    let version = client
+        .schemas()
+        .register(&subject_of(queue), schema)
+        .await?;
+    let keywords = [
+        "$schema",
+        "$ref",
+        "type",
+        "properties",
+        "required",
+        "items",
+        "enum",
+    ];
+    let has_keyword = |key: &String| keywords.contains(&key.as_str()) || key.ends_with("Of");
+    if let Ok(Value::Object(fields)) = serde_json::from_str(&schema.text)
+        && !fields.keys().any(has_keyword)
+    {
+        warn("the schema has no `type`, `properties` or `required`; is it a sample message?");
+    }
+    Ok(version.id.into())
+}
+
+fn subject_of(queue: &str) -> String {
+    format!("{queue}-value")
 }
 
 /// `action` is the advice for a file whose language is unknown.

@@ -262,12 +262,12 @@ pub enum Refusal {
     #[error("the schema or the routes of {0:?} changed during the request")]
     Unvalidated(String),
     /// A body breaks its queue's rule. Only the leader's service reports this.
-    #[error("the body of message {index} does not match the schema of {queue:?}: {}{problem}", prefix(.pointer))]
+    #[error("the body{} does not match the schema of {queue:?}: {}{problem}", of_message(*.index), prefix(.pointer))]
     SchemaViolation {
         /// The queue.
         queue: String,
-        /// The message's index in its batch or transaction.
-        index: u32,
+        /// The message's index in its batch or transaction, if that has several.
+        index: Option<u32>,
         /// The field as a JSON Pointer; empty for the whole body.
         pointer: Box<str>,
         /// What is wrong with the field.
@@ -493,6 +493,10 @@ fn describe_limit(what: &str) -> &str {
     } else {
         what
     }
+}
+
+fn of_message(index: Option<u32>) -> String {
+    index.map_or_else(String::new, |index| format!(" of message {index}"))
 }
 
 fn prefix(pointer: &str) -> String {

@@ -3,7 +3,7 @@
 
 use quorate_simpoint::{Bug, planted};
 
-use crate::command::{QueueSettings, Transact};
+use crate::command::{QueueSettings, Transact, Validated};
 use crate::error::Stop;
 use crate::lookup;
 use crate::names::Name;
@@ -61,6 +61,10 @@ pub(crate) fn check_named<S: Store>(
     namespace: u32,
     command: &Transact,
 ) -> Result<(), Stop> {
+    // This is how a partition learns that the queues of other partitions may have rules.
+    if !command.validated.is_empty() {
+        tx.namespace(namespace)?.has_rules = true;
+    }
     if command.publish.is_empty() && command.joins.is_empty() || !has_rules(tx, namespace)? {
         return Ok(());
     }
@@ -95,16 +99,27 @@ pub(crate) fn check_routed<S: Store>(
     if rule == 0 {
         return Ok(());
     }
-    let all = &command.validated;
-    let found = all.binary_search_by(|it| it.queue.as_str().cmp(name)).ok();
-    let is_validated = found.map(|at| &all[at]).is_some_and(|it| {
-        let covers = |index| it.routed.binary_search(&index).is_ok();
+    let is_validated = find(command, name).is_some_and(|it| {
+        let covers = |index| {
+            it.routed.binary_search(&index).is_ok() && it.invalid.binary_search(&index).is_err()
+        };
         it.rule == rule && indexes.into_iter().all(covers)
     });
     match is_validated || planted(Bug::StaleRuleAccepted) {
         true => Ok(()),
         false => Err(Refusal::Unvalidated(name.into()).into()),
     }
+}
+
+/// Whether the transaction's message with this index breaks the queue's rule.
+pub(crate) fn is_invalid(command: &Transact, queue: &str, index: u32) -> bool {
+    find(command, queue).is_some_and(|it| it.invalid.binary_search(&index).is_ok())
+}
+
+fn find<'a>(command: &'a Transact, queue: &str) -> Option<&'a Validated> {
+    let all = &command.validated;
+    let found = all.binary_search_by(|it| it.queue.as_str().cmp(queue));
+    found.ok().map(|at| &all[at])
 }
 
 fn has_rules<S: Store>(tx: &mut Tx<'_, S>, namespace: u32) -> Result<bool, StoreError> {

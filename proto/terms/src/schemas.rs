@@ -91,3 +91,8 @@ impl Level {
         }
     }
 }
+
+/// A body in Confluent's wire format, which starts with its schema's id.
+pub fn with_prefix(id: u32, body: &[u8]) -> Vec<u8> {
+    [&[0][..], &id.to_be_bytes(), body].concat()
+}

@@ -270,7 +270,11 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
         .call("PUT /v1/kv/%24kafka%2Fschema%2Fstate", "x")
         .fails(400, "reserved");
 
-    login("owner", "default", "manage").ok("DELETE /subjects/orders-value", "");
+    // The writer's repetition of the default level has not pinned it.
+    assert_code(&writer.call("GET /config/orders-value", ""), 40408);
+    let owner = login("owner", "default", "manage");
+    owner.ok("PUT /config/orders-value", r#"{"compatibility":"NONE"}"#);
+    owner.ok("DELETE /subjects/orders-value", "");
     let audit = admin.get("/v1/audit");
     let mut actions = each(&audit["records"], "action");
     actions.retain(|it| it.to_string().contains("schema"));
@@ -377,7 +381,13 @@ fn export_and_import_keep_ids_references_and_deletions() {
     register(&registry, "bills", &order());
     run(&source, "schema delete gone").ok();
     run(&source, "schema compatibility full --subject money").ok();
+    run(&source, "queue create bills --schema-id 3").ok();
     let exported = run(&source, "export").ok().stdout;
+
+    let (taken, other) = single_node();
+    register(&other, "other", &record("Other", &[]));
+    let file = taken.file("definitions.yaml", &exported);
+    run(&taken, &format!("import {file} --dry-run")).fails(1, &["belongs to another schema"]);
 
     let (target, copy) = single_node();
     let file = target.file("definitions.yaml", &exported);
@@ -410,6 +420,7 @@ fn check_names_the_field_and_registers_nothing() {
     };
     assert_eq!(check("orders-value")["new_subject"], false);
     assert_eq!(check("ordres-value")["new_subject"], true);
+    run(&cluster, &format!("schema check orders {looser}")).fails(1, &["orders-value"]);
     let listed = run(&cluster, "schema list -o json").ok().lines();
     assert_eq!(
         BTreeSet::from_iter(listed.iter().map(|it| it["id"].as_u64())),
@@ -442,6 +453,14 @@ fn peek_decodes_the_bodies_that_have_a_schema() {
             .stdout
             .contains(r#"{"total":{"cents":7}}"#)
     );
+
+    run(&cluster, "queue create plain --schema-id 1").ok();
+    api.ok("POST /v1/queues/plain/messages", b"\x0e".as_slice());
+    let peeked = run(&cluster, "peek plain -o json").ok().json();
+    assert_eq!(peeked["decoded"], json!({ "cents": 7 }));
+    let body = json!({ "queue": "plain", "body": "Dg==" }).to_string();
+    let decoded = registry.call("POST /decode", body).json();
+    assert_eq!(decoded["json"], r#"{"cents":7}"#);
 }
 
 #[test]

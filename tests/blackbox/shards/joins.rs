@@ -127,7 +127,7 @@ fn steps_find_the_records_that_an_older_client_left_in_other_shards() {
 
 /// Creates the namespace `shop` with the queue `then`. Only `partition` has replicas on the nodes
 /// at indexes 3 and 4.
-fn with_fragile_partition(partition: u64) -> Cluster {
+pub fn with_fragile_partition(partition: u64) -> Cluster {
     let mut cluster = start(2, &[]);
     run(
         &cluster,

@@ -12,6 +12,7 @@ mod partition_commands;
 mod partitions;
 mod passing;
 mod routing;
+mod schemas;
 mod splits;
 mod survivors;
 

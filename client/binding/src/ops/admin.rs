@@ -25,8 +25,12 @@ pub(super) enum Action {
         partitions: Option<u32>,
         shards: Option<u32>,
     },
-    /// Registers the text of a JSON Schema for the queue. Replies with its id.
-    RegisterSchema(String),
+    /// Gives the queue a JSON Schema. Replies with its id.
+    EnforceSchema {
+        text: String,
+        /// Whether the schema was generated from a type.
+        is_derived: bool,
+    },
     Partitions,
     Repartition {
         partitions: u32,
@@ -105,11 +109,10 @@ pub(super) async fn run(
             }
             created.into()
         }
-        Action::RegisterSchema(text) => {
-            let schemas = state.client.schemas();
-            let schema = Schema::new(SchemaFormat::Json, text);
-            let version = schemas.register(&format!("{queue}-value"), &schema).await?;
-            version.id.into()
+        Action::EnforceSchema { text, is_derived } => {
+            enforce_schema(&state, &queue, text, is_derived)
+                .await?
+                .into()
         }
         Action::Partitions => queues.partitions(&queue).await?.into(),
         Action::Repartition {
@@ -207,4 +210,18 @@ async fn defer_compression(
     let is_deferred =
         spec.compression? == Compression::default() || queues.partitions(name).await.is_ok();
     spec.compression.take_if(|_| is_deferred)
+}
+
+async fn enforce_schema(
+    state: &State,
+    queue: &str,
+    text: String,
+    is_derived: bool,
+) -> Result<u64, Error> {
+    if is_derived && let Ok(schema) = serde_json::from_str::<Value>(&text) {
+        let queue = state.client.queue::<Value>(queue);
+        return queue.enforce_schema(&schema).await;
+    }
+    let schema = Schema::new(SchemaFormat::Json, text);
+    state.client.queues().enforce_schema(queue, &schema).await
 }

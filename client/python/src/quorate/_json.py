@@ -3,6 +3,7 @@
 import dataclasses
 import functools
 import json
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, get_args, get_type_hints, is_typeddict
 
@@ -39,12 +40,12 @@ class Json:
         return self._checked(value)
 
     def schema(self) -> dict[str, Any]:
-        """The JSON Schema of the bodies that `decode` accepts."""
+        """The JSON Schema of the bodies that `encode` writes."""
         if not _has_model(self._kind, []):
-            return msgspec.json.schema(self._kind, schema_hook=_model_schema)
+            return _portable(msgspec.json.schema(self._kind, schema_hook=_model_schema))
         import pydantic
 
-        return pydantic.TypeAdapter(self._kind).json_schema()
+        return _portable(pydantic.TypeAdapter(self._kind).json_schema(mode="serialization"))
 
     def _checked(self, value: Any) -> bytes:
         body = _dump(_plain(value)).encode()
@@ -127,6 +128,21 @@ def _model_schema(kind: type) -> dict[str, Any]:
     if kind is not object and not is_model(kind):
         raise TypeError(f"{kind.__name__} has no JSON form; use a dataclass, a pydantic model or a Codec")
     return {"type": "object"}
+
+
+def _portable(schema: dict[str, Any]) -> dict[str, Any]:
+    """Removes the constraints that would refuse the type's own values."""
+    for value in schema.values():
+        for child in value if isinstance(value, list) else [value]:
+            if isinstance(child, dict):
+                _portable(child)
+    # In JSON Schema, these classes match only ASCII.
+    if isinstance(pattern := schema.get("pattern"), str) and re.search(r"\\[wWbB]", pattern):
+        del schema["pattern"]
+    # Computed fields are not written.
+    if isinstance(required := schema.get("required"), list) and isinstance(known := schema.get("properties"), dict):
+        schema["required"] = [name for name in required if not known.get(name, {}).get("readOnly")]
+    return schema
 
 
 def _load_model(kind: Any, value: Any) -> Any:

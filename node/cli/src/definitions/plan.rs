@@ -93,6 +93,7 @@ pub(super) fn plan(existing: &Document, wanted: &Document) -> Result<Vec<Step>, 
         | Action::SetKeyQuotas(..)
         | Action::CreateExchange(_)
         | Action::AddPartitions(_)
+        | Action::ImportSchema(..)
         | Action::CreateQueue(_)
         | Action::CreatePartitionedQueue(..)
         | Action::ReplaceOptions(_)
@@ -276,14 +277,15 @@ impl Plan {
                 changes,
             );
         }
+        // Queues refer to schemas.
+        let schemas = existing.map(|it| it.schemas.clone()).unwrap_or_default();
+        self.0.extend(wanted.schemas.plan(name, &schemas)?);
         for (queue, wanted) in &wanted.queues {
             let existing = existing.and_then(|existing| existing.queues.get(queue));
             let planned = self.plan_queue([name, queue], existing, wanted, shards);
             planned.map_err(|failure| failure.about(&format!("queue {name}/{queue}")))?;
         }
-        let existing = existing.cloned().unwrap_or_default();
-        self.0.extend(wanted.schemas.plan(name, &existing.schemas)?);
-        self.plan_topology(name, &existing, wanted)
+        self.plan_topology(name, &existing.cloned().unwrap_or_default(), wanted)
     }
 
     /// Plans exchanges, bindings and policies. Those missing from the file are kept.

@@ -94,6 +94,7 @@ impl Schemas {
             let path = vec![namespace.into(), name.into(), version.number.to_string()];
             let schema = version
                 .to_schema()
+                .and_then(|schema| existing.check_id(version).map(|()| schema))
                 .map_err(|it| it.about(&path.join("/")))?;
             let Version {
                 number,
@@ -115,6 +116,22 @@ impl Schemas {
             });
         }
         Ok(steps)
+    }
+
+    /// Refuses an id that another schema has, because the file's queues would validate with that.
+    fn check_id(&self, new: &Version) -> Result<(), Failure> {
+        let content = |it: &Version| {
+            let json = serde_json::from_str::<serde_json::Value>(&it.schema);
+            json.map_err(|_| String::from_iter(it.schema.split_whitespace()))
+        };
+        let is_other = |old: &Version| old.id == new.id && content(old) != content(new);
+        match (self.subjects.iter()).find(|(_, it)| it.versions.iter().any(is_other)) {
+            Some((name, _)) => Err(Failure::new(
+                format!("the id {} belongs to another schema, in {name:?}", new.id),
+                "import into another namespace, or give the schema and its queues an unused id",
+            )),
+            None => Ok(()),
+        }
     }
 }
 

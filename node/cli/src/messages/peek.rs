@@ -2,6 +2,7 @@
 
 use quorate_client::{Error, MessageFailure, MessageState, Peek, PeekedMessage, Selector};
 use quorate_terms::limits::PAGE_MAX;
+use quorate_terms::schemas::with_prefix;
 use serde_json::{Value, json};
 
 use crate::Failure;
@@ -186,7 +187,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             page.messages
                 .truncate(usize::try_from(left).unwrap_or(usize::MAX));
             left -= page.messages.len() as u64;
-            for (peeked, decoded) in page.messages.iter().zip(decode(part, &page.messages).await) {
+            let decoded = decode(part, &args.queue, &page.messages).await;
+            for (peeked, decoded) in page.messages.iter().zip(decoded) {
                 let decoded = decoded.as_deref();
                 match args.options.output {
                     Format::Json => {
@@ -212,9 +214,19 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 
 /// The JSON text of each body that has a registered schema. The messages are shown even if the
 /// registry is unavailable.
-async fn decode(part: &Part, messages: &[PeekedMessage]) -> Vec<Option<String>> {
-    let bodies = Vec::from_iter(messages.iter().map(|it| it.body.clone()));
-    let schemas = part.client.with_timeout(LOOKUP_MAX).schemas();
+async fn decode(part: &Part, queue: &str, messages: &[PeekedMessage]) -> Vec<Option<String>> {
+    let client = part.client.with_timeout(LOOKUP_MAX);
+    let mut bodies = Vec::from_iter(messages.iter().map(|it| it.body.clone()));
+    let is_json = |body: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok();
+    if !bodies.iter().all(|body| is_json(body))
+        && let Ok(found) = client.queues().details(queue).await
+        && let Some(id) = found.spec.schema_id
+    {
+        for body in &mut bodies {
+            *body = with_prefix(id as u32, body).into();
+        }
+    }
+    let schemas = client.schemas();
     schemas.decode(&bodies).await.unwrap_or_else(|error| {
         // An older node has no registry.
         if !matches!(error, Error::Protocol(_)) {

@@ -73,7 +73,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .default_subscription(default_subscription);
     let mut new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
     let client = args.options.connect().await?;
-    let registered = args.schema.register(&client, &args.name).await?;
+    let registered = args.schema.for_new_queue(&client, &args.name).await?;
     new.schema_id = registered.or(new.schema_id);
     let queues = client.queues();
     let later = defer_compression(&queues, &args.name, &mut new).await;

@@ -102,7 +102,6 @@ async fn set_schema(client: &Client, args: &Args) -> Result<(), Failure> {
     let id = args.schema.register(client, &args.name).await?;
     let set = |mut spec: quorate_client::QueueSpec| {
         spec.schema_id = id;
-        spec.schema_prefix = None;
         Ok(spec)
     };
     queues.modify(&args.name, set).await?;

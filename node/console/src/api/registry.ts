@@ -20,9 +20,8 @@ export const versions = (subject: string) => query<number[]>(call(path`subjects/
 export const version = (subject: string, number: number) =>
   query<SchemaVersion>(call(path`subjects/${subject}/versions/${number}`));
 
-/** The JSON text of a body that names a registered schema. `name` identifies the message. */
-export function decoded(name: string, body: Bytes): Query<{ json: string | null }> | undefined {
-  if (body.length < 5 || body[0] !== 0) return undefined;
-  const decode = { ...call('decode'), method: 'POST', json: { body: toBase64(body) } };
+/** The JSON text of a body that names a registered schema, or whose queue has one. `name` identifies the message. */
+export function decoded(queue: string, name: string, body: Bytes): Query<{ json: string | null }> {
+  const decode = { ...call('decode'), method: 'POST', json: { queue, body: toBase64(body) } };
   return { id: `${urlOf(decode)} ${name}`, load: (signal) => send(decode, signal) };
 }

@@ -517,15 +517,17 @@ impl Naive {
             shared.extend(self.is_shared(&message, reached.len()).then_some(index));
             let message = self.with_exchange_delay(namespace, message);
             match (reached.is_empty(), command.tolerance()) {
-                (_, Tolerance::Rejected) if command.invalid.contains(&index) => {
-                    done.rejected.push(index)
-                }
                 (true, _) if missed.contains(&index) => {}
                 (true, Tolerance::None) => {
                     return Err(Refusal::Unroutable(message.routing_keys()[0].to_string()));
                 }
                 (true, _) => done.unroutable.push(index),
-                _ => reached.into_iter().for_each(|queue| {
+                (_, tolerance) => reached.into_iter().for_each(|queue| {
+                    let mut all = command.validated.iter();
+                    let is_invalid = all.any(|it| it.queue == queue && it.invalid.contains(&index));
+                    if is_invalid && tolerance == Tolerance::Rejected {
+                        return done.rejected.push(index);
+                    }
                     queues
                         .entry(queue)
                         .or_default()

@@ -29,6 +29,7 @@ impl Naive {
         let is_listed = command.validated.iter().any(|it| {
             (it.queue.as_str(), it.rule) == (queue, rule)
                 && routed.iter().all(|index| it.routed.contains(index))
+                && !routed.iter().any(|index| it.invalid.contains(index))
         });
         match rule == 0 || is_listed {
             true => Ok(()),

@@ -84,10 +84,6 @@ pub struct Transact {
     /// The rules that its messages have passed, sorted by queue. Since version 7.
     #[prost(message, repeated, tag = "22")]
     pub validated: Vec<super::Validated>,
-    /// The ascending indexes of the messages for exchanges that break a rule. They are rejected, if
-    /// the transaction tolerates that. Since version 7.
-    #[prost(uint32, repeated, tag = "23")]
-    pub invalid: Vec<u32>,
 }
 
 /// How the quotas apply to the keys that a transaction writes.

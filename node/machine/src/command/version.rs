@@ -163,7 +163,7 @@ impl Op {
             Op::UpdateQueue(one) if one.queue.has_schema_settings() => "a schema",
             Op::Publish(one) if one.rule != 0 => "a schema",
             Op::Append(one) if one.rule != 0 => "a schema",
-            Op::Transact(one) if !one.validated.is_empty() || !one.invalid.is_empty() => "a schema",
+            Op::Transact(one) if !one.validated.is_empty() => "a schema",
             Op::AvoidPartitions(_) => "avoiding a partition",
             Op::Import(_) | Op::EndSplit(_) => "splitting a shard",
             _ => return Ok(()),

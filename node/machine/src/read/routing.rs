@@ -2,6 +2,7 @@
 //! the other partitions, which store no exchanges.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use bytes::Bytes;
 
@@ -99,24 +100,30 @@ pub fn routing(
     })
 }
 
-/// The queues that exchanges route messages to, sorted by name. Unlike [`routing`], it leaves it to
-/// the state machine to refuse messages.
+/// The queues with a rule that exchanges route messages to, sorted by name. Unlike [`routing`], it
+/// leaves it to the state machine to refuse messages.
 pub fn reached_queues(
     store: &impl Read,
     namespace: &str,
     messages: &[Message],
 ) -> Result<Vec<ExchangeRoute>, ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
-    let mut store = ReadOnly(store);
-    let tx = store.begin()?;
+    let mut view = ReadOnly(store);
+    let tx = view.begin()?;
+    let mut has_rule = BTreeMap::new();
     let mut walk = Walk::new(&tx, namespace);
     let mut queues = BTreeMap::<(String, u64), Vec<u32>>::new();
     let mut copies = 0;
     for (nth, message) in (0..).zip(messages) {
         for (name, id) in walk.targets(&tx, message)?.iter() {
-            let numbers = queues.entry((name.clone(), id.queue)).or_default();
-            numbers.push(nth);
-            copies += 1;
+            if let Entry::Vacant(unknown) = has_rule.entry(id.queue) {
+                unknown.insert(super::rules::rule_of(store, *id, name)?.is_some());
+            }
+            if has_rule[&id.queue] {
+                let numbers = queues.entry((name.clone(), id.queue)).or_default();
+                numbers.push(nth);
+                copies += 1;
+            }
         }
         if copies > ROUTED_COPIES_MAX {
             let what = "copies of the messages in one transaction";

@@ -8,7 +8,7 @@ use crate::tables::row::{self, Namespace, Queue};
 use crate::tables::{QueueId, key};
 
 /// A queue that has a rule. Partitions send these to each other, so the tags are frozen.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueRule {
     /// The queue.
     #[prost(string, tag = "1")]
@@ -16,12 +16,12 @@ pub struct QueueRule {
     /// See [`crate::command::QueueSettings::rule`].
     #[prost(uint32, tag = "2")]
     pub rule: u32,
-    /// When the queue was created. Schema ids restart if its namespace is created again.
-    #[prost(uint64, tag = "3")]
-    pub created_at_ms: u64,
+    /// Whether the queue is a Kafka topic, which takes tombstones.
+    #[prost(bool, tag = "3")]
+    pub is_topic: bool,
 }
 
-/// Whether any queue in this partition of a namespace has ever had a rule.
+/// Whether this partition knows that a queue of its namespace has had a rule.
 pub fn has_rules(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let row: Option<Namespace> = row::get(store, &key::namespace(id))?;
@@ -43,12 +43,16 @@ pub fn rule(
     }
 }
 
-fn rule_of(store: &impl Read, id: QueueId, name: &str) -> Result<Option<QueueRule>, StoreError> {
+pub(super) fn rule_of(
+    store: &impl Read,
+    id: QueueId,
+    name: &str,
+) -> Result<Option<QueueRule>, StoreError> {
     let row: Option<Queue> = row::get(store, &key::queue(id))?;
     let rule = row.map(|row| QueueRule {
         queue: name.into(),
         rule: row.settings.rule(),
-        created_at_ms: row.created_at_ms,
+        is_topic: row.log.is_some(),
     });
     Ok(rule.filter(|it| it.rule != 0))
 }

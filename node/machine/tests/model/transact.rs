@@ -332,11 +332,11 @@ impl TransactInput {
             queue: (*queue).into(),
             rule: u32::from(!seq.is_multiple_of(5)),
             routed: (0..8).collect(),
+            invalid: Vec::new(),
         }));
         validated.sort_by(|a, b| a.queue.cmp(&b.queue));
         Op::Transact(Transact {
             validated,
-            invalid: Vec::new(),
             record: None,
             addresses: Vec::new(),
             failures: Vec::new(),

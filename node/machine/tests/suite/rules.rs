@@ -88,6 +88,7 @@ fn validated(mut command: Transact, rule: u32, routed: &[u32]) -> Op {
         queue: "q".into(),
         rule,
         routed: routed.to_vec(),
+        invalid: Vec::new(),
     }];
     Op::Transact(command)
 }
@@ -158,15 +159,28 @@ fn transaction_must_list_each_routed_message() {
 }
 
 #[test]
-fn invalid_message_for_an_exchange_is_rejected_alone() {
+fn invalid_message_for_an_exchange_is_rejected_only_by_its_queue() {
     let mut both = start();
-    let command = Transact {
+    both.run(target("other", 9));
+    both.run(bind("amq.fanout", "other", ""));
+    let mut command = through_exchange();
+    command.validated = vec![Validated {
+        queue: "q".into(),
+        rule: 7,
+        routed: vec![0, 1],
         invalid: vec![0],
-        ..through_exchange()
-    };
-    let reply = both.try_run(validated(command, 7, &[1]));
+    }];
+    let reply = both.try_run(Op::Transact(command));
     assert_matches!(reply, Ok(Reply::Transacted(done)) if done.rejected == [0]);
-    assert_eq!(length(&both), 1);
+    assert_eq!((length(&both), both.bodies("other").len()), (1, 2));
+}
+
+#[test]
+fn partition_remembers_that_it_has_heard_of_a_rule() {
+    let mut both = Both::with([target("q", 9)]);
+    assert_matches!(read::has_rules(&both.store, "default"), Ok(false));
+    both.run(validated(transaction("q"), 0, &[]));
+    assert_matches!(read::has_rules(&both.store, "default"), Ok(true));
 }
 
 #[test]

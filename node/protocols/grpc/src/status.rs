@@ -453,7 +453,7 @@ mod tests {
         };
         let violation = Refusal::SchemaViolation {
             queue: "q".into(),
-            index: 0,
+            index: Some(0),
             pointer: "/a".into(),
             problem: "".into(),
         };

@@ -178,6 +178,7 @@ impl Service {
             .map(|warning| describe_warning(name, warning));
         Ok((
             warnings
+                .chain(self.schema_warning(context, name)?)
                 .chain(self.transit_warnings(context, name)?)
                 .collect(),
             sources,
@@ -189,14 +190,15 @@ impl Service {
     /// # Errors
     /// See [`CommandError`].
     pub async fn delete_queue(&self, context: &Context, name: String) -> Result<(), CommandError> {
-        self.propose(
+        let delete = self.propose(
             context,
             DeleteQueue {
                 namespace: context.namespace().into(),
-                name,
+                name: name.clone(),
             },
-        )
-        .await
+        );
+        self.with_rule(context, &name, QueueSettings::default(), delete)
+            .await
     }
 
     /// Changes a queue's settings. Returns the new revision of the settings.
@@ -385,7 +387,7 @@ fn describe_warning(queue: &str, warning: &Warning) -> String {
                     "it or the namespace is full; consume from it, or raise the limit"
                 }
                 Blocked::Unsuitable => {
-                    "it retains the latest message per key, and they have no key"
+                    "it has a schema, or it retains the latest message per key and they have no key"
                 }
                 Blocked::Unroutable => {
                     "the exchange does not exist, no binding or queue matches, or the binding's owner lacks a \

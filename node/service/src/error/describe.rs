@@ -138,7 +138,7 @@ impl Describe for Overload {
                 of("backup aborted: the node needs the disk space that the backup was holding")
                     .action("retry the backup at a higher rate, or free disk space first")
             }
-            Self::Schemas => of("the schema registry is busy with other requests"),
+            Self::Schemas => of("the namespace has too many schemas or bodies to check"),
             Self::Passwords => {
                 of("too many password checks are pending").action("use a token instead")
             }

@@ -200,13 +200,10 @@ fn transit_details(partition: u32, messages: u64, bytes: u64) -> Details {
     ])
 }
 
-fn violation_details(queue: &str, index: u32, pointer: &str) -> Details {
-    facts([
-        ("field", &"body"),
-        ("queue", &queue),
-        ("index", &index),
-        ("pointer", &pointer),
-    ])
+fn violation_details(queue: &str, index: Option<u32>, pointer: &str) -> Details {
+    let mut all = facts([("field", &"body"), ("queue", &queue), ("pointer", &pointer)]);
+    all.extend(index.into_iter().flat_map(|it| facts([("index", &it)])));
+    all
 }
 
 fn capacity_details(what: &str, holds: u64, more: u64, limit: u64) -> Details {

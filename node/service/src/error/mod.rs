@@ -48,7 +48,7 @@ pub enum Overload {
     Backups,
     /// A backup holds disk space that the node needs.
     BackupInTheWay,
-    /// The namespace's schema registry is busy with other requests.
+    /// Other requests of the namespace are parsing schemas or validating bodies.
     Schemas,
 }
 

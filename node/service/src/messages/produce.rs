@@ -236,6 +236,17 @@ impl Session {
         let first_seq = batch.first_seq;
         let count = batch.messages.len() as u64;
         self.service.enforce_rate_limit(&self.context, count).await;
+        let stored = stored_count(&batch, self.opened.last_seq);
+        let validated =
+            self.service
+                .validate_batch(&self.context, &batch.queue, &batch.messages, stored);
+        let rule = match validated.await {
+            Ok(rule) => rule,
+            Err(e @ (CommandError::Unavailable(_) | CommandError::Overload(_))) => {
+                return BatchOutcome::NotTaken(e.into());
+            }
+            Err(e) => return BatchOutcome::Refused(e),
+        };
         let bytes: usize = batch
             .messages
             .iter()
@@ -256,15 +267,6 @@ impl Session {
         if buggify("node/produce/not_taken") {
             return BatchOutcome::NotTaken(CommandError::from(Unavailable::NoQuorum).into());
         }
-        let stored = stored_count(&batch, self.opened.last_seq);
-        let validated =
-            self.service
-                .validate_batch(&self.context, &batch.queue, &batch.messages, stored);
-        let rule = match validated.await {
-            Ok(rule) => rule,
-            Err(e @ CommandError::Unavailable(_)) => return BatchOutcome::NotTaken(e.into()),
-            Err(e) => return BatchOutcome::Refused(e),
-        };
         let command = match self
             .build_command(batch, rule)
             .and_then(|op| check(&self.context, op))

@@ -144,7 +144,7 @@ impl Counts {
 }
 
 impl Transaction {
-    fn counts(&self) -> Counts {
+    pub(crate) fn counts(&self) -> Counts {
         Counts {
             require: self.require.len(),
             settle: self.settle.len(),
@@ -410,6 +410,10 @@ impl Service {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
+        // This precedes the admission, because a permit that is held delays other namespaces.
+        let validated = self
+            .validate_transaction(context, &transaction, &routes)
+            .await?;
         let cost = transaction.memory_cost();
         let patience = transaction.throttle_patience();
         let permit = context
@@ -425,9 +429,6 @@ impl Service {
         if transaction.needs_disk_space() || transaction.settle.iter().any(keeps_report) {
             self.check_disk_space(shard)?;
         }
-        let verdict = self
-            .validate_transaction(context, &transaction, &routes)
-            .await?;
         let since = Instant::now();
         let tracer = &self.0.tracer;
         let stored: Vec<Traced> = transaction
@@ -452,8 +453,7 @@ impl Service {
         let command = Transact {
             routes: routes.subjects,
             exchange_routes: routes.exchanges,
-            validated: verdict.validated,
-            invalid: verdict.invalid,
+            validated,
             ..command
         };
         let command = check(context, command.into())?;

@@ -47,6 +47,7 @@ impl Service {
             ..create
         };
         self.check_disk_space_for_queue(context, &create.name)?;
+        self.check_forward(context, &create.forward)?;
         self.await_deletion(context, &create.name).await?;
         let CreateQueue {
             name,

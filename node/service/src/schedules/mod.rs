@@ -91,6 +91,8 @@ impl Service {
         }
         quorate_machine::check_queue_name("queue", &queue)?;
         check_message(&message)?;
+        self.validate_batch(context, &queue, std::slice::from_ref(&message), 0)
+            .await?;
         let timetable = Timetable::parse(&cron, &time_zone)?;
         let key = format!("{SCHEDULE_PREFIX}{name}");
         let mut attempts = 0;

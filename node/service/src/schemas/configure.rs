@@ -88,8 +88,10 @@ impl Service {
         let only_repeats_level = config.mode == before.mode
             && before.level.is_none()
             && config.level == Some(registry.level(&row));
-        if !only_repeats_level || permit(context, Permission::Publish, name).is_err() {
-            permit(context, Permission::Manage, name)?;
+        if let Err(denied) = permit(context, Permission::Manage, name) {
+            let is_harmless =
+                only_repeats_level && permit(context, Permission::Publish, name).is_ok();
+            return is_harmless.then_some(before).ok_or(denied);
         }
         if config != before {
             row.config = config.into();

@@ -3,18 +3,40 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_machine::command::PREFIX_RULE;
 use quorate_machine::limits::PAGE_MAX;
 use quorate_machine::reply::Refusal;
 use quorate_schema::{InvalidSchema, Prefixed};
+use quorate_terms::schemas::with_prefix;
 
 use super::SchemaError;
+use super::enforce::local_rule;
 use super::registry::{Bundle, Registry, Result};
 use crate::{Context, Service};
 
 /// Bodies are left undecoded once the JSON of a response has this size.
 const JSON_BYTES_MAX: usize = 8 << 20;
+/// What a body that fails to decode counts as, because it may have taken as long as a large one.
+const FAILURE_BYTES: usize = 128 << 10;
 
 impl Service {
+    /// Prepares a queue's body for [`Self::decode_bodies`], by adding its `schema_id` if it has one.
+    ///
+    /// # Errors
+    /// See [`SchemaError`].
+    pub fn with_queue_prefix(
+        &self,
+        context: &Context,
+        queue: &str,
+        body: Vec<u8>,
+    ) -> Result<Vec<u8>> {
+        let rule = local_rule(context.served()?, context.namespace(), queue)?;
+        Ok(match rule.filter(|it| it.rule != PREFIX_RULE) {
+            Some(rule) => with_prefix(rule.rule, &body),
+            None => body,
+        })
+    }
+
     /// The JSON text of each body that starts with the id of a registered schema and fits it.
     ///
     /// # Errors
@@ -40,8 +62,9 @@ impl Service {
                 bundle => bundle?,
             };
             let decoded = registry.compute(move || decode_all(&bundle, bodies, bytes_left));
-            for (index, text) in decoded.await?? {
-                bytes_left -= text.len();
+            let found;
+            (found, bytes_left) = decoded.await??;
+            for (index, text) in found {
                 texts[index] = Some(text);
             }
         }
@@ -49,23 +72,22 @@ impl Service {
     }
 }
 
+/// Returns the texts with their indexes, and what is left of the limit.
 fn decode_all(
     bundle: &Bundle,
     bodies: Vec<(usize, Bytes)>,
     mut bytes_left: usize,
-) -> std::result::Result<Vec<(usize, String)>, InvalidSchema> {
+) -> std::result::Result<(Vec<(usize, String)>, usize), InvalidSchema> {
     let schema = bundle.parse()?;
     let mut texts = Vec::new();
     for (index, body) in bodies {
-        let Ok(value) = Prefixed::of(&body).and_then(|body| schema.decode_prefixed(body)) else {
-            continue;
-        };
-        let text = value.to_string();
-        let Some(left) = bytes_left.checked_sub(text.len()) else {
+        if bytes_left == 0 {
             break;
-        };
-        bytes_left = left;
-        texts.push((index, text));
+        }
+        let value = Prefixed::of(&body).and_then(|body| schema.decode_prefixed(body));
+        let text = value.ok().map(|value| value.to_string());
+        bytes_left = bytes_left.saturating_sub(text.as_ref().map_or(FAILURE_BYTES, String::len));
+        texts.extend(text.filter(|_| bytes_left > 0).map(|text| (index, text)));
     }
-    Ok(texts)
+    Ok((texts, bytes_left))
 }

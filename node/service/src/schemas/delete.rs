@@ -1,12 +1,12 @@
 //! Deletes versions. A soft-deleted version is hidden, but its schema still decodes stored messages.
 
 use quorate_machine::command::{Act, Permission};
-use quorate_machine::read;
+use quorate_machine::read::{self, QueueRule};
 use quorate_storage::state::StateReader;
 
 use super::registry::{Registry, Result, delete, permit};
 use super::rows::{self, ConfigRow, LinkRow, SubjectRow, VersionRow};
-use super::{Deleted, SchemaError};
+use super::{Deleted, SchemaError, Version};
 use crate::{Context, Service};
 
 impl Service {
@@ -42,8 +42,9 @@ impl Service {
         if number.is_none() {
             row.config = ConfigRow::default();
         }
+        let last_uses = registry.last_uses(subject, &chosen).await?;
+        self.check_unused(context, &name, &last_uses).await?;
         if is_permanent {
-            self.check_unused(context, &name, &chosen).await?;
             // Newest first, because a version may refer to an earlier one.
             for version in chosen.iter().rev() {
                 registry.erase(&mut row, version.number, version.id).await?;
@@ -56,17 +57,22 @@ impl Service {
             registry.commit_deletion(vec![put]).await?;
         }
         registry.audit(Act::DeleteSchema, &name).await;
+        drop(registry);
+        let served = context.served()?;
+        served.validators.outdate();
+        self.report_rule(&served.shard, context.namespace(), QueueRule::default())
+            .await;
         Ok(numbers)
     }
 
-    /// Refuses to remove a schema that a queue validates with.
-    async fn check_unused(&self, context: &Context, name: &str, all: &[VersionRow]) -> Result<()> {
+    /// Refuses to delete a schema that a queue validates with.
+    async fn check_unused(&self, context: &Context, name: &str, ids: &[u32]) -> Result<()> {
         let mut after = String::new();
         loop {
             let page =
                 |state: &StateReader<'_>| read::queues(state, context.namespace(), &after, 0);
             let (mut queues, has_more) = self.read_applied(context, page)?;
-            let is_chosen = |id: u64| all.iter().any(|it| u64::from(it.id) == id);
+            let is_chosen = |id: u64| ids.iter().any(|it| u64::from(*it) == id);
             if let Some(user) = queues.iter().find(|it| is_chosen(it.queue.schema_id())) {
                 let queue = format!("the queue {:?}", user.name);
                 return Err(SchemaError::Referenced(name.into(), queue));
@@ -81,6 +87,21 @@ impl Service {
 }
 
 impl Registry<'_> {
+    /// The ids that no visible version will have once these are deleted.
+    async fn last_uses(&self, subject: &str, chosen: &[VersionRow]) -> Result<Vec<u32>> {
+        let mut ids = Vec::new();
+        for &VersionRow { id, .. } in chosen {
+            let stays = |(other, version): &(String, Version)| {
+                let goes = other == subject && chosen.iter().any(|it| it.number == version.number);
+                !goes && !version.is_deleted
+            };
+            if !self.linked(&rows::uses_prefix(id)).await?.iter().any(stays) {
+                ids.push(id);
+            }
+        }
+        Ok(ids)
+    }
+
     async fn check_unreferenced(
         &self,
         subject: &str,

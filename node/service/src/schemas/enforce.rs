@@ -1,47 +1,37 @@
 //! Finds the rules of the queues that a request publishes to, and validates its bodies. The command
 //! then names the rules, and the state machine refuses it if one has changed.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Append, ExchangeRoute, Parcel, Permission, QueueSettings, Relay, Tolerance, Validated,
+    Append, ExchangeRoute, PREFIX_RULE, Permission, Tolerance, Validated,
 };
+use quorate_machine::message::RecordFields;
 use quorate_machine::read::{self, QueueRule, ReadError};
 use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::split;
 use quorate_terms::routing::EXCHANGES;
 
-use super::validators::{Body, Report};
+use super::validators::{Body, Report, Validation};
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
+use crate::error::reason::Reason;
 use crate::messages::transactions::Transaction;
-use crate::partitions::relay::probe::{CACHE_TTL, Routes, decode, fail_unless_committed};
+use crate::partitions::relay::probe::{Routes, decode, fail_unless_committed};
 use crate::served::Served;
 use crate::{Context, Service};
 
-/// The fields of a message that validation reads.
+/// A message's body. Other fields are skipped, so that none can hide it by failing to decode.
 #[derive(prost::Message)]
 struct Payload {
     #[prost(bytes = "bytes", tag = "5")]
     body: Bytes,
-    /// See [`quorate_machine::message::RecordFields::has_null_body`].
-    #[prost(bool, tag = "102")]
-    is_null: bool,
 }
 
-impl Payload {
-    fn of(encoded: &Bytes) -> Self {
-        prost::Message::decode(encoded.clone()).unwrap_or_default()
-    }
-}
-
-/// What a transaction's command says about its validation.
-#[derive(Default)]
-pub(crate) struct Verdict {
-    pub validated: Vec<Validated>,
-    pub invalid: Vec<u32>,
+fn body_of(encoded: &Bytes) -> Bytes {
+    let payload: Payload = prost::Message::decode(encoded.clone()).unwrap_or_default();
+    payload.body
 }
 
 /// A transaction's bodies for one queue.
@@ -68,11 +58,11 @@ impl Service {
             return Ok(0);
         };
         let bodies = (0..).zip(messages).skip(stored);
-        let bodies = bodies.map(|(index, encoded)| (index, Payload::of(encoded).body));
-        Box::pin(self.validate_for(context, &rule, bodies.collect())).await
+        let bodies = bodies.map(|(index, encoded)| (index, body_of(encoded)));
+        Box::pin(self.validate_for(context, &rule, bodies.collect(), messages.len())).await
     }
 
-    /// Like [`Self::validate_batch`], for Kafka's records. Tombstones pass.
+    /// Like [`Self::validate_batch`], for Kafka's records.
     pub(crate) async fn validate_append(
         &self,
         context: &Context,
@@ -81,10 +71,17 @@ impl Service {
         let Some(rule) = local_rule(context.served()?, context.namespace(), &batch.queue)? else {
             return Ok(0);
         };
-        let records = payloads(&batch.lengths, &batch.messages);
-        let values = records.filter(|(_, it)| !(it.is_null && it.body.is_empty()));
-        let bodies = values.map(|(index, it)| (index, it.body)).collect();
-        Box::pin(self.validate_for(context, &rule, bodies)).await
+        let takes_tombstones = rule.is_topic || rule.rule == PREFIX_RULE;
+        let mut rest = batch.messages.clone();
+        let mut bodies = Vec::new();
+        for (index, length) in (0..).zip(&batch.lengths) {
+            let encoded = rest.split_to(rest.len().min(*length as usize));
+            let body = body_of(&encoded);
+            if !(takes_tombstones && body.is_empty() && RecordFields::of(encoded).has_null_body) {
+                bodies.push((index, body));
+            }
+        }
+        Box::pin(self.validate_for(context, &rule, bodies, batch.lengths.len())).await
     }
 
     async fn validate_for(
@@ -92,25 +89,13 @@ impl Service {
         context: &Context,
         rule: &QueueRule,
         bodies: Vec<Body>,
+        count: usize,
     ) -> Result<u32, CommandError> {
         context.permit(Need::To(Permission::Publish, Subject::Queue(&rule.queue)))?;
-        self.require_valid(context.served()?, context.namespace(), rule, bodies)
+        Validation::new(self, context, count)
+            .require(rule, bodies)
             .await?;
         Ok(rule.rule)
-    }
-
-    async fn require_valid(
-        &self,
-        served: &Arc<Served>,
-        namespace: &str,
-        rule: &QueueRule,
-        bodies: Vec<Body>,
-    ) -> Result<(), CommandError> {
-        let invalid = self.validate_bodies(served, namespace, rule, bodies, Report::First);
-        match invalid.await?.pop() {
-            Some(first) => Err(first.into_refusal(&rule.queue).into()),
-            None => Ok(()),
-        }
     }
 
     /// Validates a transaction's messages. `routes` has what partition 0 has said about them.
@@ -119,18 +104,18 @@ impl Service {
         context: &Context,
         all: &Transaction,
         routes: &Routes,
-    ) -> Result<Verdict, CommandError> {
+    ) -> Result<Vec<Validated>, CommandError> {
         let served = context.served()?;
         let publishes = !all.publish.is_empty() || !all.joins.is_empty();
         if !publishes || routes.rules.is_empty() && !has_rules(served, context.namespace())? {
-            return Ok(Verdict::default());
+            return Ok(Vec::new());
         }
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         match Box::pin(self.validate_targets(context, all, routes)).await {
             // A retry of a committed transaction gets its receipt, even under a stricter rule.
             Err(error) if all.producer != 0 => {
                 Box::pin(fail_unless_committed(&served.shard, all, error)).await?;
-                Ok(Verdict::default())
+                Ok(Vec::new())
             }
             verdict => verdict,
         }
@@ -141,110 +126,36 @@ impl Service {
         context: &Context,
         all: &Transaction,
         routes: &Routes,
-    ) -> Result<Verdict, CommandError> {
+    ) -> Result<Vec<Validated>, CommandError> {
         let served = context.served()?;
         let namespace = context.namespace();
         let mut validated = Vec::new();
-        let mut invalid = BTreeSet::new();
-        for (queue, mut target) in find_targets(served, namespace, all, routes) {
+        let count = all.counts().messages + all.joins.len();
+        let mut validation = Validation::new(self, context, count);
+        for (queue, mut target) in find_targets(served, namespace, all, routes)? {
             let remote = || routes.rules.iter().find(|it| it.queue == queue).cloned();
             let Some(rule) = local_rule(served, namespace, &queue)?.or_else(remote) else {
                 continue;
             };
             target.strict.sort_by_key(|(index, _)| *index);
-            self.require_valid(served, namespace, &rule, target.strict)
+            validation.require(&rule, target.strict).await?;
+            let invalid = validation
+                .find(&rule, target.tolerated, Report::All)
                 .await?;
-            let found =
-                self.validate_bodies(served, namespace, &rule, target.tolerated, Report::All);
-            invalid.extend(found.await?.into_iter().map(|it| it.index));
+            let mut invalid = Vec::from_iter(invalid.into_iter().map(|(index, _)| index));
+            for _ in &invalid {
+                self.0.meters.refused(Reason::Invalid);
+            }
+            invalid.sort_unstable();
             target.routed.sort_unstable();
             validated.push(Validated {
                 queue,
                 rule: rule.rule,
                 routed: target.routed,
+                invalid,
             });
         }
-        let invalid = invalid.into_iter().collect();
-        Ok(Verdict { validated, invalid })
-    }
-
-    /// Removes a relay's parcels from the first invalid one on, and returns its refusal. Their
-    /// source could not ask for the rule.
-    pub(crate) async fn hold_back_invalid(
-        &self,
-        served: &Arc<Served>,
-        relay: &mut Relay,
-    ) -> Result<Option<Refusal>, CommandError> {
-        let Some(rule) = local_rule(served, &relay.namespace, &relay.queue)? else {
-            return Ok(None);
-        };
-        // These may have been accepted before the rule was set, like the queue's stored messages.
-        let recent = served
-            .relays
-            .rule_set
-            .used_within(&relay.namespace, 2 * CACHE_TTL);
-        if recent.contains(&relay.queue) {
-            return Ok(None);
-        }
-        for (
-            at,
-            Parcel {
-                lengths, messages, ..
-            },
-        ) in relay.parcels.iter().enumerate()
-        {
-            let bodies = payloads(lengths, messages).map(|(index, it)| (index, it.body));
-            let checked = self.require_valid(served, &relay.namespace, &rule, bodies.collect());
-            match Box::pin(checked).await {
-                Err(CommandError::Refused(refusal)) => {
-                    relay.parcels.truncate(at);
-                    return Ok(Some(refusal));
-                }
-                checked => checked?,
-            }
-        }
-        Ok(None)
-    }
-
-    /// Runs a command that gives a queue these settings. A new rule applies in all partitions when
-    /// this returns.
-    pub(crate) async fn with_rule<T>(
-        &self,
-        context: &Context,
-        queue: &str,
-        settings: QueueSettings,
-        command: impl Future<Output = Result<T, CommandError>>,
-    ) -> Result<T, CommandError> {
-        if settings.schema_id.is_none() && settings.schema_prefix.is_none() {
-            return command.await;
-        }
-        context.permit(Need::To(Permission::Manage, Subject::Queue(queue)))?;
-        self.check_schema_id(context, &settings).await?;
-        let served = context.served()?;
-        let namespace = context.namespace();
-        if local_rule(served, namespace, queue)?.map_or(0, |it| it.rule) != settings.rule() {
-            served.relays.rule_set.record(namespace, queue);
-        }
-        let done = command.await;
-        Box::pin(self.report_new_rule(&served.shard, namespace)).await;
-        done
-    }
-
-    /// Refuses settings whose schema is not registered, because the queue would accept nothing.
-    async fn check_schema_id(
-        &self,
-        context: &Context,
-        settings: &QueueSettings,
-    ) -> Result<(), CommandError> {
-        let Ok(id @ 1..) = u32::try_from(settings.schema_id()) else {
-            return Ok(());
-        };
-        let found = Box::pin(self.fetch_schema(context.namespace(), id, None)).await?;
-        found.map(drop).ok_or_else(|| {
-            let field = "schema_id";
-            let problem = format!("no schema has the id {id}").into();
-            Refusal::Invalid { field, problem }.into()
-        })
+        Ok(validated)
     }
 }
 
@@ -254,7 +165,7 @@ fn find_targets(
     namespace: &str,
     all: &Transaction,
     routes: &Routes,
-) -> BTreeMap<String, Target> {
+) -> Result<BTreeMap<String, Target>, CommandError> {
     let state = served.shard.state().read();
     let is_first = matches!(split(namespace).1, None | Some(0));
     let mut targets = BTreeMap::<String, Target>::new();
@@ -267,7 +178,7 @@ fn find_targets(
         if queue == EXCHANGES {
             for_exchanges.push((index, decode(encoded)));
         } else if !queue.is_empty() {
-            let body = (index, Payload::of(encoded).body);
+            let body = (index, body_of(encoded));
             targets.entry(queue.clone()).or_default().strict.push(body);
         } else {
             let message = decode(encoded);
@@ -289,7 +200,12 @@ fn find_targets(
     }
     let (indexes, messages): (Vec<u32>, Vec<_>) = for_exchanges.into_iter().unzip();
     let reached = match is_first && !messages.is_empty() {
-        true => read::reached_queues(&state, namespace, &messages).unwrap_or_default(),
+        true => match read::reached_queues(&state, namespace, &messages) {
+            Err(ReadError::Refused(limit @ Refusal::LimitReached { .. })) => {
+                return Err(limit.into());
+            }
+            reached => unless_refused(reached)?,
+        },
         false => routes.exchanges.clone(),
     };
     let tolerates = is_first && all.tolerance == i32::from(Tolerance::Rejected);
@@ -304,24 +220,14 @@ fn find_targets(
             }
         }
     }
-    targets
+    Ok(targets)
 }
 
-/// The messages of a packed batch, with their indexes.
-fn payloads(lengths: &[u32], packed: &Bytes) -> impl Iterator<Item = (u32, Payload)> {
-    let mut rest = packed.clone();
-    let each = lengths.iter().map(move |length| {
-        let encoded = rest.split_to(rest.len().min(*length as usize));
-        Payload::of(&encoded)
-    });
-    (0..).zip(each)
-}
-
-fn has_rules(served: &Served, namespace: &str) -> Result<bool, CommandError> {
+pub(crate) fn has_rules(served: &Served, namespace: &str) -> Result<bool, CommandError> {
     unless_refused(read::has_rules(&served.shard.state().read(), namespace))
 }
 
-fn local_rule(
+pub(super) fn local_rule(
     served: &Served,
     namespace: &str,
     queue: &str,
@@ -330,10 +236,17 @@ fn local_rule(
 }
 
 /// Leaves it to the state machine to report a missing namespace.
-fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
+pub(super) fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
     match found {
         Ok(found) => Ok(found),
         Err(ReadError::Refused(_)) => Ok(T::default()),
         Err(ReadError::Store(error)) => Err(error.into()),
     }
+}
+
+#[test]
+fn other_fields_cannot_hide_the_body() {
+    // Field 102 is a boolean in a Kafka record, and here has bytes.
+    let encoded = Bytes::from_static(b"\x2a\x01x\xb2\x06\x00");
+    assert_eq!(body_of(&encoded), "x");
 }

@@ -4,6 +4,7 @@
 //! A *subject* is a named list of versions. Each version points to a schema, whose id is shared by
 //! all subjects that have the same schema.
 
+mod cache;
 mod configure;
 mod decode;
 mod delete;
@@ -13,15 +14,17 @@ mod lookup;
 mod register;
 mod registry;
 mod rows;
+mod settings;
 mod validators;
 
+pub(crate) use cache::Validators;
 pub use configure::{Config, Mode};
+pub(crate) use enforce::has_rules;
 pub use error::SchemaError;
 pub use lookup::SubjectPage;
 pub use quorate_schema::{Conflict, Direction, Format, Incompatible, Level};
 pub use register::{Import, Registered};
 pub(crate) use registry::Bundle;
-pub(crate) use validators::Validators;
 
 /// A schema as its author wrote it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -171,7 +171,8 @@ impl Service {
         let mut registry = Registry::lock(self, context).await?;
         let subject = registry.subject(subject)?;
         let candidate = registry.parse(source, Deleted::Hidden).await?;
-        if against.is_none() && candidate.find_in(&subject, Deleted::Hidden).is_some() {
+        let latest = subject.visible(Deleted::Hidden).next_back();
+        if against.is_none() && latest.is_some_and(|it| it.fingerprint == candidate.fingerprint) {
             return Ok(());
         }
         registry.check(&subject, &candidate, against).await

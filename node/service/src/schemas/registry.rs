@@ -20,6 +20,7 @@ use super::{Format, Level, Mode, SchemaError, Source, Version};
 use crate::access::{self, Need};
 use crate::error::{CatalogueError, CommandError, Overload};
 use crate::logs::LedgerWrite;
+use crate::served::turns::Turns;
 use crate::{Context, Service};
 
 /// How long a request waits for the namespace's earlier ones.
@@ -72,7 +73,13 @@ impl Bundle {
         Schema::parse(format, &self.text, &Vec::from_iter(references))
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    pub(super) fn hash(&self) -> String {
+        let references = self.references.iter().flat_map(|it| [&it.name, &it.text]);
+        let all = [&self.format, &self.text].into_iter().chain(references);
+        rows::hash(all.map(String::as_str))
+    }
+
+    fn bytes(&self) -> usize {
         let references = self.references.iter().map(|it| it.text.len());
         self.text.len() + references.sum::<usize>()
     }
@@ -106,9 +113,8 @@ impl<'a> Registry<'a> {
     /// conflict and a namespace occupies at most one thread.
     pub(super) async fn lock(service: &'a Service, context: &'a Context) -> Result<Self> {
         context.permit(Need::Something)?;
-        let turn = context.served()?.schema_turns.of(context.namespace());
-        let turn = tokio::time::timeout(TURN_TIMEOUT, turn.lock_owned()).await;
-        let turn = Some(Arc::new(turn.map_err(|_| Overload::Schemas)?));
+        let turn = await_turn(&context.served()?.schema_turns, context.namespace()).await?;
+        let turn = Some(Arc::new(turn));
         let registry = Self::open(service, context).await?;
         Ok(Self { turn, ..registry })
     }
@@ -342,6 +348,14 @@ impl<'a> Registry<'a> {
         let context = self.context.preauthorized(true);
         self.service.record_audit(&context, act, name, true).await;
     }
+}
+
+pub(super) async fn await_turn(
+    turns: &Turns,
+    namespace: &str,
+) -> std::result::Result<OwnedMutexGuard<()>, Overload> {
+    let turn = tokio::time::timeout(TURN_TIMEOUT, turns.of(namespace).lock_owned());
+    turn.await.map_err(|_| Overload::Schemas)
 }
 
 /// Checks a permission on a subject. It is that on the queue of the same name, without the suffix

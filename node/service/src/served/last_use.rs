@@ -26,7 +26,7 @@ impl LastUse {
     }
 
     /// The namespace's queues that were used within `period`.
-    pub(crate) fn used_within(&self, namespace: &str, period: Duration) -> Vec<String> {
+    pub(super) fn used_within(&self, namespace: &str, period: Duration) -> Vec<String> {
         let all = self.0.lock();
         let queues = all.get(split(namespace).0).into_iter().flatten();
         let recent = queues.filter(|(_, at)| at.elapsed() < period);

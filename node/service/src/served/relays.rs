@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,20 +10,34 @@ use quorate_machine::read::QueueRule;
 use tokio::sync::{RwLock, Semaphore};
 use tokio::time::Instant;
 
-use super::last_use::LastUse;
 use super::silence::SilentShards;
 use crate::shards::ShardId;
 
 const AWAITED_MAX: usize = 4096;
+const PROBED_MAX: usize = 1024;
 
-/// The result of a probe for a named queue.
-#[derive(Clone)]
+/// What a shard's leader has heard about the queues that its partitions lack.
+#[derive(Default)]
 pub(crate) struct Probed {
-    pub(crate) at: Instant,
-    /// [`Relays::rule_changes`] before the probe.
-    pub(crate) rule_changes: u64,
-    /// The queue's rule, if it has one.
-    pub(crate) rules: Vec<QueueRule>,
+    /// When each combination of namespace, queue and message outline last passed a probe.
+    pub(crate) passed: BTreeMap<(String, String, Bytes), Instant>,
+    /// By namespace and queue.
+    pub(crate) rules: BTreeMap<(String, String), Option<QueueRule>>,
+    /// How many rules have been reported. A report is newer than the probes under way.
+    pub(crate) reports: u64,
+}
+
+impl Probed {
+    pub(crate) fn clear(&mut self) {
+        self.passed.clear();
+        self.rules.clear();
+    }
+
+    pub(crate) fn clear_if_full(&mut self) {
+        if self.passed.len().max(self.rules.len()) >= PROBED_MAX {
+            self.clear();
+        }
+    }
 }
 
 /// What a shard's leader knows about its relays.
@@ -43,12 +56,7 @@ pub(crate) struct Relays {
     /// For each target shard: the peer address of the node that forwards its relays, and when that
     /// detour began.
     pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
-    /// When each combination of namespace, queue and message outline last passed a probe.
-    pub(crate) probed: Mutex<BTreeMap<(String, String, Bytes), Probed>>,
-    /// How many changes of rules have been reported. Each outdates the earlier probes.
-    pub(crate) rule_changes: AtomicU64,
-    /// When each queue's rule was last set through this leader.
-    pub(crate) rule_set: LastUse,
+    pub(crate) probed: Mutex<Probed>,
     pub(crate) awaited: Awaited,
     /// The shards that failed to answer a probe about a join.
     pub(crate) silent: SilentShards,

@@ -4,7 +4,10 @@
 
 use std::fmt::Debug;
 
-use quorate_client::{Client, Error, Message, QueueSpec, Reason, Schema, SchemaFormat};
+use quorate_client::{
+    Client, Cron, Error, Forward, Message, QueueSpec, Reason, Schema, SchemaFormat,
+    SubscriptionSettings,
+};
 use quorate_testing::TestCluster;
 use serde_json::{Value, json};
 
@@ -34,11 +37,15 @@ async fn length(client: &Client) -> u64 {
 }
 
 #[track_caller]
-fn assert_violation<T: Debug>(result: Result<T, Error>, index: u32) {
+fn assert_invalid<T: Debug>(result: Result<T, Error>, text: &str) {
     let error = result.unwrap_err();
-    let text = format!("message {index} does not match the schema of \"q\": /n:");
     assert_eq!(error.reason(), Some(&Reason::Invalid), "{error}");
-    assert!(error.to_string().contains(&text), "{error}");
+    assert!(error.to_string().contains(text), "{error}");
+}
+
+#[track_caller]
+fn assert_violation<T: Debug>(result: Result<T, Error>) {
+    assert_invalid(result, "the body does not match the schema of \"q\": /n:");
 }
 
 #[tokio::test]
@@ -55,7 +62,7 @@ async fn producer_loses_only_the_invalid_message_of_a_batch() {
         }
         for (n, receipt) in pending {
             match n {
-                6 => assert_violation(receipt.await, 0),
+                6 => assert_violation(receipt.await),
                 _ => drop(receipt.await.unwrap()),
             }
         }
@@ -81,7 +88,7 @@ async fn transaction_with_an_invalid_body_stores_nothing_in_any_partition() {
                     .commit()
             };
             commit(5).await.unwrap();
-            assert_violation(commit(6).await, 1);
+            assert_invalid(commit(6).await, "the body of message 1 does not match");
         }
         assert_eq!(length(&client).await, 4);
         assert_eq!(local.kv().get("seen").await.unwrap().unwrap().value, "5");
@@ -107,9 +114,13 @@ async fn partition_that_lacks_the_queue_applies_a_new_rule_at_once() {
     commit(6).await.unwrap();
     let id = register(&client, 5).await;
     queues.modify("q", |it| Ok(it.schema_id(id))).await.unwrap();
-    assert_violation(commit(6).await, 0);
+    assert_violation(commit(6).await);
     commit(5).await.unwrap();
     assert_eq!(length(&client).await, 2);
+
+    queues.delete("q").await.unwrap();
+    queues.create_from("q", &QueueSpec::new()).await.unwrap();
+    commit(6).await.unwrap();
 }
 
 #[tokio::test]
@@ -123,7 +134,7 @@ async fn new_leader_applies_a_rule_that_was_set_just_before() {
     let queues = client.queues();
     queues.modify("q", |it| Ok(it.schema_id(id))).await.unwrap();
     cluster.kill_leader().await;
-    assert_violation(producer.publish(body(5)).await, 0);
+    assert_violation(producer.publish(body(5)).await);
     producer.publish(body(2)).await.unwrap();
     assert_eq!(length(&client).await, 2);
 }
@@ -145,12 +156,83 @@ async fn rule_needs_its_schema() {
 
     create(&client, 0).await;
     let schemas = client.schemas();
-    schemas.delete("up-to-5", None).await.unwrap();
-    let error = schemas
-        .delete_permanently("up-to-5", None)
-        .await
-        .unwrap_err();
+    let (_, same) = schemas.get("up-to-5", None).await.unwrap();
+    schemas.register("copy", &same).await.unwrap();
+    schemas.delete("copy", None).await.unwrap();
+    schemas.delete_permanently("copy", None).await.unwrap();
+    let error = schemas.delete("up-to-5", None).await.unwrap_err();
     assert_eq!(error.reason(), Some(&Reason::InUse), "{error}");
     let producer = client.queue::<Value>("q").producer().open().await.unwrap();
-    assert_violation(producer.publish(body(6)).await, 0);
+    assert_violation(producer.publish(body(6)).await);
+}
+
+#[tokio::test]
+async fn deleted_version_no_longer_passes() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let spec = QueueSpec::new().schema_prefix(true).partitions(2).shards(2);
+    client.queues().create_from("q", &spec).await.unwrap();
+    let schemas = client.schemas();
+    let schema = Schema::new(SchemaFormat::Json, "{}");
+    let id = schemas.register("q-value", &schema).await.unwrap().id;
+    let body = [&[0][..], &id.to_be_bytes(), b"1"].concat();
+    let commit = |partition| {
+        let all = client.partition(partition).transaction();
+        all.publish(&client.raw_queue("q"), Message::new(body.clone().into()))
+            .commit()
+    };
+    for partition in 0..2 {
+        commit(partition).await.unwrap();
+    }
+    schemas.delete("q-value", None).await.unwrap();
+    for partition in 0..2 {
+        assert_invalid(commit(partition).await, "no version of \"q-value\"");
+    }
+}
+
+#[tokio::test]
+async fn settings_that_could_never_deliver_are_refused() {
+    let cluster = TestCluster::start().await;
+    let client = cluster.client();
+    let queues = client.queues();
+    create(&client, 0).await;
+    let forwarding = |to: &str| {
+        let forward = Forward {
+            parked: Some(to.into()),
+            ..Forward::default()
+        };
+        QueueSpec::new().default_subscription(SubscriptionSettings {
+            forward,
+            ..SubscriptionSettings::default()
+        })
+    };
+    let created = queues.create_from("source", &forwarding("q")).await;
+    assert_invalid(created, "copies are not validated");
+    queues.create_from("dead", &QueueSpec::new()).await.unwrap();
+    let spec = forwarding("dead");
+    queues.create_from("source", &spec).await.unwrap();
+    let id = register(&client, 5).await;
+    let changed = queues.modify("dead", |it| Ok(it.schema_id(id))).await;
+    assert_invalid(changed, "a forward rule");
+
+    let queue = client.queue::<Value>("q");
+    let schedules = client.schedules();
+    assert_violation(
+        schedules
+            .put("s", &Cron::new("0 0 * * *"), &queue, body(6))
+            .await,
+    );
+}
+
+#[tokio::test]
+async fn protobuf_queue_keeps_its_message_type() {
+    let cluster = TestCluster::start().await;
+    let queues = cluster.client().queues();
+    queues.create_from("q", &QueueSpec::new()).await.unwrap();
+    let file = |text| Schema::new(SchemaFormat::Protobuf, text);
+    let first = file("message Order {}");
+    queues.enforce_schema("q", &first).await.unwrap();
+    let above = file("message Address {} message Order {}");
+    let changed = queues.enforce_schema("q", &above).await;
+    assert_invalid(changed, "from Order to Address");
 }

@@ -58,6 +58,7 @@ impl Scenario {
             epoch: 1,
             first_seq,
             acked_seq: 0,
+            rule: 0,
             lengths,
             messages,
             attributes: 0,

@@ -115,9 +115,12 @@ class Queue(BaseQueue[T]):
         """Returns the settings, with those of the subscription `default` if it exists."""
         return block(self._core.settings())
 
-    def register_schema(self, schema: Mapping[str, Any] | None = None) -> int:
-        """Registers a JSON Schema, by default that of the queue's type. Returns the id for `schema_id`."""
-        return block(self._core.register_schema(schema))
+    def enforce_schema(self, schema: Mapping[str, Any] | None = None) -> int:
+        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type. Returns its id.
+
+        It is registered as a version of the subject `NAME-value`. An earlier version does not replace a later one.
+        """
+        return block(self._core.enforce_schema(schema))
 
     def partitions(self) -> int:
         """Returns the number of partitions, or 0 if the queue is not partitioned."""

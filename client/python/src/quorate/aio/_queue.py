@@ -168,9 +168,13 @@ class Queue(BaseQueue[T]):
         wire = {"partitions": None, "compression": None} | found["queue"] | (found["subscription"] or {})
         return cast(QueueOptions, _wire.settings(wire, data))
 
-    async def register_schema(self, schema: Mapping[str, Any] | None = None) -> int:
-        """Registers a JSON Schema, by default that of the queue's type. Returns the id for `schema_id`."""
-        return int(await self._default._admin({"register_schema": schema_text(self._codec, schema)}))
+    async def enforce_schema(self, schema: Mapping[str, Any] | None = None) -> int:
+        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type. Returns its id.
+
+        It is registered as a version of the subject `NAME-value`. An earlier version does not replace a later one.
+        """
+        given = {"text": schema_text(self._codec, schema), "is_derived": schema is None}
+        return int(await self._default._admin({"enforce_schema": given}))
 
     async def partitions(self) -> int:
         """Returns the number of partitions, or 0 if the queue is not partitioned."""

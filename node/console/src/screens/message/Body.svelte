@@ -28,7 +28,9 @@
   const pages = $derived(Math.ceil(bytes.length / PAGE));
   const isWhole = $derived(!message.truncated || whole !== undefined);
   const name = $derived(`${queue} ${route.partition} ${message.position}`);
-  const bySchema = poll(() => (isWhole ? registry.decoded(name, bytes) : undefined), 0);
+  // Avro and Protobuf can be valid UTF-8, but hardly without control characters.
+  const isBinary = $derived(message.body_base64 !== undefined || bytes.some((it) => it < 9 || (it > 13 && it < 32)));
+  const bySchema = poll(() => (isWhole && isBinary ? registry.decoded(queue, name, bytes) : undefined), 0);
   const decoded = $derived(bySchema.data?.json);
   const json = $derived(prettyJson(decoded ?? (message.truncated ? '' : (message.body ?? ''))));
   const views = $derived([...(json ? (['json'] as const) : []), 'text', 'hex'] as const);

@@ -21,6 +21,11 @@
   const shown = poll(() => (number ? registry.version(name, number) : undefined), 0);
   const before = poll(() => (earlier ? registry.version(name, earlier) : undefined), 0);
 
+  /** The list of subjects is below, and may be long. */
+  function reveal(section: HTMLElement): void {
+    if (name) section.scrollIntoView({ block: 'nearest' });
+  }
+
   function linesOf({ schema, references = [] }: registry.SchemaVersion): string[] {
     const tokens = prettyJson(schema);
     const text = tokens ? tokens.map((token) => token.text).join('') : schema;
@@ -28,7 +33,7 @@
   }
 </script>
 
-<section class="card padded stack">
+<section class="card padded stack" {@attach reveal}>
   <h2>{visibleLines(name)}</h2>
   <Problem error={versions.error ?? before.error} />
   {#if number}

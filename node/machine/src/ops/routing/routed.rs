@@ -73,21 +73,20 @@ pub(crate) fn publish<S: Store>(
     let targets = batch.route(tx, bounds, command.tolerance())?;
     let mut queues: BTreeMap<&(String, QueueId), Vec<u32>> = BTreeMap::new();
     for (at, targets) in (0..).zip(&targets) {
-        if let Some(rejected) = &mut batch.rejected
-            && command.invalid.binary_search(&(before + at)).is_ok()
-        {
-            rejected.insert(at);
-            continue;
-        }
         let is_rejected = batch
             .rejected
             .as_ref()
             .is_some_and(|rejected| rejected.contains(&at));
         done.unroutable
             .extend((targets.is_empty() && !is_rejected).then_some(before + at));
-        targets
-            .iter()
-            .for_each(|target| queues.entry(target).or_default().push(at));
+        for target in targets.iter() {
+            match &mut batch.rejected {
+                Some(rejected) if rules::is_invalid(command, &target.0, before + at) => {
+                    rejected.insert(at);
+                }
+                _ => queues.entry(target).or_default().push(at),
+            }
+        }
     }
     for ((name, id), some) in &queues {
         rules::check_routed(tx, command, *id, name, some.iter().map(|at| before + at))?;

@@ -45,6 +45,7 @@ pub fn routes() -> Router<Node> {
         ("/schemas/ids/{id}/subjects", get(schemas::subjects)),
         ("/schemas/ids/{id}/versions", get(schemas::versions)),
         ("/subjects", get(subjects::list)),
+        ("/subjects/", get(subjects::list)),
         ("/subjects/{subject}", subject),
         ("/subjects/{subject}/versions", versions),
         ("/subjects/{subject}/versions/{version}", version),

@@ -59,6 +59,9 @@ pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response>
 pub(super) struct Encoded {
     /// In Base64.
     body: String,
+    /// The body's queue, whose `schema_id` applies if it has one.
+    #[serde(default)]
+    queue: String,
 }
 
 /// Converts a body to JSON text, for the console. Confluent's API has no such route.
@@ -66,6 +69,7 @@ pub(super) async fn decode(caller: Caller, JsonBody(given): JsonBody<Encoded>) -
     let body = BASE64_STANDARD.decode(given.body);
     let body = body.map_err(|_| Error::new(422, "the body is not Base64"))?;
     let service = caller.service();
+    let body = service.with_queue_prefix(&caller.context, &given.queue, body)?;
     let mut texts = service
         .decode_bodies(&caller.context, vec![body.into()])
         .await?;

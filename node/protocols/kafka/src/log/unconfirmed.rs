@@ -21,8 +21,8 @@ type Lane = (String, i32, u64, u32);
 pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, Batches>>);
 
 struct Batches {
-    /// The first sequence number of the oldest unconfirmed batch.
-    oldest: u32,
+    /// The first sequence number of the oldest unconfirmed batch; `None` after an invalid batch.
+    oldest: Option<u32>,
     /// How many consecutive batches were out of order.
     gaps: u8,
 }
@@ -37,13 +37,11 @@ impl Unconfirmed {
         if all.len() > REQUEST_PARTITIONS_MAX {
             all.clear();
         }
-        all.entry(lane)
-            .or_insert(Batches {
-                oldest: sequence,
-                gaps: 0,
-            })
-            .oldest
-            != sequence
+        let batches = all.entry(lane).or_insert(Batches {
+            oldest: None,
+            gaps: 0,
+        });
+        *batches.oldest.get_or_insert(sequence) != sequence
     }
 
     /// Returns the result to send to the client. Must be called in response order.
@@ -61,13 +59,19 @@ impl Unconfirmed {
         let is_gap = |fault: &Fault| fault.code == Code::OutOfOrderSequenceNumber;
         let fault = match result {
             Err(fault) if fault.code.is_retriable() || is_gap(&fault) => fault,
+            // The client does not resend this batch, so a retry cannot close the gap that it leaves.
+            Err(fault) if fault.code == Code::InvalidRecord => {
+                let gaps = GAPS_MAX;
+                all.insert(lane, Batches { oldest: None, gaps });
+                return Err(fault);
+            }
             result => {
                 all.remove(&lane);
                 return result;
             }
         };
         let batches = all.entry(lane).or_insert(Batches {
-            oldest: sequence,
+            oldest: Some(sequence),
             gaps: 0,
         });
         batches.gaps = if is_gap(&fault) {

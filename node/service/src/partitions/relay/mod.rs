@@ -15,6 +15,7 @@ mod onward;
 mod overtake;
 pub(crate) mod probe;
 mod removals;
+mod rules;
 mod send;
 mod take;
 

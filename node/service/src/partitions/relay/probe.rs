@@ -3,10 +3,10 @@
 //!
 //! Subjects and exchanges are resolved each time, and their messages are then relayed per queue, so
 //! that a full queue delays no other. The probe for a named queue only catches misspellings: if it
-//! gets no answer, the transaction commits and its messages wait.
+//! gets no answer, the transaction commits and its messages wait, unless the queue may have a rule
+//! that this partition does not know.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,18 +25,15 @@ use tokio::time::{Instant, timeout};
 use super::Purpose;
 use crate::error::{CommandError, Unavailable};
 use crate::messages::transactions::Transaction;
-use crate::schemas::Bundle;
-use crate::served::relays::Probed;
+use crate::schemas::has_rules;
 use crate::shards::Shard;
 use crate::{Context, Service};
 
-pub(super) const TIMEOUT: Duration = Duration::from_millis(500);
-pub(crate) const CACHE_TTL: Duration = Duration::from_secs(10);
+pub(crate) const TIMEOUT: Duration = Duration::from_millis(500);
+const CACHE_TTL: Duration = Duration::from_secs(10);
 /// The total timeout for the probes about one fan-in or event.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 const CONCURRENCY_MAX: usize = 16;
-const REMEMBERED_MAX: usize = 1024;
 // Refusal codes in a response's `next`. With any other value, `blocked` says why the message is
 // invalid.
 /// The queue does not exist.
@@ -130,7 +127,10 @@ impl Service {
                 // A join checks its queue itself, so these probes only fetch the rules.
                 for queue in joined {
                     let encoded = keyed().encode_to_vec().into();
-                    each.extend(self.probe_one(context, queue, encoded, keyed()).await.ok());
+                    match self.probe_one(context, queue, encoded, keyed()).await {
+                        Err(CommandError::Refused(_)) => {}
+                        found => each.push(found?),
+                    }
                 }
                 for one in each {
                     routes.subjects.extend(one.subjects);
@@ -196,41 +196,6 @@ impl Service {
         })
     }
 
-    /// Gets a schema from partition 0. With `of_queue`, it must be a version of that queue's
-    /// subject.
-    pub(crate) async fn fetch_schema(
-        &self,
-        namespace: &str,
-        id: u32,
-        of_queue: Option<&str>,
-    ) -> Result<Option<Bundle>, CommandError> {
-        let namespace = bind(namespace, 0);
-        let first = self.0.directory.catalogue().shard_of(&namespace);
-        let command = Relay {
-            namespace,
-            queue: of_queue.unwrap_or_default().into(),
-            ..Relay::default()
-        };
-        let answer = self.deliver(command, Purpose::Schema(id)).await;
-        let schema = answer.map_err(|_| Unavailable::ShardDown(first))?.schema;
-        Ok(decode_all(Some(schema).filter(|it| !it.is_empty()))?.pop())
-    }
-
-    /// Makes the leaders of a namespace's partitions ask for its rules again. One that cannot be
-    /// reached does so within [`CACHE_TTL`].
-    pub(crate) async fn report_new_rule(&self, shard: &Shard, namespace: &str) {
-        let all = read::partition_shards(&shard.state().read(), namespace).unwrap_or_default();
-        let one_per_shard = BTreeMap::from_iter(all.into_iter().map(|(k, id)| (id, k)));
-        let report = |partition| {
-            let command = Relay {
-                namespace: bind(namespace, partition),
-                ..Relay::default()
-            };
-            timeout(REPORT_TIMEOUT, self.deliver(command, Purpose::NewRule))
-        };
-        futures::future::join_all(one_per_shard.into_values().map(report)).await;
-    }
-
     async fn probe_partition_zero(
         &self,
         context: &Context,
@@ -260,59 +225,74 @@ impl Service {
         messages: Bytes,
         message: Message,
     ) -> Result<Routes, CommandError> {
-        let namespace = bind(context.namespace(), 0);
-        let relays = &context.served()?.relays;
-        let cache = &relays.probed;
-        let rule_changes = relays.rule_changes.load(Ordering::Relaxed);
-        let key = (namespace, queue.clone(), messages.clone());
-        let known = cache.lock().get(&key).cloned();
-        let is_fresh = known
-            .as_ref()
-            .is_some_and(|it| it.at.elapsed() < CACHE_TTL && it.rule_changes == rule_changes);
-        // Without an answer, the last known rule still applies.
-        let mut routes = Routes {
-            rules: known.map(|it| it.rules).unwrap_or_default(),
-            ..Routes::default()
-        };
-        if is_fresh {
-            return Ok(routes);
-        }
         let parcel = Parcel {
             lengths: vec![messages.len() as u32],
             messages,
             ..Parcel::default()
         };
-        if queue.is_empty() {
-            let answer = self.probe_partition_zero(context, &queue, parcel).await?;
-            check(&answer, "")?;
-            routes.subjects.push(SubjectRoute {
+        if !queue.is_empty() {
+            return Ok(Routes {
+                rules: Vec::from_iter(self.probe_queue(context, queue, parcel).await?),
+                ..Routes::default()
+            });
+        }
+        let answer = self.probe_partition_zero(context, &queue, parcel).await?;
+        check(&answer, "")?;
+        Ok(Routes {
+            subjects: vec![SubjectRoute {
                 subject: message.subject,
                 queues: answer.queues,
-            });
-            routes.rules = decode_all(answer.rules)?;
-            return Ok(routes);
+            }],
+            rules: decode_all(answer.rules)?,
+            ..Routes::default()
+        })
+    }
+
+    /// Returns the queue's rule. Without an answer, the last known one applies.
+    async fn probe_queue(
+        &self,
+        context: &Context,
+        queue: String,
+        parcel: Parcel,
+    ) -> Result<Option<QueueRule>, CommandError> {
+        let served = context.served()?;
+        let namespace = bind(context.namespace(), 0);
+        let outline = (namespace.clone(), queue.clone(), parcel.messages.clone());
+        let key = (namespace, queue);
+        let may_have_rule = || has_rules(served, context.namespace());
+        let (known, is_fresh, reports) = {
+            let probed = served.relays.probed.lock();
+            let passed = probed.passed.get(&outline);
+            let is_fresh = passed.is_some_and(|at| at.elapsed() < CACHE_TTL);
+            (probed.rules.get(&key).cloned(), is_fresh, probed.reports)
+        };
+        if is_fresh && (known.is_some() || !may_have_rule()?) {
+            return Ok(known.flatten());
         }
-        if let Ok(Ok(answer)) =
-            timeout(TIMEOUT, self.probe_partition_zero(context, &queue, parcel)).await
-        {
-            check(&answer, &queue)?;
-            routes.rules = decode_all(answer.rules)?;
+        let mut answered = None;
+        let probe = self.probe_partition_zero(context, &key.1, parcel);
+        if let Ok(Ok(answer)) = timeout(TIMEOUT, probe).await {
+            check(&answer, &key.1)?;
+            answered = Some(decode_all(answer.rules)?.pop());
         }
-        let mut cache = cache.lock();
-        if cache.len() >= REMEMBERED_MAX {
-            cache.clear();
+        let rule = {
+            let mut probed = served.relays.probed.lock();
+            let rule = match (answered, probed.rules.get(&key).cloned()) {
+                (answered, reported) if probed.reports != reports => reported.or(answered),
+                (answered, known) => answered.or(known),
+            };
+            probed.clear_if_full();
+            probed.passed.insert(outline, Instant::now());
+            probed
+                .rules
+                .extend(rule.clone().map(|it| (key.clone(), it)));
+            rule
+        };
+        if rule.is_none() && may_have_rule()? {
+            let first = self.0.directory.catalogue().shard_of(&key.0);
+            return Err(Unavailable::ShardDown(first).into());
         }
-        let at = Instant::now();
-        let rules = routes.rules.clone();
-        cache.insert(
-            key,
-            Probed {
-                at,
-                rule_changes,
-                rules,
-            },
-        );
-        Ok(routes)
+        Ok(rule.flatten())
     }
 }
 
@@ -324,7 +304,7 @@ fn keyed() -> Message {
     }
 }
 
-fn decode_all<T: prost::Message + Default>(
+pub(super) fn decode_all<T: prost::Message + Default>(
     all: impl IntoIterator<Item = Bytes>,
 ) -> Result<Vec<T>, CommandError> {
     let decoded: Result<_, _> = all.into_iter().map(T::decode).collect();

@@ -59,6 +59,9 @@ impl Service {
             served.relays.at_quota.lock().clear();
             served.relays.taken.lock().clear();
             served.relays.overtaking.lock().clear();
+            // Only the leader hears of changes.
+            served.relays.probed.lock().clear();
+            served.validators.outdate();
         }
     }
 

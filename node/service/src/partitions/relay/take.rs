@@ -1,12 +1,10 @@
 //! Handles incoming relays for the partitions in shards that this node leads.
 
-use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use prost::Message as _;
 use quorate_machine::command::{Cargo, Measured, Op, Relay};
-use quorate_machine::read;
+use quorate_machine::read::{self, QueueRule};
 use quorate_machine::reply::{Refusal, Reply};
 use quorate_machine::versions::JOINS;
 use quorate_raft::directory::{RelayRequest, RelayResponse};
@@ -32,16 +30,18 @@ pub enum Purpose {
     Follow(Vec<u64>),
     /// The source asks partition 0 for the schema with this id.
     Schema(u32),
-    /// Partition 0 reports that a queue's rule has changed.
-    NewRule,
+    /// Partition 0 reports a queue's new rule. Without a queue, it has deleted schemas.
+    NewRule(QueueRule),
 }
 
 impl Purpose {
     /// Derives the purpose from the fields of a peer's request.
     pub fn of(request: &RelayRequest) -> Self {
+        if let Some(rule) = request.new_rule.clone() {
+            return Self::NewRule(QueueRule::decode(rule).unwrap_or_default());
+        }
         match request.schema_id {
             Some(id) => Self::Schema(id),
-            None if request.has_new_rule => Self::NewRule,
             None if !request.taken.is_empty() => Self::Follow(request.taken.clone()),
             None if request.is_probe => Self::Probe,
             None => Self::Store,
@@ -59,7 +59,7 @@ impl Purpose {
             Self::Probe => request.is_probe = true,
             Self::Follow(taken) => request.taken = taken,
             Self::Schema(id) => request.schema_id = Some(id),
-            Self::NewRule => request.has_new_rule = true,
+            Self::NewRule(rule) => request.new_rule = Some(rule.encode_to_vec().into()),
         }
         request
     }
@@ -85,12 +85,12 @@ impl Service {
                 .await_copy(shard, catalogue.revision)
                 .await?;
         }
-        if !matches!(purpose, Purpose::Schema(_) | Purpose::NewRule) {
+        if !matches!(purpose, Purpose::Schema(_) | Purpose::NewRule(_)) {
             Op::Relay(command.clone()).validate()?;
         }
         let namespace = command.namespace.clone();
         let answer = match purpose {
-            Purpose::Store => self.take_valid(&served, command).await,
+            Purpose::Store => self.take_relay(&served, command).await,
             Purpose::Probe if command.cargo() == Cargo::Joins => {
                 joins::answer(&served, &command).await
             }
@@ -98,8 +98,8 @@ impl Service {
                 served.answer_oldest_unsent_probe(&command).await
             }
             Purpose::Probe => probe::answer(shard, &command).await,
-            Purpose::NewRule => {
-                served.relays.rule_changes.fetch_add(1, Ordering::Relaxed);
+            Purpose::NewRule(rule) => {
+                Box::pin(self.learn_rule(&served, &namespace, rule)).await?;
                 Ok(RelayResponse::default())
             }
             Purpose::Schema(id) => {
@@ -127,27 +127,6 @@ impl Service {
             true => Err(Unavailable::NoQuorum.into()),
             false => answer,
         }
-    }
-
-    /// Takes a relay's parcels up to the first that breaks its queue's rule. That one stays at its
-    /// source.
-    async fn take_valid(
-        &self,
-        served: &Arc<Served>,
-        mut command: Relay,
-    ) -> Result<RelayResponse, CommandError> {
-        let next = command.parcels.first().map_or(0, |it| it.number);
-        if command.cargo() == Cargo::Unplaced
-            && let Some(refusal) = self.hold_back_invalid(served, &mut command).await?
-            && command.parcels.is_empty()
-        {
-            return Ok(RelayResponse {
-                next,
-                blocked: refusal.to_string(),
-                ..RelayResponse::default()
-            });
-        }
-        self.take_relay(served, command).await
     }
 
     async fn take_relay(

@@ -1,0 +1,133 @@
+//! Checks the commands that give a queue a rule, or that conflict with one.
+
+use quorate_machine::command::{Forward, PREFIX_RULE, Permission, QueueSettings};
+use quorate_machine::read::{self, QueueRule};
+use quorate_machine::reply::Refusal;
+use quorate_terms::partitions::split;
+
+use super::enforce::{local_rule, unless_refused};
+use super::registry::await_turn;
+use super::rows;
+use crate::access::{Need, Subject};
+use crate::error::{CommandError, QueryError};
+use crate::{Context, Service};
+
+impl Service {
+    /// Runs a command that gives a queue these settings, or deletes it. A new rule applies in all
+    /// reachable partitions when this returns.
+    pub(crate) async fn with_rule<T>(
+        &self,
+        context: &Context,
+        queue: &str,
+        settings: QueueSettings,
+        command: impl Future<Output = Result<T, CommandError>>,
+    ) -> Result<T, CommandError> {
+        let served = context.served()?;
+        let namespace = context.namespace();
+        let before = local_rule(served, namespace, queue)?;
+        if before.is_none() && settings.rule() == 0 {
+            return command.await;
+        }
+        let mut turn = None;
+        if settings.rule() != 0 && before.as_ref().is_none_or(|it| it.rule != settings.rule()) {
+            context.permit(Need::To(Permission::Manage, Subject::Queue(queue)))?;
+            // The schema must not be deleted between the check and the command.
+            turn = Some(await_turn(&served.schema_turns, split(namespace).0).await?);
+            Box::pin(self.check_rule(context, queue, settings.rule(), before.as_ref())).await?;
+        }
+        let done = command.await;
+        drop(turn);
+        let after = local_rule(served, namespace, queue)?;
+        // A repeated setting may be the retry of a command whose report was never sent.
+        if after != before || done.is_ok() && settings.rule() != 0 {
+            let rule = after.unwrap_or_else(|| QueueRule {
+                queue: queue.into(),
+                ..QueueRule::default()
+            });
+            Box::pin(self.report_rule(&served.shard, namespace, rule)).await;
+        }
+        done
+    }
+
+    async fn check_rule(
+        &self,
+        context: &Context,
+        queue: &str,
+        id: u32,
+        before: Option<&QueueRule>,
+    ) -> Result<(), CommandError> {
+        let served = context.served()?;
+        let namespace = context.namespace();
+        let sources = read::forwarded_from(&served.shard.state().read(), namespace, queue);
+        if !unless_refused(sources)?.is_empty() {
+            let problem = "a forward rule sends copies to this queue, and those are not validated";
+            return Err(invalid("schema_id", problem.into()));
+        }
+        if id == PREFIX_RULE {
+            return Ok(());
+        }
+        let rule = QueueRule::default();
+        let Some(new) = self.validator(served, namespace, &rule, id).await? else {
+            return Err(invalid("schema_id", format!("no schema has the id {id}")));
+        };
+        // Adding a message above the first is a compatible change of the file.
+        if let Some(before) = before.filter(|it| it.rule != PREFIX_RULE)
+            && let Some(new) = new.message_name()
+            && let Some(old) = self
+                .validator(served, namespace, &rule, before.rule)
+                .await?
+            && let Some(old) = old.message_name().filter(|old| *old != new)
+        {
+            let problem = format!(
+                "bodies must be the file's first message, which would change from {old} to {new}; \
+                 move {old} to the top, or remove the queue's schema first"
+            );
+            return Err(invalid("schema_id", problem));
+        }
+        Ok(())
+    }
+
+    /// Refuses forward rules to a queue with a rule. A copy that waited in transit would hold up
+    /// the valid messages behind it.
+    pub(crate) fn check_forward(
+        &self,
+        context: &Context,
+        forward: &Forward,
+    ) -> Result<(), CommandError> {
+        for queue in forward.queues() {
+            if local_rule(context.served()?, context.namespace(), queue)?.is_some() {
+                context.permit(Need::To(Permission::Publish, Subject::Queue(queue)))?;
+                let problem = format!("{queue:?} has a schema, and copies are not validated");
+                return Err(invalid("forward", problem));
+            }
+        }
+        Ok(())
+    }
+
+    /// The warning for a queue whose schema was lost in a restore.
+    pub(crate) fn schema_warning(
+        &self,
+        context: &Context,
+        queue: &str,
+    ) -> Result<Option<String>, QueryError> {
+        let (namespace, None | Some(0)) = split(context.namespace()) else {
+            return Ok(None);
+        };
+        let rule = self.read_applied(context, |state| read::rule(state, namespace, queue))?;
+        let Some(id) = rule.map(|it| it.rule).filter(|id| *id != PREFIX_RULE) else {
+            return Ok(None);
+        };
+        let row = self.ledger_entry(context, &rows::schema_key(id))?;
+        Ok(row.is_none().then(|| {
+            format!(
+                "{queue} refuses every message, because its schema {id} is not registered; run \
+                 `quorate queue update {queue} --schema FILE`"
+            )
+        }))
+    }
+}
+
+fn invalid(field: &'static str, problem: String) -> CommandError {
+    let problem = problem.into();
+    Refusal::Invalid { field, problem }.into()
+}
