@@ -458,6 +458,8 @@ fn peek_decodes_the_bodies_that_have_a_schema() {
     api.ok("POST /v1/queues/plain/messages", b"\x0e".as_slice());
     let peeked = run(&cluster, "peek plain -o json").ok().json();
     assert_eq!(peeked["decoded"], json!({ "cents": 7 }));
+    let read = run(&cluster, "read plain --decode --body").ok().json();
+    assert_eq!(read, json!({ "cents": 7 }));
     let body = json!({ "queue": "plain", "body": "Dg==" }).to_string();
     let decoded = registry.call("POST /decode", body).json();
     assert_eq!(decoded["json"], r#"{"cents":7}"#);

@@ -1,6 +1,7 @@
 //! Commands that publish, receive and change messages and keys.
 
 pub(crate) mod copy;
+mod decode;
 pub(crate) mod delayed;
 pub(crate) mod excerpt;
 pub(crate) mod kv;

@@ -1,17 +1,17 @@
 //! `quorate peek`: lists messages and their delivery state without leasing them.
 
-use quorate_client::{Error, MessageFailure, MessageState, Peek, PeekedMessage, Selector};
+use quorate_client::{MessageFailure, MessageState, Peek, PeekedMessage, Selector};
 use quorate_terms::limits::PAGE_MAX;
-use quorate_terms::schemas::with_prefix;
 use serde_json::{Value, json};
 
+use super::decode::Decoder;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::frame::Frame;
 use crate::output::json::{message, printable};
 use crate::output::table::table;
-use crate::output::{Format, note_truncated, print_json, print_table, warn};
-use crate::partition::{LOOKUP_MAX, OfQueue, Part, with_partition};
+use crate::output::{Format, note_truncated, print_json, print_table};
+use crate::partition::{OfQueue, Part, with_partition};
 use crate::units::rfc3339;
 
 /// Characters of a body that a table shows.
@@ -187,7 +187,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             page.messages
                 .truncate(usize::try_from(left).unwrap_or(usize::MAX));
             left -= page.messages.len() as u64;
-            let decoded = decode(part, &args.queue, &page.messages).await;
+            let bodies = Vec::from_iter(page.messages.iter().map(|it| it.body.clone()));
+            let decoded = Decoder::new(part, &args.queue).decode(bodies).await;
             for (peeked, decoded) in page.messages.iter().zip(decoded) {
                 let decoded = decoded.as_deref();
                 match args.options.output {
@@ -210,30 +211,6 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         note_truncated(args.count);
     }
     Ok(())
-}
-
-/// The JSON text of each body that has a registered schema. The messages are shown even if the
-/// registry is unavailable.
-async fn decode(part: &Part, queue: &str, messages: &[PeekedMessage]) -> Vec<Option<String>> {
-    let client = part.client.with_timeout(LOOKUP_MAX);
-    let mut bodies = Vec::from_iter(messages.iter().map(|it| it.body.clone()));
-    let is_json = |body: &[u8]| serde_json::from_slice::<serde::de::IgnoredAny>(body).is_ok();
-    if !bodies.iter().all(|body| is_json(body))
-        && let Ok(found) = client.queues().details(queue).await
-        && let Some(id) = found.spec.schema_id
-    {
-        for body in &mut bodies {
-            *body = with_prefix(id as u32, body).into();
-        }
-    }
-    let schemas = client.schemas();
-    schemas.decode(&bodies).await.unwrap_or_else(|error| {
-        // An older node has no registry.
-        if !matches!(error, Error::Protocol(_)) {
-            warn(&format!("failed to decode the bodies: {error}"));
-        }
-        vec![None; bodies.len()]
-    })
 }
 
 fn row(peeked: &PeekedMessage, decoded: Option<&str>) -> [String; 7] {

@@ -8,6 +8,7 @@ use crate::units::{ms, rfc3339};
 use quorate_client::{Start, StoredMessage};
 use serde_json::{Value, json};
 
+use super::decode::Decoder;
 use super::excerpt::Excerpt;
 use crate::Failure;
 use crate::options::Options;
@@ -64,6 +65,9 @@ pub(crate) struct Args {
     /// Print only the message bodies, one per line.
     #[arg(long)]
     body: bool,
+    /// Print Avro and Protobuf bodies as JSON. This takes a request for each message.
+    #[arg(long)]
+    decode: bool,
     #[command(flatten)]
     part: OfQueue,
     #[command(flatten)]
@@ -129,6 +133,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
         .client
         .queues()
         .read(&args.queue, start, count, args.follow);
+    let mut decoder = args.decode.then(|| Decoder::new(part, &args.queue));
     while *left > 0 {
         let next = reader.next().await;
         let partition = part.number.or_else(|| reader.partition());
@@ -143,7 +148,7 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 reader.missing().for_each(|gap| note_gap(&gap));
                 break;
             }
-            Some(Ok(stored)) => {
+            Some(Ok(mut stored)) => {
                 stored.missing.iter().for_each(note_gap);
                 if args.excerpt.is_past_end(&stored) {
                     break;
@@ -151,6 +156,12 @@ async fn read(args: &Args, part: &Part, start: Start, left: &mut u64) -> Result<
                 if args.excerpt.matches_key(&stored)
                     && args.id.as_ref().is_none_or(|id| stored.meta.id == *id)
                 {
+                    if let Some(decoder) = &mut decoder
+                        && let Some(Some(text)) =
+                            decoder.decode(vec![stored.body.clone()]).await.pop()
+                    {
+                        stored.body = text.into();
+                    }
                     show(args, partition, &stored)?;
                     *left -= 1;
                 }

@@ -91,7 +91,7 @@ impl Patterns {
     }
 
     pub(super) fn memory_bytes(&self) -> usize {
-        128 * self.weight
+        256 * self.weight
     }
 
     pub(super) fn get(&self, text: &str) -> Option<&Arc<Pattern>> {
