@@ -36,7 +36,7 @@ def test_a_queue_refuses_what_its_type_cannot_read(client, kind):
     assert (queue.stats().length, queue.settings()["schema_id"]) == (1, schema_id)
 
 
-@pytest.mark.parametrize("old, new", [(Plain, LaterPlain), (Model, LaterModel)])
+@pytest.mark.parametrize(("old", "new"), [(Plain, LaterPlain), (Model, LaterModel)])
 def test_old_and_new_programs_start_in_any_order(client, old, new):
     for kind in old, new, old:
         (queue := client.queue("q", kind)).create()

@@ -7,7 +7,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 31] = [
+pub const DRILLS: [(&str, &[&str]); 32] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",

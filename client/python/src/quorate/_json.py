@@ -140,7 +140,8 @@ def _portable(schema: dict[str, Any]) -> dict[str, Any]:
     if isinstance(pattern := schema.get("pattern"), str) and re.search(r"\\[wWbB]", pattern):
         del schema["pattern"]
     # Computed fields are not written.
-    if isinstance(required := schema.get("required"), list) and isinstance(known := schema.get("properties"), dict):
+    known = schema.get("properties")
+    if isinstance(required := schema.get("required"), list) and isinstance(known, dict):
         schema["required"] = [name for name in required if not known.get(name, {}).get("readOnly")]
     return schema
 

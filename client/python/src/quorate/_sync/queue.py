@@ -116,9 +116,10 @@ class Queue(BaseQueue[T]):
         return block(self._core.settings())
 
     def enforce_schema(self, schema: Mapping[str, Any] | None = None) -> int:
-        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type. Returns its id.
+        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type.
 
-        It is registered as a version of the subject `NAME-value`. An earlier version does not replace a later one.
+        It is registered as a version of the subject `NAME-value`, and its id is returned. An earlier
+        version does not replace a later one.
         """
         return block(self._core.enforce_schema(schema))
 

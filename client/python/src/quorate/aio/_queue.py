@@ -169,9 +169,10 @@ class Queue(BaseQueue[T]):
         return cast(QueueOptions, _wire.settings(wire, data))
 
     async def enforce_schema(self, schema: Mapping[str, Any] | None = None) -> int:
-        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type. Returns its id.
+        """Makes the queue refuse bodies that break a JSON Schema, by default that of its type.
 
-        It is registered as a version of the subject `NAME-value`. An earlier version does not replace a later one.
+        It is registered as a version of the subject `NAME-value`, and its id is returned. An earlier
+        version does not replace a later one.
         """
         given = {"text": schema_text(self._codec, schema), "is_derived": schema is None}
         return int(await self._default._admin({"enforce_schema": given}))
