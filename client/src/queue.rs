@@ -3,6 +3,7 @@
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use quorate_terms::schemas::Format;
 
 use crate::codec::{Codec, Raw};
 use crate::consumer::ConsumerBuilder;
@@ -10,10 +11,11 @@ use crate::core::Core;
 use crate::error::Error;
 use crate::message::{Encoder, Message};
 use crate::producer::ProducerBuilder;
+use crate::queues::Queues;
 use crate::queues::schema::close_objects;
+use crate::schemas::Schema;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
-use crate::{Queues, Schema, SchemaFormat};
 
 /// A handle to a queue of values of type `T`, encoded by `C`. Cheap to clone. Creating a handle
 /// does not check that the queue exists.
@@ -98,7 +100,7 @@ impl<T, C> Queue<T, C> {
     pub async fn enforce_schema(&self, schema: &impl serde::Serialize) -> Result<u64, Error> {
         let schema = serde_json::to_value(schema)
             .map_err(|why| Error::Config(format!("the schema is not JSON: {why}")))?;
-        let schema = Schema::new(SchemaFormat::Json, close_objects(schema).to_string());
+        let schema = Schema::new(Format::Json, close_objects(schema).to_string());
         let queues = Queues::new(self.core.calls.unbound());
         queues.enforce_schema(&self.name, &schema).await
     }

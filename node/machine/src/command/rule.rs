@@ -34,7 +34,7 @@ pub struct Validated {
     /// transaction.
     #[prost(uint32, repeated, tag = "3")]
     pub routed: Vec<u32>,
-    /// Those of them that break the rule. The queue rejects them, if the transaction tolerates that.
+    /// Those that break the rule. The queue rejects them, if the transaction tolerates that.
     #[prost(uint32, repeated, tag = "4")]
     pub invalid: Vec<u32>,
 }

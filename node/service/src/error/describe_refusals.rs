@@ -150,11 +150,7 @@ fn details(refusal: &Refusal) -> Details {
             more,
             limit,
         } => capacity_details(what, *holds, *more, *limit),
-        Refusal::CopiesPending { messages, bytes } => facts([
-            ("what", &"pending copies"),
-            ("holds", messages),
-            ("bytes", bytes),
-        ]),
+        Refusal::CopiesPending { messages, bytes } => copies_details(*messages, *bytes),
         Refusal::LagReached {
             subscription,
             holds,
@@ -189,6 +185,14 @@ fn details(refusal: &Refusal) -> Details {
         | Refusal::StaleLease
         | Refusal::NeverLeased => Vec::new(),
     }
+}
+
+fn copies_details(messages: u64, bytes: u64) -> Details {
+    facts([
+        ("what", &"pending copies"),
+        ("holds", &messages),
+        ("bytes", &bytes),
+    ])
 }
 
 fn transit_details(partition: u32, messages: u64, bytes: u64) -> Details {

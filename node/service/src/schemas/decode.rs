@@ -20,7 +20,7 @@ const JSON_BYTES_MAX: usize = 8 << 20;
 const FAILURE_BYTES: usize = 128 << 10;
 
 impl Service {
-    /// Prepares a queue's body for [`Self::decode_bodies`], by adding its `schema_id` if it has one.
+    /// Prefixes a body with its queue's `schema_id`, if any, for [`Self::decode_bodies`].
     ///
     /// # Errors
     /// See [`SchemaError`].

@@ -1,4 +1,4 @@
-//! Deletes versions. A soft-deleted version is hidden, but its schema still decodes stored messages.
+//! Deletes versions. A soft-deleted one is hidden, but its schema still decodes stored messages.
 
 use quorate_machine::command::{Act, Permission};
 use quorate_machine::read::{self, QueueRule};

@@ -13,7 +13,7 @@ use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::split;
 use quorate_terms::routing::EXCHANGES;
 
-use super::validators::{Body, Report, Validation};
+use super::validation::{Body, Report, Validation};
 use crate::access::{Need, Subject};
 use crate::error::CommandError;
 use crate::error::reason::Reason;

@@ -4,20 +4,19 @@
 //! A *subject* is a named list of versions. Each version points to a schema, whose id is shared by
 //! all subjects that have the same schema.
 
-mod cache;
 mod configure;
 mod decode;
 mod delete;
 mod enforce;
 mod error;
+mod load;
 mod lookup;
 mod register;
 mod registry;
 mod rows;
 mod settings;
-mod validators;
+mod validation;
 
-pub(crate) use cache::Validators;
 pub use configure::{Config, Mode};
 pub(crate) use enforce::has_rules;
 pub use error::SchemaError;

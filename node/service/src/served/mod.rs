@@ -10,6 +10,7 @@ pub(crate) mod rate_history;
 pub(crate) mod relays;
 pub(crate) mod silence;
 pub(crate) mod turns;
+pub(crate) mod validators;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -37,7 +38,7 @@ pub(crate) struct Served {
     /// Postponed transactions take turns, so that each is proposed only about twice.
     pub(crate) turns: turns::Turns,
     pub(crate) schema_turns: turns::Turns,
-    pub(crate) validators: crate::schemas::Validators,
+    pub(crate) validators: validators::Validators,
     pub(crate) relays: relays::Relays,
     /// For idempotency keys: this node's current producer session in each namespace, with the last
     /// sequence number used.

@@ -4,7 +4,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// The client's modules, lowest layer first. Each may import only from those before it.
-const LAYERS: [&str; 51] = [
+const LAYERS: [&str; 52] = [
     "random",
     "reason",
     "error",
@@ -38,6 +38,7 @@ const LAYERS: [&str; 51] = [
     "namespaces",
     "subscriptions",
     "reader",
+    "schemas",
     "queues",
     "topology",
     "producer",

@@ -59,7 +59,7 @@ impl Unconfirmed {
         let is_gap = |fault: &Fault| fault.code == Code::OutOfOrderSequenceNumber;
         let fault = match result {
             Err(fault) if fault.code.is_retriable() || is_gap(&fault) => fault,
-            // The client does not resend this batch, so a retry cannot close the gap that it leaves.
+            // The client does not resend this batch, so no retry can close its gap.
             Err(fault) if fault.code == Code::InvalidRecord => {
                 let gaps = GAPS_MAX;
                 all.insert(lane, Batches { oldest: None, gaps });

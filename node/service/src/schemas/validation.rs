@@ -9,7 +9,8 @@ use quorate_machine::reply::Refusal;
 use quorate_schema::{Prefixed, Violation};
 use quorate_terms::partitions::split;
 
-use super::cache::subject_of;
+use super::load::subject_of;
+use super::registry::await_turn;
 use crate::error::CommandError;
 use crate::{Context, Service};
 
@@ -119,7 +120,7 @@ impl<'a> Validation<'a> {
             return Ok(validate());
         }
         // The thread keeps the turn even if the caller goes away.
-        let turn = served.validators.turn(namespace).await?;
+        let turn = await_turn(&served.validators.turns, namespace).await?;
         let done = self
             .service
             .run_blocking(move || (validate(), turn).0)
