@@ -9,6 +9,9 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+/// The name of a thread that computes. It gets a large stack, which compiling a deep schema needs.
+pub const WORK_THREAD: &str = "quorate-work";
+
 /// Runs the actors that block in disk calls.
 pub trait DiskRunner: Send + Sync + 'static {
     /// Runs `actor` until it ends. The actor blocks in disk calls and awaits only its channel,
@@ -114,9 +117,11 @@ impl DiskRunner for Threads {
             pollster::block_on(actor);
             let _ = tell.send(());
         };
-        // Compiling a deep schema needs more than the default. Unused pages cost no memory.
-        let builder = thread::Builder::new().stack_size(32 << 20);
-        match builder.name(name.to_owned()).spawn(work) {
+        let mut builder = thread::Builder::new().name(name.to_owned());
+        if name == WORK_THREAD {
+            builder = builder.stack_size(16 << 20);
+        }
+        match builder.spawn(work) {
             Ok(thread) => Running(Kind::Thread { ended, thread }),
             Err(error) => {
                 tracing::error!(%error, name, "failed to start a disk I/O thread");

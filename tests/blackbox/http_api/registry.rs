@@ -497,3 +497,17 @@ fn queue_with_a_schema_file_refuses_other_bodies() {
     run(&cluster, "queue update orders --schema-id 0").ok();
     assert_eq!(publish("no JSON").status, 201);
 }
+
+#[test]
+fn deepest_schema_does_not_overflow_the_stack() {
+    let (_cluster, registry) = single_node();
+    let mut defs = serde_json::Map::from_iter([("9".into(), json!({}))]);
+    for index in 0..9 {
+        let next = json!({ "$ref": format!("#/$defs/{}", index + 1) });
+        let link = (0..60).fold(next, |inner, _| json!({ "items": inner }));
+        defs.insert(index.to_string(), link);
+    }
+    let schema = json!({ "$defs": defs, "$ref": "#/$defs/0" }).to_string();
+    let body = json!({ "schemaType": "JSON", "schema": schema });
+    assert_eq!(register(&registry, "deep", &body), 1);
+}

@@ -1,6 +1,6 @@
 //! Runs long, blocking work on a dedicated thread.
 
-use quorate_storage::disk::DiskRunner;
+use quorate_storage::disk::{DiskRunner, WORK_THREAD};
 use tokio::sync::oneshot;
 
 use crate::Service;
@@ -24,6 +24,6 @@ impl Service {
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Option<T> {
-        run(self.0.proofs.passwords.runner(), "quorate-work", work).await
+        run(self.0.proofs.passwords.runner(), WORK_THREAD, work).await
     }
 }
