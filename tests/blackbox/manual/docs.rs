@@ -12,7 +12,7 @@ use crate::harness::{Cluster, Command, Running, ports, s, until};
 
 /// Pages whose commands are all run verbatim by `features.rs`, `guide.rs`, `tls.rs`, `http_api/`,
 /// `tests/chaos/`, `tests/relays/`, the simulator's `explore.rs` or this file.
-const FULLY_TESTED_PAGES: [&str; 16] = [
+const FULLY_TESTED_PAGES: [&str; 17] = [
     "docs/chaos.md",
     "docs/http.md",
     "docs/partitions.md",
@@ -27,6 +27,7 @@ const FULLY_TESTED_PAGES: [&str; 16] = [
     "docs/outbox.md",
     "docs/push.md",
     "docs/scaling.md",
+    "docs/schemas.md",
     "docs/security.md",
     "docs/workflows.md",
 ];
@@ -172,6 +173,23 @@ fn documented_partition_commands_create_a_queue_and_add_partitions() {
     let shown = cluster.json(&["queue", "show", "orders"]);
     assert_eq!(shown["partitions"], 18, "{shown}");
     assert_eq!(cluster.json(&["queue", "show", "bills"])["partitions"], 8);
+}
+
+#[test]
+fn documented_schema_commands_make_queues_validate() {
+    let cluster = Cluster::start(1, &[]);
+    cluster.json(&["queue", "create", "rides"]);
+    let file = cluster.file("order.schema.json", r#"{"required": ["sku"]}"#);
+    let blocks = fenced(&page("docs/schemas.md")).into_iter();
+    for line in blocks.flat_map(|block| block.lines) {
+        let line = line.replace("order.schema.json", &file);
+        let words = line.split_whitespace().take_while(|word| *word != "#");
+        cluster.quorate(&Vec::from_iter(words.skip(1))).ok();
+    }
+    for queue in ["orders", "rides"] {
+        let published = cluster.quorate(&["publish", queue, "{}"]);
+        assert!(published.stderr.contains("does not match the schema"));
+    }
 }
 
 /// Formats a number with thousands separators, as the docs do.

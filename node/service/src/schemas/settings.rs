@@ -25,7 +25,10 @@ impl Service {
         let served = context.served()?;
         let namespace = context.namespace();
         let before = local_rule(served, namespace, queue)?;
-        if before.is_none() && settings.rule() == 0 {
+        // The state machine reports a missing namespace, and an id out of range.
+        let is_refused = i32::try_from(settings.schema_id()).is_err()
+            || read::has_rules(&served.shard.state().read(), namespace).is_err();
+        if is_refused || before.is_none() && settings.rule() == 0 {
             return command.await;
         }
         let mut turn = None;

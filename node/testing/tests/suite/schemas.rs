@@ -154,6 +154,10 @@ async fn rule_needs_its_schema() {
         "{error}"
     );
 
+    let elsewhere = client.in_namespace("missing").queues();
+    let error = elsewhere.create_from("q", &unknown).await.unwrap_err();
+    assert_eq!(error.reason(), Some(&Reason::UnknownNamespace), "{error}");
+
     create(&client, 0).await;
     let schemas = client.schemas();
     let (_, same) = schemas.get("up-to-5", None).await.unwrap();
