@@ -26,7 +26,8 @@ def test_a_refusal_names_the_queue_and_the_field(layout, client):
     with fails("INVALID") as error:
         client.publish(queue, values[1])
     assert pick(error["details"], "queue", "pointer") == (queue.name, "/count")
-    client.publish(queue, values[0], values[2])
+    client.publish(queue, values[0])
+    client.publish(queue, values[2])
     assert queue.values() == [values[0], values[2]]
 
 

@@ -5,7 +5,7 @@ import { assertStats, setUp, test } from './support';
 const order = { type: 'object', properties: { count: { type: 'integer' } } };
 
 test('a queue refuses bodies that break its schema', async (t) => {
-  const { queue } = await setUp(t);
+  const { queue } = await setUp<object>(t);
   const standard = { '~standard': { jsonSchema: { input: () => order } } };
   const id = await queue.enforceSchema(standard);
   assert.equal(await queue.enforceSchema({ ...order, additionalProperties: false }), id);
@@ -17,7 +17,7 @@ test('a queue refuses bodies that break its schema', async (t) => {
 });
 
 test('a generated JSON Schema is registered as it is', async (t) => {
-  const { queue } = await setUp(t);
+  const { queue } = await setUp<object>(t);
   const generated = { $schema: 'https://json-schema.org/draft/2020-12/schema', ...order };
   await queue.enforceSchema(Object.defineProperty(generated, '~standard', { value: {} }));
   await queue.publish({ count: 1, more: true });

@@ -51,6 +51,14 @@ VALUES: dict[str, Any] = {
     "source": "amq.headers",
     "target": lambda it: Names([it.queue]),
     "pattern": Names(["q"]),
+    **dict.fromkeys(("Schemas.Register.subject", "Schemas.Check.subject"), Names(["new"])),
+    "schema.format": "JSON",
+    "schema.text": "{}",
+    **dict.fromkeys(
+        ("Schemas.Register.references.subject", "Schemas.Check.references.subject"),
+        lambda it: Names([it.subject]),
+    ),
+    "bodies": lambda it: Names(["\0\0\0\0\1{}"] if it.subject else [], "\0\0\0\0\1{}".format),
     **dict.fromkeys(("first_seq", "count", "outcome", "action", "permissions"), 1),
 }
 NEEDS: dict[str, dict[str, Any]] = {

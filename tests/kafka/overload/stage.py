@@ -123,6 +123,15 @@ class Stage(Tenant):
         return "k"
 
     @cached_property
+    def subject(self) -> str:
+        """Its schema has the id 1."""
+        name, file = self.named("s", 240), self.node.log.with_name(f"{self.name}.json")
+        file.write_text("{}")
+        done = self.run("schema", "register", name, str(file))
+        assert done.returncode == 0, done.stderr
+        return name
+
+    @cached_property
     def user_name(self) -> str:
         name = self.user(("peek", "queue", "q"), ("publish", "queue", "q")).name
         new = {"name": name, "mechanism": 1, "iterations": 4096, "salt": b"s", "salted_password": bytes(32)}
