@@ -58,7 +58,7 @@ VALUES: dict[str, Any] = {
         ("Schemas.Register.references.subject", "Schemas.Check.references.subject"),
         lambda it: Names([it.subject]),
     ),
-    "bodies": lambda it: Names(["\0\0\0\0\1{}"] if it.subject else [], "\0\0\0\0\1{}".format),
+    "bodies": lambda it: Names([with_schema_id(0)] if it.subject else [], with_schema_id),
     **dict.fromkeys(("first_seq", "count", "outcome", "action", "permissions"), 1),
 }
 NEEDS: dict[str, dict[str, Any]] = {
@@ -77,6 +77,10 @@ NEEDS: dict[str, dict[str, Any]] = {
     },
     "failures": {"settle": True, "report": "an error", "failures": numbers([0])},
 }
+
+
+def with_schema_id(number: int) -> str:
+    return f'\0\0\0\0\1"{number:06x}"'
 
 
 def fields(message: Any) -> Iterator[Field]:
