@@ -254,6 +254,8 @@ async fn a_step_with_a_chosen_id_has_an_idempotency_key_of_its_own() -> Result<(
     let first = consumer.next().await.expect("a step")?;
     let key = first.idempotency_key();
     client.queues().delete("bank").await?;
+    // It could attach to the new queue, and take the step.
+    drop((first, consumer));
     assert_eq!(state(&workflow, "a").await?, RunState::Parked);
     create(&client, "bank").await?;
     workflow.resume("a").await?;
