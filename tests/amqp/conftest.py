@@ -13,6 +13,7 @@ pytest.register_assert_rewrite("harness")
 
 from harness.broker import Gateway, running  # noqa: E402
 from harness.client import Client  # noqa: E402
+from harness.stomp import Stomp  # noqa: E402
 from harness.wire import Wire  # noqa: E402
 
 
@@ -58,3 +59,9 @@ def client(connect: Callable[..., Client]) -> Client:
 def wire(node: Gateway) -> Iterator[Wire]:
     with closing(Wire(node.port)) as wire:
         yield wire
+
+
+@pytest.fixture
+def stomp(node: Gateway) -> Iterator[Callable[..., Stomp]]:
+    with ExitStack() as stack:
+        yield lambda *version, **all: stack.enter_context(closing(Stomp(node.stomp_port, *version, **all)))

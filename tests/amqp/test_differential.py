@@ -4,8 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from differential import stomp
 from differential.brokers import brokers
 from differential.deliberate import EXCUSES, REWRITES
+from differential.rabbitmq import rabbitmq
 from differential.search import search
 
 
@@ -24,3 +26,9 @@ def test_rabbitmq_agrees_with_itself():
 def test_quorate_agrees_with_rabbitmq():
     with brokers() as ports:
         assert search(ports, range(2000)) == {}
+
+
+@pytest.mark.full
+def test_stomp_agrees_with_rabbitmq(node):
+    with rabbitmq(with_stomp=True) as port:
+        assert stomp.search([node.stomp_port, port], range(500)) == {}

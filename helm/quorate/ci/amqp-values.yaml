@@ -9,6 +9,8 @@ amqp:
         quorate-order: key
         max-length: 1000000
         overflow: reject-publish
+stomp:
+  enabled: true
 config:
   amqp-connections-max: 500
 networkPolicy:

@@ -91,6 +91,10 @@ ports:
   - name: amqp
     containerPort: {{ . }}
   {{- end }}
+  {{- with include "quorate.stompPort" . }}
+  - name: stomp
+    containerPort: {{ . }}
+  {{- end }}
   {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
   - name: {{ .name }}
     containerPort: {{ .port }}

@@ -16,6 +16,9 @@ spec:
         {{- if include "quorate.amqpPort" . }}
         - port: amqp
         {{- end }}
+        {{- if include "quorate.stompPort" . }}
+        - port: stomp
+        {{- end }}
         {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
         - port: {{ .name }}
         {{- end }}

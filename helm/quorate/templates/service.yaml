@@ -31,6 +31,12 @@ spec:
       targetPort: amqp
       appProtocol: tcp
     {{- end }}
+    {{- with include "quorate.stompPort" . }}
+    - name: stomp
+      port: {{ . }}
+      targetPort: stomp
+      appProtocol: tcp
+    {{- end }}
     {{- range include "quorate.kafkaListeners" . | fromYamlArray }}
     - name: {{ .name }}
       port: {{ .port }}
@@ -67,6 +73,12 @@ spec:
     - name: amqp
       port: {{ . }}
       targetPort: amqp
+      appProtocol: tcp
+    {{- end }}
+    {{- with include "quorate.stompPort" . }}
+    - name: stomp
+      port: {{ . }}
+      targetPort: stomp
       appProtocol: tcp
     {{- end }}
     {{- range include "quorate.kafkaListeners" . | fromYamlArray }}

@@ -9,3 +9,5 @@ pub mod kafka;
 pub mod listen;
 pub mod local;
 pub mod openmetrics;
+pub mod origin;
+pub mod websocket;

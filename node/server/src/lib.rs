@@ -19,9 +19,9 @@ pub use components::Components;
 pub use config::Config;
 pub use node::Node;
 pub use quorate_net::http::port as http;
-pub use quorate_net::kafka;
 pub use quorate_net::listen::descriptors;
 pub use quorate_net::local::{GatewayPort, Local};
+pub use quorate_net::{kafka, websocket};
 pub use quorate_service::{clock, random, shards};
 pub use start_error::StartError;
 

@@ -63,6 +63,7 @@ pub struct Node {
 #[derive(Default)]
 struct GatewayPorts {
     amqp: Option<GatewayPort>,
+    stomp: Option<GatewayPort>,
     kafka: Vec<KafkaPort>,
 }
 
@@ -206,6 +207,11 @@ impl Node {
     /// Takes the port of [`Config::amqp_addr`]. Later calls return `None`.
     pub fn take_amqp_port(&self) -> Option<GatewayPort> {
         self.gateways.lock().amqp.take()
+    }
+
+    /// Takes the port of [`Config::stomp_addr`]. Later calls return `None`.
+    pub fn take_stomp_port(&self) -> Option<GatewayPort> {
+        self.gateways.lock().stomp.take()
     }
 
     /// Takes the ports of [`Config::kafka`]. Later calls return none.
@@ -382,13 +388,8 @@ async fn listen_and_serve(
         peers: bind(&*ports.peers, &config.peer_addr, "peers").await?,
         http: bind(&*ports.http, &config.http_addr, "HTTP").await?,
     };
-    let amqp = OptionFuture::from(
-        config
-            .amqp_addr
-            .as_ref()
-            .map(|addr| bind(&*ports.clients, addr, "AMQP")),
-    );
-    let amqp = amqp.await.transpose()?;
+    let amqp = bind_if_given(ports, config.amqp_addr.as_deref(), "AMQP").await?;
+    let stomp = bind_if_given(ports, config.stomp_addr.as_deref(), "STOMP").await?;
     let kafka = config
         .kafka
         .addrs
@@ -439,9 +440,13 @@ async fn listen_and_serve(
             slots: budget.clients.clone(),
         }
     });
-    let amqp = amqp.map(|listener| GatewayPort { listener, node });
+    let port = |listener| GatewayPort {
+        listener,
+        node: node.clone(),
+    };
     let gateways = Mutex::new(GatewayPorts {
-        amqp,
+        amqp: amqp.map(port),
+        stomp: stomp.map(port),
         kafka: kafka.collect(),
     });
     Ok((
@@ -518,6 +523,15 @@ async fn bind(
     port.listen(addr.to_owned())
         .await
         .map_err(|e| listen_error(addr, what, e))
+}
+
+async fn bind_if_given(
+    ports: &Ports,
+    addr: Option<&str>,
+    what: &'static str,
+) -> Result<Option<Box<dyn Listener>>, StartError> {
+    let bound = addr.map(|addr| bind(&*ports.clients, addr, what));
+    OptionFuture::from(bound).await.transpose()
 }
 
 fn listen_error(addr: &str, what: &'static str, source: io::Error) -> StartError {

@@ -77,6 +77,8 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
+    /// The same with STOMP's receipts and transactions.
+    Stomp,
     /// Dead letters, fan-outs and HTTP requests, while targets fill, an owner is deleted and
     /// leaders die.
     Conservation,
@@ -168,7 +170,8 @@ pub(crate) fn run(
         Drill::Snapshot => snapshot::run(stage),
         Drill::Install => install::run(stage),
         Drill::Stale => stale::run(stage),
-        Drill::Amqp => amqp::run(stage),
+        Drill::Amqp => amqp::run(stage, amqp::Protocol::Amqp),
+        Drill::Stomp => amqp::run(stage, amqp::Protocol::Stomp),
         Drill::Conservation => conservation::run(stage),
         Drill::Jobs => jobs::run(stage),
         Drill::Overtaking => overtaking::run(stage),

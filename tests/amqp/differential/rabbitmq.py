@@ -18,9 +18,10 @@ NO_BUSY_WAITING = "+sbwt none +sbwtdcpu none +sbwtdio none"
 
 
 @contextmanager
-def rabbitmq() -> Iterator[int]:
-    """Yields the AMQP port."""
-    amqp, distribution, epmd = (int(next(ADDRESSES).split(":")[1]) for _ in range(3))
+def rabbitmq(with_stomp: bool = False) -> Iterator[int]:
+    """Yields the AMQP port, or that of the STOMP plugin."""
+    amqp, stomp, distribution, epmd = (int(next(ADDRESSES).split(":")[1]) for _ in range(4))
+    port = stomp if with_stomp else amqp
     with tempfile.TemporaryDirectory(prefix="quorate-rabbitmq-", dir=MEMORY) as directory:
         home = Path(directory)
         (home / "rabbitmq.conf").write_text(
@@ -30,7 +31,9 @@ def rabbitmq() -> Iterator[int]:
             # The default of 512 MiB would stay in memory.
             "raft.wal_max_size_bytes = 16000000\n"
             "disk_free_limit.absolute = 1MB\n"
+            + with_stomp * f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n"
         )
+        (home / "plugins").write_text("[rabbitmq_stomp]." if with_stomp else "[].")
         variables = {
             "HOME": directory,
             "PATH": f"{INSTALLED}/bin:{ENVIRONMENT['PATH']}",
@@ -49,6 +52,6 @@ def rabbitmq() -> Iterator[int]:
         with spawned([INSTALLED / "bin/epmd"], home, **variables):
             until("epmd", lambda: listens(epmd))
             with spawned([INSTALLED / "lib/rabbitmq/sbin/rabbitmq-server"], home, **variables) as server:
-                until("RabbitMQ", lambda: listens(amqp) or server.poll() is not None)
+                until("RabbitMQ", lambda: listens(port) or server.poll() is not None)
                 assert server.poll() is None, server.communicate()[0]
-                yield amqp
+                yield port

@@ -33,9 +33,11 @@ def listens(port: int) -> bool:
 
 class Gateway(Node):
     def __init__(self, home: Path, name: str, flags: Sequence[str]) -> None:
-        address = next(ADDRESSES)
-        super().__init__(home, name, ["--amqp-addr", address, *flags])  # type: ignore[no-untyped-call]
-        self.port = int(address.split(":")[1])
+        amqp, stomp = next(ADDRESSES), next(ADDRESSES)
+        flags = ["--amqp-addr", amqp, "--stomp-addr", stomp, *flags]
+        super().__init__(home, name, flags)  # type: ignore[no-untyped-call]
+        self.port = int(amqp.split(":")[1])
+        self.stomp_port = int(stomp.split(":")[1])
         self.url = f"amqp://guest:guest@127.0.0.1:{self.port}/"
 
     def run(self, *arguments: str | Path) -> subprocess.CompletedProcess[str]:

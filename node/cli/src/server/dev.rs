@@ -11,7 +11,7 @@ use quorate_node::{Components, Config, Node, StartError};
 use quorate_raft::transport::Reserved;
 use quorate_storage::DataDir;
 
-use super::amqp::Amqp;
+use super::gateways::Gateways;
 use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{cap_connections_to_file_limit, start_failure};
@@ -77,10 +77,16 @@ pub struct Args {
     /// addresses
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     http_hosts: Vec<String>,
+    /// Origins whose pages may call the HTTP API and open WebSockets, such as http://localhost:5173
+    #[arg(long, value_name = "ORIGINS", value_delimiter = ',')]
+    http_cors_origins: Vec<String>,
     /// Serve AMQP 0-9-1 on the first node, on port 5672 unless another is given. Log in as
     /// guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
+    /// Serve STOMP on the first node, also over WebSocket, on port 61613 unless another is given
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "61613", value_parser = clap::value_parser!(u16).range(1..))]
+    stomp: Option<u16>,
     /// Serve Kafka clients, on one port for each node from 9092 or the given one. 0 chooses free
     /// ports
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "9092", value_parser = clap::value_parser!(u16).range(..65_500))]
@@ -210,6 +216,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
     let local = |port| SocketAddr::new(args.host(), port).to_string();
     let health: Vec<String> = ports_by_node(&ports).map(|ports| local(ports[2])).collect();
     let mut stop = Stop::with_hangup()?;
+    let first = configs[0].clone();
     let starting =
         futures::future::try_join_all(configs.into_iter().map(|c| Node::start(c, parts.clone())));
     let nodes = tokio::select! {
@@ -217,7 +224,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         () = stop.requested() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_start_failure(&e))?,
     };
-    let amqp = Amqp::start(&nodes[0], "dev", &quorate_amqp::Config::default());
+    let gateways = Gateways::start(&nodes[0], &first, &quorate_amqp::Config::default());
     let kafka = Vec::from_iter(
         nodes
             .iter()
@@ -251,13 +258,14 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
+            args.stomp.inspect(|port| note(&format!("STOMP at {}", local(*port))));
             kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
             warn_if_old_format(&nodes, is_new);
             stop.requested().await;
         }
     }
-    amqp.stop().await;
+    gateways.stop().await;
     futures::future::join_all(nodes.into_iter().map(Node::shutdown)).await;
     Ok(())
 }
@@ -315,9 +323,9 @@ async fn spread_partitions(nodes: &[Node]) {
 }
 
 fn add_gateways(args: &Args, configs: &mut [Config]) {
-    configs[0].amqp_addr = args
-        .amqp
-        .map(|port| SocketAddr::new(args.listen, port).to_string());
+    let addr = |port| SocketAddr::new(args.listen, port).to_string();
+    configs[0].amqp_addr = args.amqp.map(addr);
+    configs[0].stomp_addr = args.stomp.map(addr);
     for (nth, config) in (0..).zip(configs) {
         let port = args
             .kafka
@@ -384,9 +392,15 @@ fn dev_start_failure(e: &StartError) -> Failure {
                 "give --listen an address of this host",
             )
         }
-        StartError::Listen { what: "AMQP", .. } => Failure::new(
+        StartError::Listen {
+            what: what @ ("AMQP" | "STOMP"),
+            ..
+        } => Failure::new(
             e.to_string(),
-            "choose another port with --amqp PORT, or stop the broker that uses this one",
+            format!(
+                "choose another port with --{} PORT, or stop the broker that uses this one",
+                what.to_lowercase()
+            ),
         ),
         StartError::Listen { what: "Kafka", .. } => Failure::new(
             e.to_string(),
@@ -425,6 +439,7 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         // Never empty: a container's port is often published on loopback, where DNS rebinding
         // reaches it.
         config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
+        config.http.cors_origins.clone_from(&args.http_cors_origins);
         config.bootstrap = bootstrap.clone();
         config
     };

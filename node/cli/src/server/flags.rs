@@ -63,6 +63,10 @@ pub struct Args {
     /// [default: 1024]
     #[arg(long, value_name = "N")]
     amqp_connections_max: Option<String>,
+    /// Listen address (host:port) for STOMP clients, also over WebSocket, with the TLS settings of
+    /// --client-addr. AMQP's policies and its limit on connections apply to it too [default: none]
+    #[arg(long, value_name = "ADDR")]
+    stomp_addr: Option<String>,
     /// Listen addresses (host:port, separated by commas) for Kafka clients, with the TLS settings
     /// of --client-addr. Set it on every node [default: none]
     #[arg(long, value_name = "ADDRS")]
@@ -294,6 +298,7 @@ impl Args {
             ("amqp-addr", &self.amqp_addr),
             ("amqp-policy", &self.amqp_policy),
             ("amqp-connections-max", &self.amqp_connections_max),
+            ("stomp-addr", &self.stomp_addr),
             ("kafka-addr", &self.kafka_addr),
             ("advertise-kafka-addr", &self.advertise_kafka_addr),
             ("kafka-namespace", &self.kafka_namespace),

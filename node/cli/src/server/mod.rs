@@ -1,9 +1,9 @@
 //! The subcommands that run a server: `serve` (one node) and `dev` (a cluster in one process).
 
-mod amqp;
 pub(super) mod dev;
 mod fallback;
 mod flags;
+mod gateways;
 mod http;
 mod jwks;
 mod kafka;

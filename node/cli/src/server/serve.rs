@@ -12,8 +12,8 @@ use quorate_storage::disk::{DiskRunner as _, Threads};
 use quorate_storage::{DataDir, left_out, shard_dirs};
 use tokio::time::Instant;
 
-use super::amqp::Amqp;
 pub use super::flags::Args;
+use super::gateways::Gateways;
 use super::recent::Recent;
 use super::settings::{self, Settings};
 use super::stop::{NodeStop, start_exit_deadline};
@@ -173,7 +173,7 @@ async fn serve(
         }
     };
     node.service().runs_in(recent);
-    let amqp = Amqp::start(&node, &config.name, amqp);
+    let gateways = Gateways::start(&node, config, amqp);
     let _kafka = quorate_kafka::Gateway::start(&node, kafka.clone());
     print_line(&format!(
         "ready {} serves clients on {}",
@@ -193,7 +193,7 @@ async fn serve(
         start_exit_deadline();
     }
     tracing::info!("stopping");
-    amqp.stop().await;
+    gateways.stop().await;
     if ended.is_ok() {
         systemd::notify_stopping();
         node.drain().await;

@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 62] = [
+pub(crate) const KEYS: [&str; 63] = [
     "name",
     "data-dir",
     "client-addr",
@@ -27,6 +27,7 @@ pub(crate) const KEYS: [&str; 62] = [
     "amqp-addr",
     "amqp-policy",
     "amqp-connections-max",
+    "stomp-addr",
     "kafka-addr",
     "advertise-kafka-addr",
     "kafka-namespace",
@@ -176,9 +177,9 @@ impl Settings {
             config.http_addr = addr.into();
         }
         config.kafka = self.kafka_listeners();
-        config.amqp_addr = text("amqp-addr")
-            .filter(|addr| !addr.is_empty())
-            .map(str::to_owned);
+        let optional = |key| text(key).filter(|addr| !addr.is_empty()).map(str::to_owned);
+        config.amqp_addr = optional("amqp-addr");
+        config.stomp_addr = optional("stomp-addr");
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
         config.advertise_peer_addr = text("advertise-peer-addr").map(str::to_owned);

@@ -79,6 +79,15 @@ impl Exception {
         code.with(error.to_string())
     }
 
+    pub(crate) fn unknown_vhost(vhost: &str) -> Self {
+        NOT_ALLOWED.with(format!("vhost {vhost} not found"))
+    }
+
+    /// Whether a connection was refused because its vhost does not exist.
+    pub fn is_unknown_vhost(&self) -> bool {
+        self.code == NOT_ALLOWED && self.text.starts_with("vhost ")
+    }
+
     pub(crate) fn with_note(self, note: &str) -> Self {
         Self {
             text: format!("{}{note}", self.text),

@@ -8,9 +8,10 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use crate::connection::direct::Host;
 use crate::connection::{self, GatewayState};
 use crate::declare::Policies;
-use crate::exception::NOT_ALLOWED;
+use crate::exception::{Exception, NOT_ALLOWED};
 use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
 use crate::login::Logins;
 use crate::shared::Process;
@@ -73,19 +74,30 @@ impl Gateway {
     }
 
     /// Serves a connection in a task of its own, or refuses it at once.
-    pub fn serve(&self, mut io: BoxedIo) {
+    pub fn serve(&self, io: BoxedIo) {
+        let refusal = |why: Exception| {
+            let mut out = Vec::new();
+            frame::put_method(&mut out, 0, &why.close(0));
+            out
+        };
+        self.serve_with(io, refusal, |host, io| connection::serve(host.0, io));
+    }
+
+    /// Like [`Self::serve`], for another protocol. `refusal` encodes why a connection is refused.
+    pub fn serve_with<F: Future<Output = ()> + Send + 'static>(
+        &self,
+        mut io: BoxedIo,
+        refusal: impl FnOnce(Exception) -> Vec<u8>,
+        serve: impl FnOnce(Host, BoxedIo) -> F,
+    ) {
         if self.connections.len() < self.connections_max {
-            return drop(
-                self.connections
-                    .spawn(connection::serve(Arc::clone(&self.host), io)),
-            );
+            let host = Host(Arc::clone(&self.host));
+            return drop(self.connections.spawn(serve(host, io)));
         }
-        let why = format!(
+        let refusal = refusal(NOT_ALLOWED.with(format!(
             "node connection limit ({}) is reached",
             self.connections_max
-        );
-        let mut refusal = Vec::new();
-        frame::put_method(&mut refusal, 0, &NOT_ALLOWED.with(why).close(0));
+        )));
         // Closing a socket with unread bytes would discard the refusal.
         if self.refusals.len() < REFUSALS_MAX {
             self.refusals

@@ -14,5 +14,6 @@ mod message;
 mod shared;
 pub mod wire;
 
+pub use connection::direct;
 pub use exception::Exception;
 pub use gateway::{Config, Gateway};

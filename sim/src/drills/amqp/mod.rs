@@ -1,10 +1,11 @@
-//! Tests that AMQP delivers each confirmed message once and in order while leaders and the gateway
-//! crash.
+//! Tests that AMQP and STOMP deliver each confirmed message once and in order while leaders and the
+//! gateway crash.
 //!
 //! One client publishes numbered messages with confirms. Another forwards them in transactions and
 //! rejects some. Their connections stay open across leader changes.
 
 mod peer;
+mod stomp;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Buf as _;
+use futures::future::try_join;
 use quorate_amqp::wire::frame::Frame;
 use quorate_amqp::wire::protocol::{AMQPClass, basic};
 use quorate_amqp::wire::table::{self, string};
@@ -36,7 +38,13 @@ struct Progress {
     moved: Cell<u64>,
 }
 
-pub(super) fn run(stage: &mut Stage) -> Outcome {
+#[derive(Clone, Copy)]
+pub(super) enum Protocol {
+    Amqp,
+    Stomp,
+}
+
+pub(super) fn run(stage: &mut Stage, protocol: Protocol) -> Outcome {
     let progress = Rc::<Progress>::default();
     let advance = |stage: &mut Stage, ahead: u64| {
         let wanted = progress.goal.get() + 10;
@@ -48,7 +56,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.wait(pause)
     };
     for loss in [Loss::Nothing, Loss::Unsynced, Loss::Torn] {
-        start(stage, &progress);
+        start(stage, &progress, protocol);
         advance(stage, 30)?;
         let leader = stage.leader()?;
         stage.world.crash(leader, loss);
@@ -63,13 +71,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         stage.world.kill_client(OPERATOR);
     }
-    start(stage, &progress);
+    start(stage, &progress, protocol);
     advance(stage, 0)?;
     stage.world.kill_client(OPERATOR);
     check(stage, &progress.confirmed.take())
 }
 
-fn start(stage: &mut Stage, progress: &Rc<Progress>) {
+fn start(stage: &mut Stage, progress: &Rc<Progress>, protocol: Protocol) {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     let books = Rc::clone(&stage.books);
     let progress = Rc::clone(progress);
@@ -79,12 +87,24 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
             Arc::new(Seeded::new(host.rng())),
             host.builders(),
         );
+        let host = Rc::clone(&host);
         let books = Rc::clone(&books);
         let progress = Rc::clone(&progress);
         async move {
-            let ended =
-                futures::future::try_join(publish(&gateway, &progress), relay(&gateway, &progress))
-                    .await;
+            let ended = match protocol {
+                Protocol::Amqp => {
+                    let publishing = publish(&gateway, &progress);
+                    try_join(publishing, relay(&gateway, &progress))
+                        .await
+                        .map(drop)
+                }
+                Protocol::Stomp => {
+                    let random = Arc::new(Seeded::new(host.rng()));
+                    let own =
+                        quorate_stomp::Gateway::new(Config::default(), random, host.builders());
+                    stomp::work(&gateway, &own, &progress).await
+                }
+            };
             books.broken.replace(ended.err());
         }
     });

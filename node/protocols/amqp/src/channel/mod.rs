@@ -167,6 +167,7 @@ impl Channel {
                     method
                 }));
             }
+            Request::Begin => self.transaction = Some(Transaction::default()),
             Request::Refuse(why) => return Err(why),
             Request::Close => self.is_close_requested = true,
             Request::CloseOk => {}
@@ -270,6 +271,8 @@ impl Channel {
                 std::mem::take(transaction)
                     .commit(self.id, &self.shared, &mut self.consumers)
                     .await?;
+                self.transaction
+                    .take_if(|_| self.publisher.confirmed.is_some());
                 Ok(method!(Tx, tx::CommitOk {}))
             }
             (Rollback(_), Some(transaction)) => {

@@ -26,6 +26,8 @@ pub(crate) enum Request {
     },
     /// Any other method, with a future that completes once earlier publishes are stored.
     Call(AMQPClass, BoxFuture<'static, ()>),
+    /// Opens one transaction on a channel in confirm mode, which AMQP itself cannot do.
+    Begin,
     Refuse(Exception),
     Close,
     CloseOk,

@@ -11,9 +11,10 @@ use quorate_budget::Permit;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::Instant;
 
 use super::reader::{End, Reader};
+use super::supervise;
 use crate::channel::{Channel, Command, Request};
 use crate::exception::{
     CHANNEL_ERROR, COMMAND_INVALID, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED, PUBLISH,
@@ -41,7 +42,7 @@ pub(super) struct Dispatcher {
     /// When partly received messages become overdue, and may be aborted to free memory for other
     /// connections.
     partial_due: Instant,
-    barrier: Barrier,
+    pub(super) barrier: Barrier,
 }
 
 struct Open {
@@ -136,12 +137,8 @@ impl Dispatcher {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
         }
-        sleep_until(self.partial_due).await;
-        while !self.shared.memory.are_publishers_waiting() {
-            sleep(UPLOAD_TIMEOUT).await;
-        }
-        RESOURCE_ERROR
-            .with("a message is incomplete, and other publishers wait for memory")
+        supervise::wait_until_overdue(&self.shared, self.partial_due)
+            .await
             .into()
     }
 
@@ -188,7 +185,7 @@ impl Dispatcher {
         Ok(())
     }
 
-    fn open_channel(&mut self, id: u16) -> Result {
+    pub(super) fn open_channel(&mut self, id: u16) -> Result {
         while self.tasks.try_join_next().is_some() {}
         // Channels that are still closing have tasks too.
         if id > self.channel_max || self.tasks.len() > 2 * usize::from(CHANNELS_MAX) {
@@ -308,7 +305,7 @@ impl Dispatcher {
         (Request::Publish(message, self.barrier.ticket()), bytes)
     }
 
-    async fn send_to_channel(
+    pub(super) async fn send_to_channel(
         &mut self,
         id: u16,
         request: Request,

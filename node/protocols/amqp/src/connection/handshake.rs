@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use amq_protocol::protocol::AMQPClass;
 use amq_protocol::protocol::connection::{AMQPMethod, TuneOk};
-use amq_protocol::types::AMQPValue;
+use amq_protocol::types::{AMQPValue, FieldTable};
 use quorate_budget::node::SessionBudgets;
-use quorate_client::{Occupation, Random, Reason};
+use quorate_client::{Client, Occupation, Random, Reason};
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{End, Reader};
@@ -45,6 +45,13 @@ pub(crate) struct GatewayState {
     pub(crate) stopping: CancellationToken,
 }
 
+/// A user whose credentials the cluster has accepted.
+pub struct Login {
+    credentials: Credentials,
+    client: Client,
+    user: String,
+}
+
 pub(super) struct Opened {
     pub(super) shared: ConnectionState,
     pub(super) credentials: Credentials,
@@ -68,11 +75,7 @@ pub(super) async fn open(
     let credentials = credentials.ok_or_else(|| {
         ACCESS_REFUSED.with("Login was refused: use the mechanism PLAIN or AMQPLAIN")
     })?;
-    let (client, user) = host.logins.authenticate(&credentials).await?;
-    let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
-    let user = user
-        .or_else(|| is_guest.then(|| GUEST.into()))
-        .ok_or_else(login_refused)?;
+    let login = host.log_in(credentials).await?;
 
     let channel_max = CHANNELS_MAX;
     let frame_max = FRAME_BYTES_MAX;
@@ -96,32 +99,53 @@ pub(super) async fn open(
     let Some(AMQPMethod::Open(open)) = next_method(reader).await? else {
         return Err(expected("open"));
     };
-    let vhost = Vhost::new(
-        open.virtual_host.into(),
-        &client,
-        Arc::clone(&host.policies),
-    );
-    let occupation = open_vhost(&vhost, &user)
-        .await
-        .map_err(|why| why.caused_by((10, 40)))?;
-    let publisher = host
-        .logins
-        .publisher(&credentials, namespace_of(&vhost.name))?;
+    let peer = started.client_properties;
+    let opening = host.open(&login, open.virtual_host.into(), peer, outbox);
+    let opened = opening.await.map_err(|why| why.caused_by((10, 40)))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
-    let shared = ConnectionState::new(
-        user,
-        vhost,
-        publisher,
-        started.client_properties,
-        Arc::clone(outbox),
-        host,
-    );
     Ok(Opened {
-        shared,
-        credentials,
         channel_max,
-        occupation,
+        ..opened
     })
+}
+
+impl GatewayState {
+    pub(super) async fn log_in(&self, credentials: Credentials) -> Result<Login, Exception> {
+        let (client, user) = self.logins.authenticate(&credentials).await?;
+        let is_guest = credentials.user == GUEST && credentials.secret == GUEST;
+        let user = user
+            .or_else(|| is_guest.then(|| GUEST.into()))
+            .ok_or_else(login_refused)?;
+        Ok(Login {
+            credentials,
+            client,
+            user,
+        })
+    }
+
+    pub(super) async fn open(
+        &self,
+        login: &Login,
+        vhost: String,
+        peer: FieldTable,
+        outbox: &Arc<Outbox>,
+    ) -> Result<Opened, Exception> {
+        let Login {
+            credentials,
+            client,
+            user,
+        } = login;
+        let vhost = Vhost::new(vhost, client, Arc::clone(&self.policies));
+        let occupation = open_vhost(&vhost, user).await?;
+        let publisher = (self.logins).publisher(credentials, namespace_of(&vhost.name))?;
+        let outbox = Arc::clone(outbox);
+        Ok(Opened {
+            shared: ConnectionState::new(user.clone(), vhost, publisher, peer, outbox, self),
+            credentials: credentials.clone(),
+            channel_max: CHANNELS_MAX,
+            occupation,
+        })
+    }
 }
 
 async fn next_method(reader: &mut Reader) -> Result<Option<AMQPMethod>, End> {
@@ -195,9 +219,7 @@ async fn open_vhost(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exc
         return Ok(futures::try_join!(supervise::admit(place), place.refresh_format())?.0);
     };
     Err(match error.reason() {
-        Some(Reason::UnknownNamespace | Reason::Invalid) => {
-            NOT_ALLOWED.with(format!("vhost {vhost} not found"))
-        }
+        Some(Reason::UnknownNamespace | Reason::Invalid) => Exception::unknown_vhost(vhost),
         Some(Reason::PermissionDenied) => NOT_ALLOWED.with(format!(
             "access to vhost '{vhost}' refused for user '{user}'"
         )),

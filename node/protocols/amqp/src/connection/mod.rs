@@ -1,5 +1,6 @@
 //! The life cycle of a connection, from handshake to close.
 
+pub mod direct;
 mod dispatch;
 mod exclusive;
 mod handshake;
@@ -17,7 +18,6 @@ use dispatch::Dispatcher;
 pub(crate) use handshake::GatewayState;
 use reader::{End, Reader};
 
-use crate::exception::CONNECTION_FORCED;
 use crate::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
 use crate::method;
 use crate::shared::Outbox;
@@ -63,11 +63,9 @@ async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened
         Dispatcher::new(Arc::clone(&shared), opened.credentials, opened.channel_max);
     let end = tokio::select! {
         biased;
-        () = shared.closing.cancelled() => End::Lost,
-        () = host.stopping.cancelled() => CONNECTION_FORCED.with("the node is shutting down").into(),
-        () = exclusive::renew(&shared) => End::Lost,
-        why = Box::pin(supervise::wait_until_revoked(&shared.vhost, opened.occupation)) => why.into(),
-        why = supervise::wait_until_stalled(&shared) => why.into(),
+        why = supervise::wait_until_ended(host, &shared, opened.occupation) => {
+            why.map_or(End::Lost, End::Failed)
+        }
         Err(end) = dispatcher.run(reader, &host.logins) => end,
     };
     // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.

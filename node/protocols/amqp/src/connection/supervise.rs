@@ -4,11 +4,12 @@
 use std::time::Duration;
 
 use quorate_client::{Error, Occupation, Reason};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 
+use super::{GatewayState, exclusive};
 use crate::declare::Vhost;
 use crate::exception::{CONNECTION_FORCED, Exception, NOT_ALLOWED, RESOURCE_ERROR, Result};
-use crate::limits::STALL_TIMEOUT;
+use crate::limits::{STALL_TIMEOUT, UPLOAD_TIMEOUT};
 use crate::shared::ConnectionState;
 
 /// Delay before retrying a quota check, since the cluster may not yet have noticed that the
@@ -45,11 +46,34 @@ pub(super) async fn admit(vhost: &Vhost) -> Result<Option<Occupation>> {
     }
 }
 
+/// Renews a connection's exclusive queues, and returns once the connection must end. `None` means
+/// that a channel has ended it.
+pub(super) async fn wait_until_ended(
+    host: &GatewayState,
+    shared: &ConnectionState,
+    occupation: Option<Occupation>,
+) -> Option<Exception> {
+    tokio::select! {
+        biased;
+        () = shared.closing.cancelled() => None,
+        () = host.stopping.cancelled() => Some(CONNECTION_FORCED.with("the node is shutting down")),
+        () = exclusive::renew(shared) => None,
+        why = Box::pin(wait_until_revoked(&shared.vhost, occupation)) => Some(why),
+        why = wait_until_stalled(shared) => Some(why),
+    }
+}
+
+/// Returns when a partly sent message is late, and other publishers wait for memory.
+pub(super) async fn wait_until_overdue(shared: &ConnectionState, due: Instant) -> Exception {
+    sleep_until(due).await;
+    while !shared.memory.are_publishers_waiting() {
+        sleep(UPLOAD_TIMEOUT).await;
+    }
+    RESOURCE_ERROR.with("a message is incomplete, and other publishers wait for memory")
+}
+
 /// Returns once the credentials no longer grant access. Quotas never close an open connection.
-pub(super) async fn wait_until_revoked(
-    vhost: &Vhost,
-    mut occupation: Option<Occupation>,
-) -> Exception {
+async fn wait_until_revoked(vhost: &Vhost, mut occupation: Option<Occupation>) -> Exception {
     loop {
         match occupation {
             Some(occupation) => {
@@ -74,7 +98,7 @@ pub(super) async fn wait_until_revoked(
 }
 
 /// Returns when the client has read nothing for a while, and other consumers wait for memory.
-pub(super) async fn wait_until_stalled(shared: &ConnectionState) -> Exception {
+async fn wait_until_stalled(shared: &ConnectionState) -> Exception {
     let progress = || (shared.outbox.written_bytes(), shared.outbox.backlog() > 0);
     loop {
         let before = progress();

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use barrier::{Barrier, Ticket};
 pub(crate) use memory::Memory;
+pub use outbox::Encoder;
 pub(crate) use outbox::Outbox;
 pub(crate) use process::Process;
 

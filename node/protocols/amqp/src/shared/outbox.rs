@@ -2,8 +2,9 @@
 //! a client is not reading. Callers check [`Outbox::backlog`] first.
 
 use std::io;
-use std::sync::OnceLock;
+use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use amq_protocol::protocol::AMQPClass;
@@ -21,8 +22,29 @@ struct Tuning {
     heartbeat: Duration,
 }
 
+/// Writes a channel's output in another protocol. [`ControlFlow::Break`] ends the connection after
+/// the bytes so far.
+pub trait Encoder: Send + Sync {
+    /// Appends what a method means to the client, if anything.
+    fn put_method(&self, out: &mut Vec<u8>, method: &AMQPClass) -> ControlFlow<()>;
+
+    /// Appends a delivery or a returned message.
+    fn put_message(
+        &self,
+        out: &mut Vec<u8>,
+        method: &AMQPClass,
+        properties: &[u8],
+        body: &[u8],
+    ) -> ControlFlow<()>;
+
+    /// What is sent on an idle connection.
+    fn heartbeat(&self) -> &'static [u8];
+}
+
 #[derive(Default)]
 pub(crate) struct Outbox {
+    /// `None` for AMQP's frames.
+    encoder: Option<Arc<dyn Encoder>>,
     waiting: Mutex<Vec<u8>>,
     /// Total bytes added, and total bytes written.
     added: AtomicU64,
@@ -36,6 +58,13 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
+    pub(crate) fn with_encoder(encoder: Arc<dyn Encoder>) -> Self {
+        Self {
+            encoder: Some(encoder),
+            ..Self::default()
+        }
+    }
+
     /// `heartbeat` is [`Duration::MAX`] if heartbeats are disabled.
     pub(crate) fn tune(&self, frame_max: u32, heartbeat: Duration) {
         let _ = self.tuning.set(Tuning {
@@ -72,7 +101,19 @@ impl Outbox {
     }
 
     pub(crate) fn send(&self, channel: u16, method: &AMQPClass) {
-        self.add(|out| frame::put_method(out, channel, method));
+        match &self.encoder {
+            Some(encoder) => self.add_or_end(|out| encoder.put_method(out, method)),
+            None => self.add(|out| frame::put_method(out, channel, method)),
+        };
+    }
+
+    fn add_or_end(&self, put: impl FnOnce(&mut Vec<u8>) -> ControlFlow<()>) -> u64 {
+        self.add(|out| {
+            if put(out).is_break() {
+                self.is_closed.store(true, Ordering::Relaxed);
+                self.wake.notify_one();
+            }
+        })
     }
 
     pub(crate) fn send_message(
@@ -82,6 +123,9 @@ impl Outbox {
         properties: &[u8],
         body: &[u8],
     ) -> u64 {
+        if let Some(encoder) = &self.encoder {
+            return self.add_or_end(|out| encoder.put_message(out, method, properties, body));
+        }
         self.add(|out| {
             frame::put_method(out, channel, method);
             frame::put_content(out, channel, properties, body, self.frame_max());
@@ -145,7 +189,8 @@ impl Outbox {
                 .await
                 .is_err()
             {
-                self.add(|out| out.extend(frame::HEARTBEAT));
+                let encoder = self.encoder.as_ref();
+                self.add(|out| out.extend(encoder.map_or(frame::HEARTBEAT, |it| it.heartbeat())));
                 taken = Vec::new();
             }
             let is_last = self.is_closed.load(Ordering::Relaxed);

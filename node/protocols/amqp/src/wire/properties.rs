@@ -9,6 +9,7 @@ use bytes::{Buf as _, BufMut as _};
 #[expect(missing_docs, reason = "the protocol names them")]
 pub enum Property {
     ContentType = 0,
+    ContentEncoding = 1,
     Headers = 2,
     DeliveryMode = 3,
     Priority = 4,
@@ -19,6 +20,7 @@ pub enum Property {
     Timestamp = 9,
     Type = 10,
     UserId = 11,
+    AppId = 12,
 }
 
 /// Raw property values. Strings exclude their length prefix, and the header table includes it.

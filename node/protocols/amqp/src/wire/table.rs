@@ -55,7 +55,7 @@ pub fn string(text: impl AsRef<[u8]>) -> AMQPValue {
 
 /// Returns a string's bytes, or a number or boolean as text. Values are compared in this form,
 /// since clients choose integer widths freely.
-pub(crate) fn scalar(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
+pub fn scalar(value: &AMQPValue) -> Option<Cow<'_, [u8]>> {
     let text = match value {
         AMQPValue::LongString(text) => return Some(text.as_bytes().into()),
         AMQPValue::ByteArray(bytes) => return Some(bytes.as_slice().into()),

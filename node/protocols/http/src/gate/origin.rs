@@ -1,11 +1,11 @@
 //! Keeps other web sites from using the API through a user's browser.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
-use axum::http::header::{ETAG, HOST, ORIGIN, RETRY_AFTER};
+use axum::http::header::{ETAG, HOST, RETRY_AFTER};
 use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_net::http::port::Port;
+use quorate_net::origin::{is_allowed_host, is_allowed_origin};
 use quorate_service::error::reason::Reason;
 use tower_http::cors::{AllowHeaders, AllowMethods, AllowOrigin, CorsLayer};
 
@@ -50,41 +50,9 @@ pub(super) fn check_host(port: &Port, headers: &HeaderMap) -> Result<()> {
         .action("use localhost, or add the name to --http-hosts"))
 }
 
-/// IP addresses and names under `localhost` are safe, because they involve no DNS lookup.
-fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
-    let name = host
-        .rsplit_once(':')
-        .filter(|(_, port)| !port.contains(']'))
-        .map_or(host, |(name, _)| name);
-    let name = name.to_ascii_lowercase();
-    name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-        || name == "localhost"
-        || name.ends_with(".localhost")
-        || hosts.iter().any(|known| known.eq_ignore_ascii_case(&name))
-}
-
 /// Rejects cross-origin requests. Only browsers send `Origin` and `Sec-Fetch-Site`.
 pub(super) fn check_origin(allowed: &[String], headers: &HeaderMap) -> Result<()> {
-    let text = |name: &str| {
-        headers
-            .get(name)
-            .map(|value| value.to_str().unwrap_or("null"))
-    };
-    let origin = text(ORIGIN.as_str());
-    let is_own_host = |origin: &str| {
-        let host = origin
-            .split_once("://")
-            .map(|(_, host)| host)
-            .zip(text(HOST.as_str()));
-        host.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
-    };
-    let is_own = match text("sec-fetch-site") {
-        // Also correct behind a proxy that rewrites `Host`.
-        Some("same-origin") => true,
-        Some("none") | None => origin.is_none_or(is_own_host),
-        Some(_) => false,
-    };
-    if is_own || origin.is_some_and(|origin| allowed.iter().any(|one| one == origin)) {
+    if is_allowed_origin(allowed, headers) {
         return Ok(());
     }
     let problem = Problem::new(

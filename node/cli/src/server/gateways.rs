@@ -1,0 +1,139 @@
+//! Runs the AMQP and STOMP gateways beside a node.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, OptionFuture};
+use quorate_amqp::Config;
+use quorate_client::{BoxedIo, Client, ClientBuilder, Connector, SystemRandom};
+use quorate_node::config::Invalid;
+use quorate_node::{GatewayPort, Local, Node, websocket};
+use quorate_raft::transport::{self, Listener};
+use tokio::task::JoinSet;
+
+use super::settings::{Settings, number};
+
+/// Placeholder host name for this node, the only one that the gateway's clients connect to. The
+/// node forwards to the leader with its own TLS settings.
+const HOST: &str = "this-node.invalid";
+const ACCEPT_RETRY: Duration = Duration::from_millis(50);
+/// How long a stopping node waits for their connections to close.
+const STOP_TIMEOUT: Duration = Duration::from_secs(3);
+
+struct ThisNode(Local);
+
+impl Connector for ThisNode {
+    fn connect(&self, host: &str, _: u16) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        let node = (host == HOST).then(|| self.0.clone());
+        Box::pin(async move {
+            Ok(Box::new(
+                node.ok_or(io::ErrorKind::HostUnreachable)?
+                    .connect()
+                    .await?,
+            ) as BoxedIo)
+        })
+    }
+
+    fn is_in_process(&self) -> bool {
+        true
+    }
+}
+
+impl Settings {
+    pub(super) fn amqp(&self) -> Result<Config, Invalid> {
+        let connections_max: std::num::NonZero<usize> =
+            number("amqp-connections-max", self.text("amqp-connections-max")).map_err(
+                |invalid| Invalid {
+                    problem: "must be a number of at least 1".into(),
+                    ..invalid
+                },
+            )?;
+        let policies = match self.text("amqp-policy") {
+            "" => Ok(Default::default()),
+            _ if self.text("amqp-addr").is_empty() && self.text("stomp-addr").is_empty() => {
+                Err("requires --amqp-addr".into())
+            }
+            file => crate::amqp::read(file).and_then(|definitions| definitions.policies()),
+        };
+        let policies = Arc::new(policies.map_err(|problem| Invalid {
+            key: "amqp-policy",
+            problem,
+        })?);
+        Ok(Config {
+            connections_max: connections_max.get(),
+            policies,
+            ..Config::default()
+        })
+    }
+}
+
+/// The gateways for which a node has ports.
+#[derive(Default)]
+pub(super) struct Gateways {
+    amqp: Option<Arc<quorate_amqp::Gateway>>,
+    stomp: Option<Arc<quorate_stomp::Gateway>>,
+    accepting: JoinSet<()>,
+}
+
+impl Gateways {
+    pub(super) fn start(node: &Node, of_node: &quorate_node::Config, config: &Config) -> Self {
+        let config = Config {
+            node: of_node.name.clone(),
+            budgets: node.service().session_budgets().clone(),
+            ..config.clone()
+        };
+        let random = Arc::new(SystemRandom);
+        let mut all = Self::default();
+        if let Some(GatewayPort { listener, node }) = node.take_amqp_port() {
+            let gateway = quorate_amqp::Gateway::new(config.clone(), random.clone(), builder(node));
+            let gateway = Arc::clone(all.amqp.insert(gateway.into()));
+            let serve = move |io| gateway.serve(Box::new(io));
+            all.accepting.spawn(accept(listener, "AMQP", serve));
+        }
+        if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
+            let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
+            let gateway = Arc::clone(all.stomp.insert(gateway.into()));
+            let rules = Arc::new(websocket::Rules {
+                subprotocols: &["v12.stomp", "v11.stomp", "v10.stomp"],
+                origins: of_node.http.cors_origins.clone(),
+                hosts: of_node.http.hosts.clone(),
+            });
+            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            all.accepting.spawn(accept(listener, "STOMP", serve));
+        }
+        all
+    }
+
+    /// Stops the gateways. Call it while the node is still serving.
+    pub(super) async fn stop(self) {
+        drop(self.accepting);
+        let amqp = OptionFuture::from(self.amqp.as_ref().map(|it| it.stop()));
+        let stomp = OptionFuture::from(self.stomp.as_ref().map(|it| it.stop()));
+        let _ = tokio::time::timeout(STOP_TIMEOUT, futures::future::join(amqp, stomp)).await;
+    }
+}
+
+fn builder(node: Local) -> impl Fn() -> ClientBuilder {
+    move || {
+        Client::builder()
+            .endpoints([HOST])
+            .connector(ThisNode(node.clone()))
+    }
+}
+
+async fn accept(
+    mut listener: Box<dyn Listener>,
+    protocol: &str,
+    serve: impl Fn(transport::BoxedIo),
+) {
+    loop {
+        match listener.accept().await {
+            Ok(io) => serve(io),
+            Err(error) => {
+                tracing::warn!(%error, protocol, "failed to accept a connection");
+                tokio::time::sleep(ACCEPT_RETRY).await;
+            }
+        }
+    }
+}

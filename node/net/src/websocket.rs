@@ -1,0 +1,186 @@
+//! Lets a gateway's port also serve its protocol over WebSocket, as one stream of bytes.
+
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Buf as _, Bytes};
+use futures::future::BoxFuture;
+use futures::{SinkExt as _, StreamExt as _};
+use http::header::{HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
+use http::{HeaderMap, HeaderValue, StatusCode};
+use quorate_raft::transport::BoxedIo;
+use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::{WebSocketStream, accept_hdr_async_with_config};
+
+use crate::origin::{is_allowed_host, is_allowed_origin};
+
+/// The library buffers a whole message, outside the node's budgets.
+pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
+const WRITE_BYTES_MAX: usize = 64 << 10;
+const READ_BYTES: usize = 4096;
+
+/// What a port accepts.
+pub struct Rules {
+    /// The names of the protocol, best first.
+    pub subprotocols: &'static [&'static str],
+    /// The web sites that may connect.
+    pub origins: Vec<String>,
+    /// The node's host names.
+    pub hosts: Vec<String>,
+}
+
+/// Wraps a new connection, whose first read tells whether it is a WebSocket. The protocol's own
+/// first byte must not be `G`, and the caller sets the deadline.
+pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
+    Box::new(Detecting::Pending(Box::pin(async move {
+        // Larger reads bypass this buffer.
+        let mut io = BufReader::with_capacity(1, io);
+        if io.fill_buf().await? != b"G" {
+            return Ok(Box::new(io) as BoxedIo);
+        }
+        let config = WebSocketConfig::default()
+            .read_buffer_size(READ_BYTES)
+            .write_buffer_size(0)
+            .max_frame_size(Some(MESSAGE_BYTES_MAX))
+            .max_message_size(Some(MESSAGE_BYTES_MAX));
+        #[expect(clippy::result_large_err, reason = "the library's signature")]
+        let respond = |request: &Request, mut response: Response| {
+            if !rules.allows(request.headers()) {
+                let advice = "add the site's origin to --http-cors-origins";
+                let mut refusal = ErrorResponse::new(Some(advice.into()));
+                *refusal.status_mut() = StatusCode::FORBIDDEN;
+                return Err(refusal);
+            }
+            let chosen = rules.choose(request.headers());
+            (response.headers_mut()).extend(chosen.map(|it| (SEC_WEBSOCKET_PROTOCOL, it)));
+            Ok(response)
+        };
+        let socket = accept_hdr_async_with_config(io, respond, Some(config)).await;
+        Ok(Box::new(Stream {
+            socket: socket.map_err(io::Error::other)?,
+            unread: Bytes::new(),
+        }))
+    })))
+}
+
+impl Rules {
+    /// A site that is not listed could be the node's own only through DNS rebinding, unless that
+    /// is one of the node's names.
+    fn allows(&self, headers: &HeaderMap) -> bool {
+        let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or("null"));
+        text(ORIGIN).is_none_or(|origin| self.origins.iter().any(|it| it == origin))
+            || is_allowed_origin(&[], headers)
+                && text(HOST).is_some_and(|host| is_allowed_host(host, &self.hosts))
+    }
+
+    fn choose(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+        let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).into_iter();
+        let offered = lists.flat_map(|it| it.to_str().unwrap_or_default().split(','));
+        let offered = Vec::from_iter(offered.map(str::trim));
+        let best = self.subprotocols.iter().find(|it| offered.contains(it));
+        best.map(|it| HeaderValue::from_static(it))
+    }
+}
+
+enum Detecting {
+    Pending(BoxFuture<'static, io::Result<BoxedIo>>),
+    Known(BoxedIo),
+    Failed,
+}
+
+impl Detecting {
+    fn known(&mut self) -> io::Result<Pin<&mut BoxedIo>> {
+        match self {
+            Self::Known(io) => Ok(Pin::new(io)),
+            _ => Err(io::ErrorKind::NotConnected.into()),
+        }
+    }
+}
+
+impl AsyncRead for Detecting {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if let Self::Pending(detection) = &mut *self {
+            *self = ready!(detection.as_mut().poll(cx)).map_or(Self::Failed, Self::Known);
+        }
+        self.known()?.poll_read(cx, out)
+    }
+}
+
+impl AsyncWrite for Detecting {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        self.known()?.poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.known()?.poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.known()?.poll_shutdown(cx)
+    }
+}
+
+struct Stream {
+    socket: WebSocketStream<BufReader<BoxedIo>>,
+    unread: Bytes,
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        out: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        while self.unread.is_empty() {
+            match ready!(self.socket.poll_next_unpin(cx)).transpose() {
+                Ok(Some(data @ (Message::Text(_) | Message::Binary(_)))) => {
+                    self.unread = data.into_data();
+                }
+                // The library answers pings and closes.
+                Ok(Some(_)) => {}
+                Ok(None) => return Poll::Ready(Ok(())),
+                Err(error) => return Poll::Ready(Err(io::Error::other(error))),
+            }
+        }
+        let count = self.unread.len().min(out.remaining());
+        out.put_slice(&self.unread[..count]);
+        self.unread.advance(count);
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        // Flushing first bounds the library's buffer.
+        ready!(self.as_mut().poll_flush(cx))?;
+        let part = &bytes[..bytes.len().min(WRITE_BYTES_MAX)];
+        let message = Message::Binary(Bytes::copy_from_slice(part));
+        let sent = self.socket.start_send_unpin(message);
+        Poll::Ready(sent.map(|()| part.len()).map_err(io::Error::other))
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.poll_flush_unpin(cx).map_err(io::Error::other)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.socket.poll_close_unpin(cx).map_err(io::Error::other)
+    }
+}

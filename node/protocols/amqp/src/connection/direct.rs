@@ -1,0 +1,234 @@
+//! A connection with one channel, which another protocol drives with AMQP's methods instead of its
+//! frames. The protocol gets the channel's behaviour and budgets, and only translates.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use amq_protocol::protocol::{AMQPClass, basic};
+use amq_protocol::types::AMQPValue;
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_budget::Permit;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::dispatch::Dispatcher;
+pub use super::handshake::Login;
+use super::{GatewayState, exclusive, supervise};
+use crate::channel::Request;
+use crate::exception::{Exception, RESOURCE_ERROR};
+use crate::limits::{FRAME_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use crate::login::Credentials;
+use crate::message::Published;
+use crate::method;
+pub use crate::shared::Encoder;
+use crate::shared::{ConnectionState, Outbox};
+use crate::wire::table;
+
+const CHANNEL: u16 = 1;
+
+/// A gateway, as a new connection sees it.
+pub struct Host(pub(crate) Arc<GatewayState>);
+
+/// The writing half of a connection.
+pub struct Link {
+    host: Arc<GatewayState>,
+    outbox: Arc<Outbox>,
+    /// Cancelled when the writer has ended.
+    written: CancellationToken,
+    _writer: AbortOnDropHandle<()>,
+}
+
+impl Host {
+    /// Starts to write a connection's output.
+    pub fn link(
+        self,
+        mut io: impl AsyncWrite + Send + Unpin + 'static,
+        encoder: Arc<dyn Encoder>,
+    ) -> Link {
+        let outbox = Arc::new(Outbox::with_encoder(encoder));
+        let written = CancellationToken::new();
+        let guard = written.clone().drop_guard();
+        let frames = Arc::clone(&outbox);
+        let writer = tokio::spawn(async move {
+            let _guard = guard;
+            let _ = frames.write(&mut io).await;
+            frames.close();
+            let _ = io.shutdown().await;
+        });
+        Link {
+            host: self.0,
+            outbox,
+            written,
+            _writer: AbortOnDropHandle::new(writer),
+        }
+    }
+}
+
+impl Link {
+    /// Appends bytes to the output.
+    pub fn write(&self, put: impl FnOnce(&mut Vec<u8>)) {
+        self.outbox.add(put);
+    }
+
+    /// From now on, something is written at least this often.
+    pub fn set_heartbeat(&self, interval: Duration) {
+        self.outbox.tune(FRAME_BYTES_MAX, interval);
+    }
+
+    /// Runs `work`, unless the gateway stops first.
+    pub async fn unless_stopping<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        self.host.stopping.run_until_cancelled(work).await
+    }
+
+    /// Authenticates with a password or a token.
+    ///
+    /// # Errors
+    /// The credentials are wrong, or the cluster does not answer.
+    pub async fn log_in(&self, user: String, secret: String) -> Result<Login, Exception> {
+        self.host.log_in(Credentials { user, secret }).await
+    }
+
+    /// Opens the channel. The future returns once the connection must end, with the reason unless
+    /// the encoder has had that.
+    ///
+    /// # Errors
+    /// The vhost does not exist, or does not admit the user.
+    pub async fn open(
+        &self,
+        login: &Login,
+        vhost: &str,
+    ) -> Result<(Session, BoxFuture<'static, Option<Exception>>), Exception> {
+        let capabilities = table::of([("consumer_cancel_notify", AMQPValue::Boolean(true))]);
+        let peer = table::of([("capabilities", AMQPValue::FieldTable(capabilities))]);
+        let opened = self
+            .host
+            .open(login, vhost.into(), peer, &self.outbox)
+            .await?;
+        let shared = Arc::new(opened.shared);
+        let mut dispatcher = Dispatcher::new(Arc::clone(&shared), opened.credentials, CHANNEL);
+        dispatcher.open_channel(CHANNEL)?;
+        let session = Session {
+            shared: Arc::clone(&shared),
+            dispatcher,
+        };
+        let host = Arc::clone(&self.host);
+        let written = self.written.clone();
+        let ended = async move {
+            let ended = supervise::wait_until_ended(&host, &shared, opened.occupation);
+            written.run_until_cancelled(ended).await.flatten()
+        };
+        Ok((session, Box::pin(ended)))
+    }
+
+    /// Writes what is buffered. The caller sets the deadline.
+    pub async fn close(self) {
+        self.outbox.close();
+        self.written.cancelled().await;
+    }
+}
+
+/// A message to publish.
+pub struct Message {
+    /// Its exchange and routing key.
+    pub method: basic::Publish,
+    /// See [`crate::wire::properties::Properties::encode`].
+    pub properties: Bytes,
+    /// Its body.
+    pub body: Bytes,
+    /// From [`Session::reserve`] or [`Session::reserve_for_transaction`].
+    pub memory: Permit,
+}
+
+/// An open channel. Requests take effect in order, and their results go to the [`Encoder`]. A call
+/// waits only while too many requests are pending.
+pub struct Session {
+    shared: Arc<ConnectionState>,
+    dispatcher: Dispatcher,
+}
+
+impl Session {
+    /// A random name with this prefix.
+    pub fn unique_name(&self, prefix: &str) -> String {
+        self.shared.unique_name(prefix)
+    }
+
+    /// Waits for the memory to receive a message of this size.
+    pub async fn reserve(&self, bytes: usize) -> Permit {
+        let bytes = bytes + REQUEST_OVERHEAD_BYTES;
+        self.shared
+            .memory
+            .publish_budget(bytes)
+            .acquire(bytes)
+            .await
+    }
+
+    /// Takes the memory to keep a message of this size until its transaction is committed.
+    ///
+    /// # Errors
+    /// The namespace's share is used up.
+    pub fn reserve_for_transaction(&self, bytes: usize) -> Result<Permit, Exception> {
+        let budget = &self.shared.memory.transactions;
+        budget
+            .try_acquire(bytes + REQUEST_OVERHEAD_BYTES)
+            .ok_or_else(|| {
+                RESOURCE_ERROR.with(
+                    "the open transactions of this vhost use up its share of the node's memory",
+                )
+            })
+    }
+
+    /// Returns when an incomplete message is late, and other publishers wait for memory.
+    pub async fn wait_until_overdue(&self, due: Instant) -> Exception {
+        supervise::wait_until_overdue(&self.shared, due).await
+    }
+
+    /// Sends a method other than `basic.publish`. `bytes` is the size of its texts.
+    pub async fn call(&mut self, method: AMQPClass, bytes: usize) {
+        let request = Request::of(method, &mut self.dispatcher.barrier);
+        self.send(request, 2 * bytes + REQUEST_OVERHEAD_BYTES).await;
+    }
+
+    /// Publishes a message.
+    pub async fn publish(&mut self, message: Message) {
+        let message = Published {
+            method: message.method,
+            properties: message.properties,
+            body: message.body,
+            memory: Some(message.memory),
+        };
+        let bytes = message.bytes();
+        let ticket = self.dispatcher.barrier.ticket();
+        self.send(Request::Publish(message, ticket), bytes).await;
+    }
+
+    /// Makes the publishes and settlements up to [`Self::commit`] one transaction. In confirm mode,
+    /// those publishes get no number.
+    pub async fn begin(&mut self) {
+        self.send(Request::Begin, REQUEST_OVERHEAD_BYTES).await;
+    }
+
+    /// Commits the transaction.
+    pub async fn commit(&mut self) {
+        self.call(method!(Tx, tx::Commit {}), 0).await;
+    }
+
+    async fn send(&mut self, request: Request, bytes: usize) {
+        // This fails only if the socket has, which ends the connection anyway.
+        let _ = self
+            .dispatcher
+            .send_to_channel(CHANNEL, request, bytes)
+            .await;
+    }
+
+    /// Completes the pending requests, and requeues what is unacknowledged. Returns the error of a
+    /// request that has ended the connection, unless the encoder has had that.
+    pub async fn finish(self) -> Option<Exception> {
+        self.shared.closing.cancel();
+        self.dispatcher.finish().await;
+        exclusive::delete(&self.shared).await;
+        self.shared.failure.get().cloned()
+    }
+}

@@ -1,0 +1,167 @@
+//! Reads a client's frames, within the node's memory budgets.
+
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes, BytesMut};
+use quorate_amqp::direct::Session;
+use quorate_amqp::limits::{SMALL_BYTES_MAX, UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT};
+use quorate_budget::Permit;
+use quorate_client::BoxedIo;
+use quorate_terms::limits::BODY_BYTES_MAX;
+use tokio::io::{AsyncReadExt as _, ReadHalf};
+use tokio::time::{Instant, timeout};
+
+use crate::error::{End, Result};
+use crate::frame::{Head, HeadParser, Version, malformed, too_large};
+use crate::limits::UNSIZED_BODY_BYTES_MAX;
+
+/// Small, because every idle connection has a buffer of this size.
+const READ_BYTES: usize = 8 << 10;
+
+pub(crate) struct Reader {
+    io: ReadHalf<BoxedIo>,
+    buffer: BytesMut,
+    pub(crate) version: Version,
+    /// How long the client may send nothing.
+    pub(crate) silence_max: Duration,
+}
+
+impl Reader {
+    pub(crate) fn new(io: ReadHalf<BoxedIo>) -> Self {
+        Self {
+            io,
+            buffer: BytesMut::new(),
+            version: Version::V10,
+            silence_max: Duration::MAX,
+        }
+    }
+
+    /// Reads the next frame's head, skipping heartbeats.
+    pub(crate) async fn head(&mut self) -> Result<Head> {
+        let mut parser = HeadParser::default();
+        loop {
+            let blank = self.buffer.iter().take_while(|it| b"\r\n".contains(it));
+            self.buffer.advance(blank.count());
+            if let Some(head) = parser.parse(&self.buffer, self.version)? {
+                self.buffer.advance(head.bytes);
+                return Ok(head);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// Reads the end of a frame that needs no body.
+    pub(crate) async fn skip_body(&mut self, head: &Head) -> Result {
+        let length = match head.number("content-length")? {
+            Some(length) => Some(length),
+            None => self.find_end(SMALL_BYTES_MAX, None).await?,
+        };
+        let length = length.filter(|it| *it <= SMALL_BYTES_MAX);
+        let length = length.ok_or_else(|| too_large("only SEND has a body"))?;
+        self.take(length, None).await.map(drop)
+    }
+
+    /// Reads a message's body, and reserves the memory for the message.
+    pub(crate) async fn body(&mut self, head: &Head, session: &Session) -> Result<(Bytes, Permit)> {
+        let known = match head.number("content-length")? {
+            Some(length) if length > BODY_BYTES_MAX => {
+                return Err(too_large(format!("a body may have {BODY_BYTES_MAX} bytes")).into());
+            }
+            Some(length) => Some(length),
+            None => self.find_end(SMALL_BYTES_MAX, None).await?,
+        };
+        let bytes = head.bytes + known.unwrap_or(UNSIZED_BODY_BYTES_MAX);
+        let memory = session.reserve(bytes).await;
+        let upload = Some((session, Instant::now()));
+        let length = match known {
+            Some(length) => length,
+            None => self
+                .find_end(UNSIZED_BODY_BYTES_MAX, upload)
+                .await?
+                .ok_or_else(|| {
+                    too_large(format!(
+                        "a body of more than {UNSIZED_BODY_BYTES_MAX} bytes needs content-length"
+                    ))
+                })?,
+        };
+        Ok((self.take(length, upload).await?, memory))
+    }
+
+    /// The length of a body that ends at its first NUL; `None` if it exceeds `limit`.
+    async fn find_end(&mut self, limit: usize, upload: Upload<'_>) -> Result<Option<usize>> {
+        let mut scanned = 0;
+        loop {
+            if let Some(at) = self.buffer[scanned..].iter().position(|it| *it == 0) {
+                return Ok(Some(scanned + at).filter(|length| *length <= limit));
+            }
+            scanned = self.buffer.len();
+            if scanned > limit {
+                return Ok(None);
+            }
+            self.fill_in_time(upload).await?;
+        }
+    }
+
+    async fn take(&mut self, length: usize, upload: Upload<'_>) -> Result<Bytes> {
+        if self.buffer.len() <= length {
+            self.buffer.reserve(length + READ_BYTES - self.buffer.len());
+        }
+        while self.buffer.len() <= length {
+            self.fill_in_time(upload).await?;
+        }
+        if self.buffer[length] != 0 {
+            return Err(malformed("no NUL follows the body; check its content-length").into());
+        }
+        // A small body must not pin the buffer, and the connection must not keep a large buffer.
+        let body = match length > READ_BYTES {
+            true => {
+                let rest = BytesMut::from(&self.buffer[length + 1..]);
+                std::mem::replace(&mut self.buffer, rest)
+                    .split_to(length)
+                    .freeze()
+            }
+            false => {
+                let body = Bytes::copy_from_slice(&self.buffer[..length]);
+                self.buffer.advance(length + 1);
+                body
+            }
+        };
+        Ok(body)
+    }
+
+    /// Like [`Self::fill`], but a slow upload must give its memory to publishers that wait.
+    async fn fill_in_time(&mut self, upload: Upload<'_>) -> Result {
+        let Some((session, began)) = upload else {
+            return self.fill().await;
+        };
+        let earned = Duration::from_secs(self.buffer.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
+        tokio::select! {
+            biased;
+            why = session.wait_until_overdue(began + UPLOAD_TIMEOUT + earned) => Err(why.into()),
+            filled = self.fill() => filled,
+        }
+    }
+
+    async fn fill(&mut self) -> Result {
+        if self.buffer.capacity() - self.buffer.len() < READ_BYTES / 8 {
+            self.buffer.reserve(READ_BYTES);
+        }
+        match timeout(self.silence_max, self.io.read_buf(&mut self.buffer)).await {
+            Ok(Ok(1..)) => Ok(()),
+            _ => Err(End::Closed),
+        }
+    }
+
+    /// Discards input until the client stops sending. Closing a socket with unread bytes would
+    /// discard the last frames for the client.
+    pub(crate) async fn discard(&mut self) {
+        self.silence_max = Duration::from_millis(500);
+        self.buffer = BytesMut::new();
+        while self.fill().await.is_ok() {
+            self.buffer.clear();
+        }
+    }
+}
+
+/// The session whose memory a message holds, and since when.
+type Upload<'a> = Option<(&'a Session, Instant)>;
