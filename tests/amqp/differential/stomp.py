@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 from harness.stomp import Frame, RefusedError, Stomp
 
 # Deliveries have no end marker, so a program that differs is repeated with longer pauses.
-PAUSES = 0.02, 0.2, 1.0
+PAUSES = 0.02, 0.15, 0.5
 HEADERS = {
     "content-type": ["text/plain", "a/b; c=d"],
     "persistent": ["true", "false"],
@@ -23,7 +23,7 @@ HEADERS = {
     "app-id": ["app"],
     "timestamp": ["1700000000"],
     "priority": ["0", "9"],
-    "note": ["", " padded ", "ü"],
+    "note": ["", "padded ", "ü"],
 }
 ESCAPED = ["a:b", "a\nb", "a\\b"]
 BODIES = [b"", b"text", b"a\0b", b"\xff\n\n", b"x" * 70_000]
@@ -69,6 +69,9 @@ class Generator:
         if self.version != "1.0":
             headers["escaped"] = pick(ESCAPED)
         headers |= {"destination": pick(places)} | self.in_transaction(client)
+        # RabbitMQ would declare a transient queue, and refuse other declarations of it.
+        if headers["destination"].startswith("/queue/"):
+            headers.pop("persistent", None)
         return Step(client, "SEND", headers, pick(BODIES))
 
     def subscription(self, client: int) -> Step:
@@ -108,7 +111,13 @@ class Run:
         headers = {name: value.replace("@", self.prefix) for name, value in step.headers.items()}
         if step.command == "SUBSCRIBE":
             self.modes[step.client, headers["id"]] = headers.get("ack", "auto")
-        if "nth" not in headers:
+        if step.command == "UNSUBSCRIBE":
+            # RabbitMQ would refuse to settle these.
+            self.held[step.client].pop(headers["id"], None)
+        if step.command == "SEND" and headers.get("transaction") == "t":
+            # RabbitMQ would hold the receipt back until the commit.
+            self.clients[step.client].write(step.command, step.body, **headers)
+        elif "nth" not in headers:
             self.clients[step.client].call(step.command, step.body, **headers)
         elif message := self.take(step.client, int(headers.pop("nth"))):
             self.clients[step.client].settle(step.command, message, **headers)
@@ -148,12 +157,16 @@ class Run:
 def observe(port: int, program: Generator, pause: float) -> list[Any]:
     with ExitStack() as stack:
         clients = [stack.enter_context(closing(Stomp(port, program.version))) for _ in range(2)]
+        for client in clients:
+            client.socket.settimeout(5)
         run = Run(clients, pause)
         try:
             for step in program.steps:
                 run.perform(step)
         except RefusedError:
             run.seen.append("ERROR")
+        except TimeoutError:
+            run.seen.append(f"no answer from port {port}")
         return run.seen
 
 

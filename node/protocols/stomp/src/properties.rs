@@ -78,7 +78,7 @@ pub(crate) fn put(frame: &mut Writer<'_>, encoded: &[u8]) {
         Some(bytes.fold(0, |all, byte| all << 8 | u64::from(*byte)))
     };
     let texts = [
-        number(Property::DeliveryMode).map(|mode| (mode == 2).to_string()),
+        (number(Property::DeliveryMode) == Some(2)).then(|| true.to_string()),
         number(Property::Priority).map(|it| it.to_string()),
         number(Property::Timestamp).map(|it| it.to_string()),
     ];
