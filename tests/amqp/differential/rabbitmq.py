@@ -30,8 +30,7 @@ def rabbitmq(with_stomp: bool = False) -> Iterator[int]:
             "log.file.level = error\n"
             # The default of 512 MiB would stay in memory.
             "raft.wal_max_size_bytes = 16000000\n"
-            "disk_free_limit.absolute = 1MB\n"
-            + with_stomp * f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n"
+            "disk_free_limit.absolute = 1MB\n" + with_stomp * f"stomp.listeners.tcp.1 = 127.0.0.1:{stomp}\n"
         )
         (home / "plugins").write_text("[rabbitmq_stomp]." if with_stomp else "[].")
         variables = {
