@@ -48,7 +48,6 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
             .write_buffer_size(0)
             .max_frame_size(Some(MESSAGE_BYTES_MAX))
             .max_message_size(Some(MESSAGE_BYTES_MAX));
-        #[expect(clippy::result_large_err, reason = "the library's signature")]
         let respond = |request: &Request, mut response: Response| {
             if !rules.allows(request.headers()) {
                 let advice = "add the site's origin to --http-cors-origins";
