@@ -147,20 +147,32 @@ fn build_forwarded_copy(
 }
 
 impl Naive {
-    /// Rejects rules that name a missing queue.
+    /// Rejects rules that name a missing queue, or one with a schema.
     pub(crate) fn check_forward_targets(
         &self,
         namespace: &str,
         rules: &Forward,
     ) -> Result<(), Refusal> {
         // Only partition 0 has all queues, so the others trust its check.
-        let mut targets = rules
-            .queues()
-            .filter(|_| self.transit.placing != Placing::Arrived);
-        match targets.find(|to| !self.queues.contains_key(&path(namespace, to))) {
-            Some(missing) => Err(Refusal::UnknownQueue(missing.into())),
-            None => Ok(()),
+        let is_checked = self.transit.placing != Placing::Arrived;
+        for to in rules.queues().filter(|_| is_checked) {
+            let target = self.queues.get(&path(namespace, to));
+            let target = target.ok_or_else(|| Refusal::UnknownQueue(to.into()))?;
+            require(target.settings.rule() == 0, "forward")?;
         }
+        Ok(())
+    }
+
+    /// Whether a forward rule keeps this queue from getting a schema.
+    pub(crate) fn is_forward_target(&self, namespace: &str, name: &str) -> bool {
+        let target = path(namespace, name);
+        let neighbours = self
+            .queues
+            .iter()
+            .filter(|(place, _)| parts(place).0 == parts(&target).0);
+        let mut subs = neighbours.flat_map(|(_, queue)| queue.subs.values());
+        self.transit.placing != Placing::Arrived
+            && subs.any(|sub| sub.forward.queues().any(|to| to == name))
     }
 
     /// Creates pending copies of the messages that just triggered a forward rule or dead-lettering.

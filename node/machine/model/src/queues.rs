@@ -50,6 +50,8 @@ impl Naive {
             });
         }
         self.check_forward_targets(&command.namespace, &command.forward)?;
+        let is_target = self.is_forward_target(&command.namespace, &command.name);
+        fields::require(queue.rule() == 0 || !is_target, "schema_id")?;
         let held = self.held_in(&command.namespace, space.id);
         if !self.follows_partition_zero(&command.namespace) {
             check("queues", held.queues + 1, space.quotas.queues)?;
@@ -116,6 +118,7 @@ impl Naive {
         let now_ms = self.now_ms;
         let mut effects = Vec::new();
         let owner = self.owner;
+        let is_target = self.is_forward_target(&command.namespace, &command.name);
         let queue = self.queue(&command.namespace, &command.name)?;
         let settings = fields::with_omitted_from(
             fields::resolve_queue_settings(&command.queue)?,
@@ -131,6 +134,8 @@ impl Naive {
         }
         fields::require(settings.workflow() == queue.settings.workflow(), "workflow")?;
         validate::queue_settings(&settings)?;
+        let gains_schema = queue.settings.rule() == 0 && settings.rule() != 0;
+        fields::require(!gains_schema || !is_target, "schema_id")?;
         fields::check_routes(&command.routes)?;
         let is_new = queue.settings != settings || queue.routes != command.routes;
         let bounds_are_new = queue.settings.retain != settings.retain;

@@ -380,8 +380,8 @@ impl Naive {
         if let Some(address) = self.transit.address.clone() {
             return self.publish_addressed(namespace, name, messages, attributes, &address);
         }
-        let is_copy =
-            self.transit.source == Source::Rule && self.transit.placing != Placing::Arrived;
+        let is_copy = self.transit.source == Source::Rule
+            && !matches!(self.transit.placing, Placing::Arrived | Placing::Passing);
         let queue = self.whole_queue(namespace, name)?;
         fields::require(!is_copy || queue.settings.rule() == 0, "queue")?;
         queue.check_messages(messages, attributes)?;

@@ -82,6 +82,7 @@ pub use transit::{
     in_transit, outboxes, partitions, relay, routed_to, waiting, waiting_from,
 };
 pub use users::{UserInfo, revision_of, user, user_by_id, users};
+pub(crate) use warnings::forward_sources;
 pub use warnings::{Warning, forwarded_from, warnings};
 
 use crate::store::{Read, StoreError};

@@ -153,6 +153,15 @@ pub fn forwarded_from(
     queue: &str,
 ) -> Result<Vec<String>, ReadError> {
     let namespace = lookup::namespace(store, namespace)?;
+    Ok(forward_sources(store, namespace, queue)?)
+}
+
+/// [`forwarded_from`], for a namespace's id.
+pub(crate) fn forward_sources(
+    store: &impl Read,
+    namespace: u32,
+    queue: &str,
+) -> Result<Vec<String>, StoreError> {
     let mut found = BTreeSet::new();
     for rule in read_rules(store, &key::forwards(namespace), &mut { PEEK_ROWS_MAX })? {
         // The rules of a deleted queue stay until they are swept.

@@ -6,7 +6,9 @@ use quorate_terms::routing::parks_rejects;
 use super::runs::Run;
 use crate::command::{Forward, ForwardOn};
 use crate::error::Stop;
+use crate::lookup;
 use crate::names::Name;
+use crate::read::forward_sources;
 use crate::reply::Refusal;
 use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Forwarding, Unsent};
@@ -30,22 +32,45 @@ pub(crate) fn check(rules: &Forward, queue: &str) -> Result<(), Refusal> {
 }
 
 /// Refuses rules that name a missing queue, which is usually a mistake. The queue may still be
-/// deleted later. Only partition 0 has all queues, so the others skip the check.
-pub(crate) fn check_targets_exist<S: Store>(
-    tx: &Tx<'_, S>,
+/// deleted later. Also refuses a target with a schema, because no leader validates copies. Only
+/// partition 0 has all queues, so the others skip the check.
+pub(crate) fn check_targets<S: Store>(
+    tx: &mut Tx<'_, S>,
     namespace: u32,
     rules: &Forward,
 ) -> Result<(), Stop> {
-    for to in rules.queues().filter(|_| tx.placing != Placing::Arrived) {
-        if tx
-            .rows
-            .get(&key::queue_name(namespace, Name::queue("forward", to)?))?
-            .is_none()
-        {
-            return Err(Refusal::UnknownQueue(to.into()).into());
+    if tx.placing == Placing::Arrived {
+        return Ok(());
+    }
+    for to in rules.queues() {
+        let target = lookup::find_queue(&tx.rows, namespace, Name::queue("forward", to)?)?;
+        let target = target.ok_or_else(|| Refusal::UnknownQueue(to.into()))?;
+        if tx.queue(target)?.settings.rule() != 0 {
+            let problem = format!("{to:?} has a schema, and copies are not validated");
+            return Err(Refusal::Invalid {
+                field: "forward",
+                problem: problem.into(),
+            }
+            .into());
         }
     }
     Ok(())
+}
+
+/// Refuses a new schema for the target of a forward rule. See [`check_targets`].
+pub(crate) fn check_not_a_target<S: Store>(
+    tx: &Tx<'_, S>,
+    namespace: u32,
+    queue: &str,
+) -> Result<(), Stop> {
+    if tx.placing == Placing::Arrived || forward_sources(&tx.rows, namespace, queue)?.is_empty() {
+        return Ok(());
+    }
+    Err(Refusal::Invalid {
+        field: "schema_id",
+        problem: "a forward rule sends copies to this queue, and those are not validated".into(),
+    }
+    .into())
 }
 
 /// The rules of a subscription.

@@ -4,8 +4,8 @@ use std::assert_matches;
 
 use prost::Message as _;
 use quorate_machine::command::{
-    CreateQueue, Join, Op, PREFIX_RULE, Publish, PublishTo, QueueSettings, Transact, UpdateQueue,
-    Validated,
+    CreateQueue, DeleteQueue, Join, Op, PREFIX_RULE, Publish, PublishTo, QueueSettings, Transact,
+    UpdateQueue, Validated,
 };
 use quorate_machine::message::Message;
 use quorate_machine::read;
@@ -184,22 +184,50 @@ fn partition_remembers_that_it_has_heard_of_a_rule() {
 }
 
 #[test]
-fn copies_wait_at_their_source_while_the_target_has_a_rule() {
-    for source in [jobs_with_forward_rule(), declare("jobs", "", &[])] {
-        let mut both = Both::with([target("dead", 9), update("dead", with_schema(7)), source]);
-        both.publish("abc");
-        both.wait();
-        assert_eq!(
-            (both.bodies("dead").as_str(), both.counts()),
-            ("", [2, 0, 0])
-        );
-        both.run(update("dead", with_schema(0)));
-        both.wait();
-        assert_eq!(
-            (both.bodies("dead").as_str(), both.counts()),
-            ("ab", [0, 2, 0])
-        );
-    }
+fn dead_letters_wait_at_their_source_while_the_target_has_a_rule() {
+    let source = declare("jobs", "", &[]);
+    let mut both = Both::with([target("dead", 9), update("dead", with_schema(7)), source]);
+    both.publish("abc");
+    both.wait();
+    assert_eq!(
+        (both.bodies("dead").as_str(), both.counts()),
+        ("", [2, 0, 0])
+    );
+    both.run(update("dead", with_schema(0)));
+    both.wait();
+    assert_eq!(
+        (both.bodies("dead").as_str(), both.counts()),
+        ("ab", [0, 2, 0])
+    );
+}
+
+#[test]
+fn queue_with_a_rule_cannot_be_the_target_of_a_forward_rule() {
+    let refused_field = |outcome| match outcome {
+        Err(Refusal::Invalid { field, .. }) => field,
+        other => panic!("{other:?}"),
+    };
+    let mut both = Both::with([target("dead", 9), update("dead", with_schema(7))]);
+    assert_eq!(
+        refused_field(both.try_run(jobs_with_forward_rule())),
+        "forward"
+    );
+
+    let mut both = Both::with([target("dead", 9), jobs_with_forward_rule()]);
+    let refused = both.try_run(update("dead", with_schema(7)));
+    assert_eq!(refused_field(refused), "schema_id");
+
+    // The forward rule outlives its target.
+    both.run(Op::DeleteQueue(DeleteQueue {
+        name: "dead".into(),
+        ..DeleteQueue::default()
+    }));
+    let refused = both.try_run(Op::CreateQueue(CreateQueue {
+        name: "dead".into(),
+        queue: with_schema(7),
+        ..CreateQueue::default()
+    }));
+    assert_eq!(refused_field(refused), "schema_id");
 }
 
 #[test]

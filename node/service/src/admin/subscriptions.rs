@@ -24,7 +24,6 @@ impl Service {
         command: CreateSub,
     ) -> Result<SubCreated, CommandError> {
         self.check_disk_space_for_sub(context, &command.queue, &command.name)?;
-        self.check_forward(context, &command.forward)?;
         let CreateSub {
             queue,
             name,
@@ -98,7 +97,6 @@ impl Service {
         context: &Context,
         command: UpdateSub,
     ) -> Result<u64, CommandError> {
-        self.check_forward(context, &command.forward)?;
         self.propose(
             context,
             UpdateSub {

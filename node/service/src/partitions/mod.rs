@@ -47,7 +47,6 @@ impl Service {
             ..create
         };
         self.check_disk_space_for_queue(context, &create.name)?;
-        self.check_forward(context, &create.forward)?;
         self.await_deletion(context, &create.name).await?;
         let CreateQueue {
             name,

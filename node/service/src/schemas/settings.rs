@@ -1,11 +1,11 @@
-//! Checks the commands that give a queue a rule, or that conflict with one.
+//! Checks the commands that give a queue a rule.
 
-use quorate_machine::command::{Forward, PREFIX_RULE, Permission, QueueSettings};
+use quorate_machine::command::{PREFIX_RULE, Permission, QueueSettings};
 use quorate_machine::read::{self, QueueRule};
 use quorate_machine::reply::Refusal;
 use quorate_terms::partitions::split;
 
-use super::enforce::{local_rule, unless_refused};
+use super::enforce::local_rule;
 use super::registry::await_turn;
 use super::rows;
 use crate::access::{Need, Subject};
@@ -36,7 +36,7 @@ impl Service {
             context.permit(Need::To(Permission::Manage, Subject::Queue(queue)))?;
             // The schema must not be deleted between the check and the command.
             turn = Some(await_turn(&served.schema_turns, split(namespace).0).await?);
-            Box::pin(self.check_rule(context, queue, settings.rule(), before.as_ref())).await?;
+            Box::pin(self.check_rule(context, settings.rule(), before.as_ref())).await?;
         }
         let done = command.await;
         drop(turn);
@@ -55,17 +55,11 @@ impl Service {
     async fn check_rule(
         &self,
         context: &Context,
-        queue: &str,
         id: u32,
         before: Option<&QueueRule>,
     ) -> Result<(), CommandError> {
         let served = context.served()?;
         let namespace = context.namespace();
-        let sources = read::forwarded_from(&served.shard.state().read(), namespace, queue);
-        if !unless_refused(sources)?.is_empty() {
-            let problem = "a forward rule sends copies to this queue, and those are not validated";
-            return Err(invalid("schema_id", problem.into()));
-        }
         if id == PREFIX_RULE {
             return Ok(());
         }
@@ -86,23 +80,6 @@ impl Service {
                  move {old} to the top, or remove the queue's schema first"
             );
             return Err(invalid("schema_id", problem));
-        }
-        Ok(())
-    }
-
-    /// Refuses forward rules to a queue with a rule. A copy that waited in transit would hold up
-    /// the valid messages behind it.
-    pub(crate) fn check_forward(
-        &self,
-        context: &Context,
-        forward: &Forward,
-    ) -> Result<(), CommandError> {
-        for queue in forward.queues() {
-            if local_rule(context.served()?, context.namespace(), queue)?.is_some() {
-                context.permit(Need::To(Permission::Publish, Subject::Queue(queue)))?;
-                let problem = format!("{queue:?} has a schema, and copies are not validated");
-                return Err(invalid("forward", problem));
-            }
         }
         Ok(())
     }

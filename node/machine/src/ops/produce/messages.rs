@@ -140,10 +140,11 @@ impl<'a> Messages<'a> {
             .into());
         }
         let is_chosen = tx.placing == Placing::Chosen;
-        let has_arrived = tx.placing == Placing::Arrived;
+        let is_relayed = matches!(tx.placing, Placing::Arrived | Placing::Passing);
         let row = tx.queue(queue)?;
-        // No leader validates copies, so they wait at their source.
-        if self.forwarded && !has_arrived && row.settings.rule() != 0 {
+        // No leader validates copies, so they wait at their source. One that has left its partition
+        // is stored, because it would hold up the messages behind it.
+        if self.forwarded && !is_relayed && row.settings.rule() != 0 {
             return Err(Refusal::Invalid {
                 field: "queue",
                 problem: "it has a schema, so it takes no forwarded copies or dead letters".into(),

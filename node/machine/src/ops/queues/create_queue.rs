@@ -32,7 +32,10 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
         }
         return match_existing(tx, id, command, queue_settings, resolved, filter);
     }
-    forward::check_targets_exist(tx, namespace, &command.forward)?;
+    forward::check_targets(tx, namespace, &command.forward)?;
+    if queue_settings.rule() != 0 {
+        forward::check_not_a_target(tx, namespace, &command.name)?;
+    }
     let mut counts = *tx.namespace(namespace)?;
     if counts.queues >= QUEUES_MAX {
         return Err(Refusal::LimitReached {

@@ -40,7 +40,7 @@ pub(crate) fn create_sub<S: Store>(tx: &mut Tx<'_, S>, command: &CreateSub) -> D
             created: false,
         });
     }
-    forward::check_targets_exist(tx, queue.namespace, &command.forward)?;
+    forward::check_targets(tx, queue.namespace, &command.forward)?;
     let row = tx.queue(queue)?;
     forbid(&row.settings, "name", "further subscriptions")?;
     settings::check_priorities("order", &row.settings, resolved.order())?;

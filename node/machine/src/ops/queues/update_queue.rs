@@ -7,7 +7,7 @@ use crate::command::{Order, UpdateQueue};
 use crate::error::Done;
 use crate::reply::{Refusal, Reply};
 use crate::store::Store;
-use crate::subs::sweep;
+use crate::subs::{forward, sweep};
 use crate::tables::{SubId, key};
 use crate::tx::Tx;
 use crate::{lookup, routes, rules, settings, workflows};
@@ -36,6 +36,9 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
     }
     workflows::settings::check_queue(&queue)?;
     rules::check_settings(&queue)?;
+    if before.rule() == 0 && queue.rule() != 0 {
+        forward::check_not_a_target(tx, id.namespace, &command.name)?;
+    }
     if before.retain != queue.retain && tx.queue(id)?.log.is_some() {
         let problem = "a Kafka topic's retention follows its configuration; change retention.ms or \
                        retention.bytes with a Kafka client";

@@ -44,7 +44,7 @@ pub(crate) fn update_sub<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateSub) -> D
         });
     }
     if !forwards {
-        forward::check_targets_exist(tx, id.queue.namespace, &command.forward)?;
+        forward::check_targets(tx, id.queue.namespace, &command.forward)?;
         let name = Name::or_default("name", &command.name)?;
         forward::set(
             tx,
