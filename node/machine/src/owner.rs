@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use quorate_simpoint::{Bug, planted};
+use quorate_terms::topics;
 
 use crate::command::{Grant, Permission, Subject};
 use crate::limits::OWNERS_MAX;
@@ -17,7 +18,7 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::key;
 use crate::tables::row::{self, Caller, Heir, OwnedBinding, Owner};
 use crate::tx::Tx;
-use crate::versions::{OUTBOXES, OWNERS};
+use crate::versions::{JOINS, OUTBOXES, OWNERS};
 
 /// The longest chain of deleted users that is followed to find an owner's heir. A longer chain has
 /// no heir.
@@ -80,6 +81,8 @@ pub(crate) struct Owners {
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
     /// If set, heirs stand in for deleted users, and bindings need a grant on their target.
     is_current_topology: bool,
+    /// If set, a grant for a binding's topics stands in for one on its source.
+    has_topic_grants: bool,
 }
 
 impl Owners {
@@ -89,6 +92,7 @@ impl Owners {
         Self {
             known: BTreeMap::new(),
             is_current_topology: version >= OUTBOXES,
+            has_topic_grants: version >= JOINS,
         }
     }
 
@@ -102,8 +106,10 @@ impl Owners {
         let from = Subject::Queue(&row.binding.source);
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
+        let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
+        let topic = Subject::Topic(&row.binding.key);
         self.any_owner_satisfies(rows, row.owner.as_ref(), |may| {
-            may(Permission::Consume, from)
+            (may(Permission::Consume, from) || is_topic && may(Permission::Consume, topic))
                 && (!checks_target || may(Permission::Manage, to) || may(Permission::Publish, to))
         })
     }

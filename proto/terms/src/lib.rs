@@ -12,6 +12,7 @@ pub mod pattern;
 pub mod routing;
 pub mod schemas;
 pub mod text;
+pub mod topics;
 pub mod workflows;
 
 /// The old name of [`histogram`].

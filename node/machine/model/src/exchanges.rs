@@ -12,6 +12,7 @@ use quorate_machine::limits::DELAY_MS_MAX;
 use quorate_machine::message::Message;
 use quorate_machine::reply::{Outcome, Placed, PositionRun, Refusal, Reply, Transacted};
 use quorate_terms::routing::{DEATH_HEADER, Death, MORE_HEADERS_HEADER, unpack_headers};
+use quorate_terms::topics;
 
 use crate::naive::{Naive, invalid};
 use crate::namespaces::path;
@@ -386,12 +387,8 @@ impl Naive {
                     &one.target,
                 );
                 !checks_owners
-                    || self.is_topology_owner_permitted(
-                        owner,
-                        namespace,
-                        &[Permission::Consume],
-                        name,
-                    ) && (may_write || !self.has_outboxes)
+                    || self.may_read_binding(owner, namespace, one)
+                        && (may_write || !self.has_outboxes)
             };
             let own = topology.bindings.iter().filter(|(one, owners)| {
                 one.source == *name && owners.iter().any(|owner| works(one, *owner))
@@ -432,6 +429,7 @@ impl Naive {
         name: &str,
         messages: &[Message],
     ) -> Result<Vec<PositionRun>, Refusal> {
+        let has_topic_levels = self.has_joins;
         let queue = self.whole_queue(namespace, name)?;
         let settings = queue.settings;
         let options = &queue.declared.options;
@@ -449,6 +447,10 @@ impl Naive {
             if let (true, Some(name)) = (one.key.is_empty(), options.key_header.as_deref()) {
                 one.key = if name.is_empty() {
                     given.routing_keys()[0].to_string().into()
+                } else if has_topic_levels
+                    && let Some(level) = topics::key_level(name, &given.routing_keys()[0])
+                {
+                    level.into()
                 } else {
                     header(name)
                 };

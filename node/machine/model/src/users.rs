@@ -1,12 +1,13 @@
 //! Users in the reference model.
 
 use prost::Message as _;
-use quorate_machine::command::{Command, Grant, Permission, PutUser, Resource, User};
+use quorate_machine::command::{Binding, Command, Grant, Permission, PutUser, Resource, User};
 use quorate_machine::limits::{
     GRANTS_MAX, KV_KEY_BYTES_MAX, PASSWORD_HASH_BYTES_MAX, SUBJECT_BYTES_MAX, TOKEN_HASH_BYTES,
     TOKENS_MAX, USER_BYTES_MAX, USERS_MAX,
 };
 use quorate_machine::reply::{Outcome, Refusal, Reply};
+use quorate_terms::topics;
 
 use crate::fields::{is_name, require};
 use crate::filter::{is_pattern, matches_route};
@@ -64,9 +65,35 @@ impl Naive {
         any_of: &[Permission],
         name: &str,
     ) -> bool {
-        let on = (Resource::Queue, name);
+        any_of.iter().any(|one| {
+            self.has_topology_grants(owner, |grants| {
+                permits(grants, namespace, &[*one], Resource::Queue, name)
+            })
+        })
+    }
+
+    /// Whether a binding's owner may consume its source, or the topics of its key.
+    pub(crate) fn may_read_binding(&self, owner: u64, namespace: &str, binding: &Binding) -> bool {
+        let covers_topics = |grant: &Grant| {
+            [ALL, crate::partitions::plain(namespace)].contains(&grant.namespace.as_str())
+                && (grant.permissions.contains(&ADMIN)
+                    || grant.permissions.contains(&(Permission::Consume as i32))
+                        && grant.resource() == Resource::Subject
+                        && topics::is_granted(&grant.pattern, &binding.key))
+        };
+        self.is_topology_owner_permitted(owner, namespace, &[Permission::Consume], &binding.source)
+            || self.has_joins
+                && binding.source == topics::EXCHANGE
+                && self.has_topology_grants(owner, |grants| grants.iter().any(covers_topics))
+    }
+
+    fn has_topology_grants(&self, owner: u64, suffice: impl Fn(&[Grant]) -> bool) -> bool {
+        let has = |user: u64| {
+            let mut known = self.users.values().filter(|known| known.id == user);
+            user == 0 || known.any(|known| suffice(&known.user.grants))
+        };
         let Some((first, grants)) = self.heirs.get(&owner).filter(|_| self.has_outboxes) else {
-            return self.may(owner, namespace, any_of, on);
+            return has(owner);
         };
         let chain = std::iter::successors(Some(*first), |user| {
             self.heirs.get(user).map(|(next, _)| *next)
@@ -74,10 +101,7 @@ impl Naive {
         let living = chain
             .take(16)
             .find(|user| self.users.values().any(|known| known.id == *user));
-        any_of.iter().any(|one| {
-            permits(grants, namespace, &[*one], Resource::Queue, name)
-                && self.may(living.unwrap_or(0), namespace, &[*one], on)
-        })
+        suffice(grants) && has(living.unwrap_or(0))
     }
 
     pub(crate) fn put_user(&mut self, command: &PutUser) -> Outcome {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use bytes::Bytes;
-use quorate_terms::pattern;
+use quorate_terms::{pattern, topics};
 
 /// Creates, changes or deletes a user.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -154,6 +154,8 @@ pub enum Subject<'a> {
     Subject(&'a str),
     /// Every subject that a pattern matches.
     Subjects(&'a str),
+    /// A routing key or binding key of the exchange `amq.topic`.
+    Topic(&'a str),
     /// A key of the KV.
     Key(&'a str),
     /// Every key with this prefix.
@@ -192,6 +194,7 @@ impl Grant {
             Subject::Subjects(other) => {
                 is(Resource::Subject) && pattern::covers(&self.pattern, other)
             }
+            Subject::Topic(key) => is(Resource::Subject) && topics::is_granted(&self.pattern, key),
             Subject::Some => true,
         }
     }

@@ -1,6 +1,7 @@
 //! The options of a queue, and how they modify a message that arrives through an exchange.
 
 use bytes::Bytes;
+use quorate_terms::topics;
 
 use crate::command::{QueueOptions, QueueSettings};
 use crate::limits::{MESSAGE_ID_BYTES_MAX, MESSAGE_KEY_BYTES_MAX, PRIORITY_MAX};
@@ -9,6 +10,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::row::{self, Options};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
+use crate::versions::JOINS;
 
 pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Option<Options>, StoreError> {
     if tx.queue(id)?.has_options {
@@ -29,19 +31,26 @@ pub(crate) fn remove<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<(), St
 
 /// Adapts a message's priority, time to live, key and id to a queue. A client that publishes to an
 /// exchange cannot do that, because it does not know the queue.
-pub(crate) struct Adapter(QueueSettings, QueueOptions);
+pub(crate) struct Adapter {
+    settings: QueueSettings,
+    options: QueueOptions,
+    has_topic_levels: bool,
+}
 
 impl Adapter {
     pub(crate) fn of<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Result<Self, StoreError> {
-        Ok(Self(
-            tx.queue(id)?.settings,
-            of(tx, id)?.unwrap_or_default().options,
-        ))
+        Ok(Self {
+            settings: tx.queue(id)?.settings,
+            options: of(tx, id)?.unwrap_or_default().options,
+            has_topic_levels: tx.version >= JOINS,
+        })
     }
 
     /// Returns the adapted message, or `None` if it needs no change.
     pub(crate) fn adapt(&self, message: &Message) -> Option<Message> {
-        let Self(settings, options) = self;
+        let Self {
+            settings, options, ..
+        } = self;
         let priority = message.priority.min(match options.max_priority {
             _ if !settings.priorities || message.priority <= options.normal_priority => 0,
             0 => PRIORITY_MAX,
@@ -59,6 +68,12 @@ impl Adapter {
         {
             None => message.key.clone(),
             Some("") => Bytes::copy_from_slice(message.routing_keys()[0].as_bytes()),
+            Some(name)
+                if self.has_topic_levels
+                    && let Some(level) = topics::key_level(name, &message.routing_keys()[0]) =>
+            {
+                level.into()
+            }
             Some(name) => message.values(name).next().cloned().unwrap_or_default(),
         };
         key.truncate(MESSAGE_KEY_BYTES_MAX);

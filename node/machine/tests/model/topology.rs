@@ -85,7 +85,7 @@ fn rarely() -> impl Strategy<Value = bool> {
 }
 
 pub fn options() -> impl Strategy<Value = Twist> {
-    let header = || prop::option::weighted(0.25, one_of(&["", "kind"]));
+    let header = || prop::option::weighted(0.25, one_of(&["", "kind", "quorate-topic-level:2"]));
     let to_queue = (Just(String::new()), one_of(&QUEUES[..3]).prop_map(Some));
     let to = prop_oneof![
         (exchange_or_none(), prop::option::of(one_of(KEYS))),

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::MemoryStore;
 use quorate_machine::command::{
-    Act, Actor, Address, AddressKind, Batch, Caller, Command, Condition, CreateQueue, Forward,
-    Grant, OnFull, Op, Permission, Publish, PublishTo, Put, PutUser, QueueSettings, Require,
-    RequireVersion, Resource, Tick, Transact, UpdateSub, User,
+    Act, Actor, Address, AddressKind, Batch, Caller, Command, Condition, CreateQueue, DeclareQueue,
+    Forward, Grant, OnFull, Op, Permission, Publish, PublishTo, Put, PutUser, QueueOptions,
+    QueueSettings, Require, RequireVersion, Resource, Tick, Transact, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Warning};
@@ -383,6 +383,55 @@ fn a_binding_works_only_while_its_owner_may_consume_from_the_exchange() {
         both.run(crate::exchanges::publish_via("amq.topic", ["key"]))
             .expect("it is valid");
         assert_eq!(both.peek_all("mine").len(), stored);
+    }
+}
+
+#[test]
+fn grant_for_topics_keeps_only_the_bindings_within_it_working() {
+    let topics = Grant {
+        resource: Resource::Subject.into(),
+        ..grant(Permission::Consume, "amq.topic.devices.a.>")
+    };
+    for (version, key, stored) in [
+        (7, "devices.a.#", 1),
+        (7, "devices.#", 0),
+        (6, "devices.a.#", 0),
+    ] {
+        let mut both = Both::new(version);
+        both.set_grants(Some(vec![
+            topics.clone(),
+            grant(Permission::Manage, "mine"),
+        ]));
+        both.run(Op::CreateQueue(plain_queue("mine")))
+            .expect("a queue");
+        both.as_ben(crate::exchanges::bind("amq.topic", "mine", key));
+        both.run(crate::exchanges::publish_via("amq.topic", ["devices.a.up"]))
+            .expect("it is valid");
+        assert_eq!(both.peek_all("mine").len(), stored, "{version} {key}");
+    }
+}
+
+#[test]
+fn topic_level_becomes_the_key_from_version_7() {
+    for (version, key) in [(7, "10.0.0.1"), (6, "")] {
+        let mut both = Both::new(version);
+        let options = QueueOptions {
+            key_header: Some("quorate-topic-level:2".into()),
+            ..QueueOptions::default()
+        };
+        let declare = DeclareQueue {
+            create: plain_queue("mine"),
+            options,
+            ..DeclareQueue::default()
+        };
+        for op in [
+            Op::DeclareQueue(declare),
+            crate::exchanges::bind("amq.topic", "mine", "#"),
+            crate::exchanges::publish_via("amq.topic", ["hosts.10/0/0/1.load"]),
+        ] {
+            both.run(op).expect("it is valid");
+        }
+        assert_eq!(both.peek_all("mine")[0].key, key);
     }
 }
 

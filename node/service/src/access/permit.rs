@@ -7,6 +7,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::Message;
 use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
+use quorate_terms::topics;
 
 use super::{Identified, Principal};
 
@@ -65,6 +66,7 @@ impl Principal {
         if user.is_permitted(namespace, need) {
             return Ok(());
         }
+        let topic;
         let (permission, resource, name) = match need {
             Need::Nothing => return Ok(()),
             Need::Admin | Need::Self_(_) => (Permission::Admin, "cluster", ""),
@@ -73,6 +75,10 @@ impl Principal {
             Need::To(permission, Subject::Queue(name)) => (permission, "queue", name),
             Need::To(permission, Subject::Subject(name) | Subject::Subjects(name)) => {
                 (permission, "subject", name)
+            }
+            Need::To(permission, Subject::Topic(key)) => {
+                topic = format!("{}{key}", topics::GRANT_PREFIX);
+                (permission, "subject", &*topic)
             }
             Need::To(permission, Subject::Key(name) | Subject::Keys(name)) => {
                 (permission, "key", name)
@@ -94,6 +100,24 @@ impl Principal {
         subject: Subject<'_>,
     ) -> Result<(), Denied> {
         self.permit(namespace, Need::To(permission, subject))
+    }
+
+    /// Checks a permission on an exchange. For `amq.topic`, a grant that covers `key` suffices.
+    pub(crate) fn permit_exchange(
+        &self,
+        namespace: &str,
+        permission: Permission,
+        exchange: &str,
+        key: &str,
+    ) -> Result<(), Denied> {
+        let has_topic = exchange == topics::EXCHANGE
+            && self
+                .permit_on(namespace, permission, Subject::Topic(key))
+                .is_ok();
+        if has_topic {
+            return Ok(());
+        }
+        self.permit_on(namespace, permission, Subject::Queue(exchange))
     }
 
     /// Checks that the principal may propose a command.
@@ -160,10 +184,11 @@ impl Principal {
             Op::DeclareExchange(one) if !one.exchange.alternate.is_empty() => {
                 pass(&one.name, Some(&one.exchange.alternate))
             }
-            Op::Bind(one) if !one.remove => self.permit_on(
+            Op::Bind(one) if !one.remove => self.permit_exchange(
                 namespace,
                 Permission::Consume,
-                Subject::Queue(&one.binding.source),
+                &one.binding.source,
+                &one.binding.key,
             ),
             Op::UpdateQueue(one) => routes(&one.routes),
             Op::CreateSub(one) => forward(&one.queue, &one.forward),
@@ -204,7 +229,9 @@ impl Principal {
                     .routing_keys()
                     .iter()
                     .try_for_each(|queue| may(queue))?,
-                exchange => may(exchange)?,
+                exchange => message.routing_keys().iter().try_for_each(|key| {
+                    self.permit_exchange(namespace, Permission::Publish, exchange, key)
+                })?,
             }
             from = end;
         }

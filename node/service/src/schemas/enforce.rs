@@ -236,7 +236,7 @@ pub(super) fn local_rule(
 }
 
 /// Leaves it to the state machine to report a missing namespace.
-pub(super) fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
+fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
     match found {
         Ok(found) => Ok(found),
         Err(ReadError::Refused(_)) => Ok(T::default()),
