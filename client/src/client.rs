@@ -253,6 +253,12 @@ impl Client {
         Kv::new(self.core.calls.clone())
     }
 
+    /// For the nodes' MQTT gateway.
+    #[doc(hidden)]
+    pub fn mqtt_sessions(&self) -> crate::mqtt::MqttSessions {
+        crate::mqtt::MqttSessions(self.core.calls.clone())
+    }
+
     /// Manages cron schedules that publish recurring messages.
     pub fn schedules(&self) -> Schedules {
         Schedules::new(self.core.calls.clone())

@@ -85,6 +85,8 @@ mod kv;
 mod message;
 mod message_status;
 mod moving;
+#[doc(hidden)]
+pub mod mqtt;
 mod namespaces;
 mod partitioned;
 #[cfg(feature = "postgres")]

@@ -354,9 +354,22 @@ impl Namespaces {
     /// [`Error::Refused`] with reason `QUOTA_REACHED`, `UNAUTHENTICATED` or `PERMISSION_DENIED`;
     /// [`Error::NoLeader`]; [`Error::OutOfTime`] while the user is at its limit.
     pub async fn occupy(&self, name: &str) -> Result<Occupation, Error> {
+        self.occupy_as(name, "", "").await
+    }
+
+    /// Like [`Self::occupy`], and lists the connection with its protocol and its own name.
+    #[doc(hidden)]
+    pub async fn occupy_as(
+        &self,
+        name: &str,
+        protocol: &str,
+        connection_name: &str,
+    ) -> Result<Occupation, Error> {
         let ask = |channel| {
             let request = v1::OccupyRequest {
                 namespace: name.to_owned(),
+                protocol: protocol.to_owned(),
+                name: connection_name.to_owned(),
             };
             async move {
                 Ok(NamespacesClient::new(channel)

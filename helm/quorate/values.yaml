@@ -110,6 +110,10 @@ amqp:
   # Changes trigger a rolling restart
   policies: []
 
+mqtt:
+  # -- Serve MQTT, also over WebSocket, on the client Service: port 1883, or 8883 with TLS
+  enabled: false
+
 stomp:
   # -- Serve STOMP, also over WebSocket, on the client Service: port 61613, or 61614 with TLS
   enabled: false
@@ -188,7 +192,7 @@ priorityClassName: ""
 networkPolicy:
   # -- Block other pods from the peer port (7401)
   enabled: false
-  # -- NetworkPolicy `from` rules for the client port (7400) and the AMQP, STOMP and Kafka ports; empty allows all
+  # -- NetworkPolicy `from` rules for the client port (7400) and the AMQP, MQTT, STOMP and Kafka ports; empty allows all
   clients: []
   # -- The same for the HTTP port (7402): metrics, the HTTP API and the console
   metrics: []

@@ -8952,6 +8952,12 @@ pub struct ShowNamespaceResponse {
 pub struct OccupyRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
+    /// Lists the connection under this protocol, "amqp" or "stomp", unless empty.
+    #[prost(string, tag = "2")]
+    pub protocol: ::prost::alloc::string::String,
+    /// What the list calls the connection; cut to 128 bytes.
+    #[prost(string, tag = "3")]
+    pub name: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Occupied {}
@@ -11736,6 +11742,769 @@ pub mod kafka_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "quorate.v1.Kafka";
     impl<T> tonic::server::NamedService for KafkaServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// One connection of an MQTT client.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttHolder {
+    #[prost(string, tag = "1")]
+    pub client_id: ::prost::alloc::string::String,
+    /// Random and not 0. A request that is repeated with it takes effect once.
+    #[prost(fixed64, tag = "2")]
+    pub connection: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttSubscription {
+    /// The topic filter, with any prefix `$share/GROUP/`.
+    #[prost(string, tag = "1")]
+    pub filter: ::prost::alloc::string::String,
+    /// The options byte of MQTT 5.
+    #[prost(uint32, tag = "2")]
+    pub options: u32,
+    /// The subscription identifier; 0 if there is none.
+    #[prost(uint32, tag = "3")]
+    pub identifier: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttWill {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    /// An encoded `Message`.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub message: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "3")]
+    pub retain: bool,
+    #[prost(uint32, tag = "4")]
+    pub delay_seconds: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpenMqttSessionRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<MqttHolder>,
+    /// Discards any earlier session of the client.
+    #[prost(bool, tag = "3")]
+    pub clean_start: bool,
+    /// How long the session outlives the connection; 2^32 - 1 means forever.
+    #[prost(uint32, tag = "4")]
+    pub expiry_seconds: u32,
+    #[prost(message, optional, tag = "5")]
+    pub will: ::core::option::Option<MqttWill>,
+    /// Only replaces a lost stream, and never takes the session from another
+    /// connection.
+    #[prost(bool, tag = "6")]
+    pub resume: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MqttSessionEvent {
+    /// The connection no longer holds the session. No other field is set.
+    #[prost(bool, tag = "1")]
+    pub lost: bool,
+    /// The session existed before this connection.
+    #[prost(bool, tag = "2")]
+    pub present: bool,
+    /// The version of the session's key, which fences the holder's transactions.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+    #[prost(message, repeated, tag = "4")]
+    pub subscriptions: ::prost::alloc::vec::Vec<MqttSubscription>,
+    /// The value of the key with the session's unfinished QoS 2 exchanges.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub packets: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseMqttSessionRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<MqttHolder>,
+    #[prost(bool, tag = "3")]
+    pub discard_will: bool,
+    /// Replaces the expiry that the connection began with.
+    #[prost(uint32, optional, tag = "4")]
+    pub expiry_seconds: ::core::option::Option<u32>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CloseMqttSessionResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttSubscribeRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<MqttHolder>,
+    #[prost(message, optional, tag = "3")]
+    pub subscription: ::core::option::Option<MqttSubscription>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttSubscribeResponse {
+    /// See `MqttSessionEvent.version`.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttUnsubscribeRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<MqttHolder>,
+    #[prost(string, tag = "3")]
+    pub filter: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MqttUnsubscribeResponse {
+    /// See `MqttSessionEvent.version`.
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyRetainedRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "2")]
+    pub holder: ::core::option::Option<MqttHolder>,
+    #[prost(string, tag = "3")]
+    pub filter: ::prost::alloc::string::String,
+    /// From the previous response; empty at first.
+    #[prost(string, tag = "4")]
+    pub cursor: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyRetainedResponse {
+    /// Empty after the last page.
+    #[prost(string, tag = "1")]
+    pub cursor: ::prost::alloc::string::String,
+}
+/// Generated client implementations.
+pub mod mqtt_sessions_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// The stored sessions of MQTT clients. The nodes' MQTT gateways call it;
+    /// programs have no use for it. Every call needs the permission `consume` on
+    /// the queue `mqtt.client.ID`.
+    #[derive(Debug, Clone)]
+    pub struct MqttSessionsClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl MqttSessionsClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> MqttSessionsClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> MqttSessionsClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            MqttSessionsClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Makes a connection the holder of a client's session, for as long as the
+        /// stream is open. The first event describes the session. If the stream is
+        /// lost and not resumed within 10 s, the connection counts as failed.
+        pub async fn open(
+            &mut self,
+            request: impl tonic::IntoRequest<super::OpenMqttSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<tonic::codec::Streaming<super::MqttSessionEvent>>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.MqttSessions/Open",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.MqttSessions", "Open"));
+            self.inner.server_streaming(req, path, codec).await
+        }
+        /// Records the end of the holder's connection.
+        pub async fn close(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CloseMqttSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseMqttSessionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.MqttSessions/Close",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.MqttSessions", "Close"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Adds or replaces a subscription, with its queue and binding.
+        pub async fn subscribe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MqttSubscribeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MqttSubscribeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.MqttSessions/Subscribe",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.MqttSessions", "Subscribe"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Removes a subscription, if it exists.
+        pub async fn unsubscribe(
+            &mut self,
+            request: impl tonic::IntoRequest<super::MqttUnsubscribeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MqttUnsubscribeResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.MqttSessions/Unsubscribe",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.MqttSessions", "Unsubscribe"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Copies a page of the retained messages that match a subscription to the
+        /// session's queue.
+        pub async fn copy_retained(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyRetainedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyRetainedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Counting::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/quorate.v1.MqttSessions/CopyRetained",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("quorate.v1.MqttSessions", "CopyRetained"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod mqtt_sessions_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with MqttSessionsServer.
+    #[async_trait]
+    pub trait MqttSessions: std::marker::Send + std::marker::Sync + 'static {
+        /// Server streaming response type for the Open method.
+        type OpenStream: tonic::codegen::tokio_stream::Stream<
+                Item = std::result::Result<super::MqttSessionEvent, tonic::Status>,
+            >
+            + std::marker::Send
+            + 'static;
+        /// Makes a connection the holder of a client's session, for as long as the
+        /// stream is open. The first event describes the session. If the stream is
+        /// lost and not resumed within 10 s, the connection counts as failed.
+        async fn open(
+            &self,
+            request: tonic::Request<super::OpenMqttSessionRequest>,
+        ) -> std::result::Result<tonic::Response<Self::OpenStream>, tonic::Status>;
+        /// Records the end of the holder's connection.
+        async fn close(
+            &self,
+            request: tonic::Request<super::CloseMqttSessionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CloseMqttSessionResponse>,
+            tonic::Status,
+        >;
+        /// Adds or replaces a subscription, with its queue and binding.
+        async fn subscribe(
+            &self,
+            request: tonic::Request<super::MqttSubscribeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MqttSubscribeResponse>,
+            tonic::Status,
+        >;
+        /// Removes a subscription, if it exists.
+        async fn unsubscribe(
+            &self,
+            request: tonic::Request<super::MqttUnsubscribeRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::MqttUnsubscribeResponse>,
+            tonic::Status,
+        >;
+        /// Copies a page of the retained messages that match a subscription to the
+        /// session's queue.
+        async fn copy_retained(
+            &self,
+            request: tonic::Request<super::CopyRetainedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CopyRetainedResponse>,
+            tonic::Status,
+        >;
+    }
+    /// The stored sessions of MQTT clients. The nodes' MQTT gateways call it;
+    /// programs have no use for it. Every call needs the permission `consume` on
+    /// the queue `mqtt.client.ID`.
+    #[derive(Debug)]
+    pub struct MqttSessionsServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> MqttSessionsServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for MqttSessionsServer<T>
+    where
+        T: MqttSessions,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/quorate.v1.MqttSessions/Open" => {
+                    #[allow(non_camel_case_types)]
+                    struct OpenSvc<T: MqttSessions>(pub Arc<T>);
+                    impl<
+                        T: MqttSessions,
+                    > tonic::server::ServerStreamingService<
+                        super::OpenMqttSessionRequest,
+                    > for OpenSvc<T> {
+                        type Response = super::MqttSessionEvent;
+                        type ResponseStream = T::OpenStream;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::OpenMqttSessionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MqttSessions>::open(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = OpenSvc(inner);
+                        let codec = crate::codec::Counting::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.server_streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.MqttSessions/Close" => {
+                    #[allow(non_camel_case_types)]
+                    struct CloseSvc<T: MqttSessions>(pub Arc<T>);
+                    impl<
+                        T: MqttSessions,
+                    > tonic::server::UnaryService<super::CloseMqttSessionRequest>
+                    for CloseSvc<T> {
+                        type Response = super::CloseMqttSessionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CloseMqttSessionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MqttSessions>::close(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CloseSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.MqttSessions/Subscribe" => {
+                    #[allow(non_camel_case_types)]
+                    struct SubscribeSvc<T: MqttSessions>(pub Arc<T>);
+                    impl<
+                        T: MqttSessions,
+                    > tonic::server::UnaryService<super::MqttSubscribeRequest>
+                    for SubscribeSvc<T> {
+                        type Response = super::MqttSubscribeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MqttSubscribeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MqttSessions>::subscribe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SubscribeSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.MqttSessions/Unsubscribe" => {
+                    #[allow(non_camel_case_types)]
+                    struct UnsubscribeSvc<T: MqttSessions>(pub Arc<T>);
+                    impl<
+                        T: MqttSessions,
+                    > tonic::server::UnaryService<super::MqttUnsubscribeRequest>
+                    for UnsubscribeSvc<T> {
+                        type Response = super::MqttUnsubscribeResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::MqttUnsubscribeRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MqttSessions>::unsubscribe(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = UnsubscribeSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/quorate.v1.MqttSessions/CopyRetained" => {
+                    #[allow(non_camel_case_types)]
+                    struct CopyRetainedSvc<T: MqttSessions>(pub Arc<T>);
+                    impl<
+                        T: MqttSessions,
+                    > tonic::server::UnaryService<super::CopyRetainedRequest>
+                    for CopyRetainedSvc<T> {
+                        type Response = super::CopyRetainedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyRetainedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as MqttSessions>::copy_retained(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CopyRetainedSvc(inner);
+                        let (method, codec) = crate::erased::erase(method);
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for MqttSessionsServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "quorate.v1.MqttSessions";
+    impl<T> tonic::server::NamedService for MqttSessionsServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

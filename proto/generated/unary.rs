@@ -56,6 +56,10 @@ impl Unary for crate::v1::DecodeBodiesRequest { const PATH: &str = "/quorate.v1.
 impl Unary for crate::v1::ListKafkaOffsetsRequest { const PATH: &str = "/quorate.v1.Kafka/ListOffsets"; type Answer = crate::v1::ListKafkaOffsetsResponse; }
 impl Unary for crate::v1::ListKafkaTransactionsRequest { const PATH: &str = "/quorate.v1.Kafka/ListTransactions"; type Answer = crate::v1::ListKafkaTransactionsResponse; }
 impl Unary for crate::v1::AbortKafkaTransactionRequest { const PATH: &str = "/quorate.v1.Kafka/AbortTransaction"; type Answer = crate::v1::AbortKafkaTransactionResponse; }
+impl Unary for crate::v1::CloseMqttSessionRequest { const PATH: &str = "/quorate.v1.MqttSessions/Close"; type Answer = crate::v1::CloseMqttSessionResponse; }
+impl Unary for crate::v1::MqttSubscribeRequest { const PATH: &str = "/quorate.v1.MqttSessions/Subscribe"; type Answer = crate::v1::MqttSubscribeResponse; }
+impl Unary for crate::v1::MqttUnsubscribeRequest { const PATH: &str = "/quorate.v1.MqttSessions/Unsubscribe"; type Answer = crate::v1::MqttUnsubscribeResponse; }
+impl Unary for crate::v1::CopyRetainedRequest { const PATH: &str = "/quorate.v1.MqttSessions/CopyRetained"; type Answer = crate::v1::CopyRetainedResponse; }
 impl Unary for crate::v1::DeclareQueueRequest { const PATH: &str = "/quorate.v1.Topology/DeclareQueue"; type Answer = crate::v1::TopologyChanged; }
 impl Unary for crate::v1::GetDeclaredQueueRequest { const PATH: &str = "/quorate.v1.Topology/GetQueue"; type Answer = crate::v1::DeclaredQueue; }
 impl Unary for crate::v1::RenewQueueRequest { const PATH: &str = "/quorate.v1.Topology/RenewQueue"; type Answer = crate::v1::TopologyChanged; }

@@ -9,6 +9,8 @@ amqp:
         quorate-order: key
         max-length: 1000000
         overflow: reject-publish
+mqtt:
+  enabled: true
 stomp:
   enabled: true
 config:

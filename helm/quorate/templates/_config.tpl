@@ -11,6 +11,9 @@ no-http-api = true
 {{- with include "quorate.amqpPort" . }}
 amqp-addr = {{ printf "%s:%s" $.Values.listen . | quote }}
 {{- end }}
+{{- with include "quorate.mqttPort" . }}
+mqtt-addr = {{ printf "%s:%s" $.Values.listen . | quote }}
+{{- end }}
 {{- with include "quorate.stompPort" . }}
 stomp-addr = {{ printf "%s:%s" $.Values.listen . | quote }}
 {{- end }}

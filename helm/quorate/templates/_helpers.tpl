@@ -134,6 +134,11 @@ of every value that was added after the first release. */}}
 {{- if (.Values.amqp).enabled }}{{ include "quorate.tlsSecret" . | empty | ternary 5672 5671 }}{{ end -}}
 {{- end -}}
 
+{{/* MQTT's usual port, without or with TLS; empty if the nodes do not serve it. */}}
+{{- define "quorate.mqttPort" -}}
+{{- if (.Values.mqtt).enabled }}{{ include "quorate.tlsSecret" . | empty | ternary 1883 8883 }}{{ end -}}
+{{- end -}}
+
 {{/* STOMP's usual port, without or with TLS; empty if the nodes do not serve it. */}}
 {{- define "quorate.stompPort" -}}
 {{- if (.Values.stomp).enabled }}{{ include "quorate.tlsSecret" . | empty | ternary 61613 61614 }}{{ end -}}

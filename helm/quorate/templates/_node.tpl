@@ -91,6 +91,10 @@ ports:
   - name: amqp
     containerPort: {{ . }}
   {{- end }}
+  {{- with include "quorate.mqttPort" . }}
+  - name: mqtt
+    containerPort: {{ . }}
+  {{- end }}
   {{- with include "quorate.stompPort" . }}
   - name: stomp
     containerPort: {{ . }}

@@ -16,6 +16,9 @@ spec:
         {{- if include "quorate.amqpPort" . }}
         - port: amqp
         {{- end }}
+        {{- if include "quorate.mqttPort" . }}
+        - port: mqtt
+        {{- end }}
         {{- if include "quorate.stompPort" . }}
         - port: stomp
         {{- end }}

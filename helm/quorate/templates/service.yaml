@@ -31,6 +31,12 @@ spec:
       targetPort: amqp
       appProtocol: tcp
     {{- end }}
+    {{- with include "quorate.mqttPort" . }}
+    - name: mqtt
+      port: {{ . }}
+      targetPort: mqtt
+      appProtocol: tcp
+    {{- end }}
     {{- with include "quorate.stompPort" . }}
     - name: stomp
       port: {{ . }}
@@ -73,6 +79,12 @@ spec:
     - name: amqp
       port: {{ . }}
       targetPort: amqp
+      appProtocol: tcp
+    {{- end }}
+    {{- with include "quorate.mqttPort" . }}
+    - name: mqtt
+      port: {{ . }}
+      targetPort: mqtt
       appProtocol: tcp
     {{- end }}
     {{- with include "quorate.stompPort" . }}

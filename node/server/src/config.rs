@@ -34,6 +34,8 @@ pub struct Config {
     /// `host:port` for the AMQP gateway, which takes its listener with
     /// [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
+    /// The same for the MQTT gateway, and [`crate::Node::take_mqtt_port`].
+    pub mqtt_addr: Option<String>,
     /// The same for the STOMP gateway, and [`crate::Node::take_stomp_port`].
     pub stomp_addr: Option<String>,
     /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
@@ -145,6 +147,7 @@ impl Config {
             peer_addr: "127.0.0.1:7401".into(),
             http_addr: "127.0.0.1:7402".into(),
             amqp_addr: None,
+            mqtt_addr: None,
             stomp_addr: None,
             kafka: KafkaListeners::default(),
             http: crate::http::Settings::default(),
@@ -185,6 +188,7 @@ impl Config {
             ("http-addr", &self.http_addr),
         ];
         addresses.extend(self.amqp_addr.iter().map(|addr| ("amqp-addr", addr)));
+        addresses.extend(self.mqtt_addr.iter().map(|addr| ("mqtt-addr", addr)));
         addresses.extend(self.stomp_addr.iter().map(|addr| ("stomp-addr", addr)));
         addresses.extend(self.kafka.addrs.iter().map(|addr| ("kafka-addr", addr)));
         addresses

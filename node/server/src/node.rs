@@ -63,6 +63,7 @@ pub struct Node {
 #[derive(Default)]
 struct GatewayPorts {
     amqp: Option<GatewayPort>,
+    mqtt: Option<GatewayPort>,
     stomp: Option<GatewayPort>,
     kafka: Vec<KafkaPort>,
 }
@@ -207,6 +208,11 @@ impl Node {
     /// Takes the port of [`Config::amqp_addr`]. Later calls return `None`.
     pub fn take_amqp_port(&self) -> Option<GatewayPort> {
         self.gateways.lock().amqp.take()
+    }
+
+    /// Takes the port of [`Config::mqtt_addr`]. Later calls return `None`.
+    pub fn take_mqtt_port(&self) -> Option<GatewayPort> {
+        self.gateways.lock().mqtt.take()
     }
 
     /// Takes the port of [`Config::stomp_addr`]. Later calls return `None`.
@@ -389,6 +395,7 @@ async fn listen_and_serve(
         http: bind(&*ports.http, &config.http_addr, "HTTP").await?,
     };
     let amqp = bind_if_given(ports, config.amqp_addr.as_deref(), "AMQP").await?;
+    let mqtt = bind_if_given(ports, config.mqtt_addr.as_deref(), "MQTT").await?;
     let stomp = bind_if_given(ports, config.stomp_addr.as_deref(), "STOMP").await?;
     let kafka = config
         .kafka
@@ -446,6 +453,7 @@ async fn listen_and_serve(
     };
     let gateways = Mutex::new(GatewayPorts {
         amqp: amqp.map(port),
+        mqtt: mqtt.map(port),
         stomp: stomp.map(port),
         kafka: kafka.collect(),
     });

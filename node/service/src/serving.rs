@@ -34,6 +34,7 @@ impl Service {
         );
         self.spawn_for_replica(&served, self.clone().keep_relaying(served.clone()));
         self.spawn_for_replica(&served, self.clone().keep_splitting(served.clone()));
+        self.spawn_for_replica(&served, self.clone().expire_mqtt_sessions(served.clone()));
         let tracked = served.clone();
         let catalogue = self.0.directory.catalogue();
         let is_importing = catalogue.layout.is_split_target(served.shard.id());

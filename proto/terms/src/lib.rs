@@ -6,6 +6,7 @@ pub mod histogram;
 pub mod joins;
 pub mod limits;
 pub mod merge;
+pub mod mqtt;
 pub mod names;
 pub mod partitions;
 pub mod pattern;

@@ -24,10 +24,11 @@ pub fn is_queue_name(text: &str) -> bool {
         && !text.contains(char::is_control)
 }
 
-/// Whether a KV key holds a schedule or the AMQP policies. Deleting by prefix leaves those.
+/// Whether a KV key holds a schedule or the state of a gateway. Deleting by prefix leaves those.
 pub fn is_reserved_key(key: &str) -> bool {
     key.starts_with("$schedule/")
         || key.starts_with(KAFKA_PREFIX)
+        || key.starts_with(crate::mqtt::KEY_PREFIX)
         || key == crate::routing::AMQP_POLICIES_KEY
 }
 

@@ -7,7 +7,7 @@ use prost::Message;
 use prost_types::field_descriptor_proto::Type;
 use prost_types::{FileDescriptorSet, ServiceDescriptorProto};
 
-const FILES: [&str; 15] = [
+const FILES: [&str; 16] = [
     "quorate/v1/message.proto",
     "quorate/v1/producer.proto",
     "quorate/v1/consumer.proto",
@@ -20,6 +20,7 @@ const FILES: [&str; 15] = [
     "quorate/v1/schedules.proto",
     "quorate/v1/schemas.proto",
     "quorate/v1/kafka.proto",
+    "quorate/v1/mqtt.proto",
     "quorate/v1/topology.proto",
     "quorate/v1/cluster.proto",
     "quorate/peer/v1/peer.proto",

@@ -36,6 +36,8 @@ const ABOVE_THE_CORE: &[&str] = &[
     "node/protocols/amqp/src",
     "node/protocols/http/src",
     "node/protocols/kafka/src",
+    "node/protocols/gateway/src",
+    "node/protocols/mqtt/src",
     "node/protocols/stomp/src",
     "sim/src",
     "sim/tests",

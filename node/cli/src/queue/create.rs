@@ -22,6 +22,9 @@ Examples:
       --on-exhausted park-key
   Divide a queue by key; without --shards 1, each partition gets a shard:
     quorate queue create clicks --order key --partitions 9 --shards 1
+  Take what MQTT devices publish, in order for each device:
+    quorate queue create readings --topic 'devices/+/up' --key-level 2 \\
+      --order key
   Keep a one-week log of these subjects; older messages go even if unread:
     quorate queue create journal --retain for:7d --route 'orders.>'
 ")]
@@ -117,7 +120,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .apply(&client, &args.name, "default")
         .await?;
     let has_new_compression = apply_compression(&queues, &args.name, later).await?;
+    let has_new_topics = args.queue_options.bind_topics(&client, &args.name).await?;
     let updated = match (has_new_limits, has_new_compression) {
+        (false, false) if has_new_topics => Some("topics were"),
         (true, true) => Some("limits and compression were"),
         (true, false) => Some("limits were"),
         (false, true) => Some("compression was"),

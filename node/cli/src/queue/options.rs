@@ -1,9 +1,11 @@
-//! The options of a queue in `queue create` and `queue show`: labels, lifetime and dead-letter
-//! exchange.
+//! The options of a queue in `queue create` and `queue show`: labels, lifetime, topics and
+//! dead-letter exchange.
 
 use std::time::Duration;
 
 use quorate_client::{Binding, Client, DeadLetter, QueueOptions, QueueSpec};
+use quorate_terms::mqtt::Filter;
+use quorate_terms::topics::{self, KEY_LEVEL_PREFIX};
 use serde_json::{Value, json};
 
 use crate::Failure;
@@ -26,6 +28,19 @@ pub(super) struct OptionFlags {
     /// Send parked, exhausted, expired and dropped messages to this exchange [default: none].
     #[arg(long, value_name = "EXCHANGE")]
     dead_letter_exchange: Option<String>,
+    /// Take a copy of each message whose MQTT topic matches this filter; may be repeated.
+    #[arg(long, value_name = "FILTER", value_parser = parse_topic_filter)]
+    topic: Vec<String>,
+    /// Make this level of a message's topic its key, counting from 1 [default: none].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..))]
+    key_level: Option<u8>,
+}
+
+fn parse_topic_filter(text: &str) -> Result<String, String> {
+    match Filter::parse(text)?.shared_queue {
+        None => Ok(text.into()),
+        Some(_) => Err("omit $share/GROUP/; a queue's consumers share its messages anyway".into()),
+    }
 }
 
 fn parse_label(text: &str) -> Result<(String, String), &'static str> {
@@ -59,6 +74,9 @@ impl OptionFlags {
         options.labels = self.label.iter().cloned().collect();
         options.auto_delete = self.auto_delete;
         options.expires = self.expires;
+        options.key_header = self
+            .key_level
+            .map(|level| format!("{KEY_LEVEL_PREFIX}{level}"));
         options.dead_letter = self
             .dead_letter_exchange
             .clone()
@@ -67,6 +85,18 @@ impl OptionFlags {
                 routing_key: None,
             });
         options
+    }
+
+    /// Binds the queue to its topics. Returns whether any is new to it.
+    pub(super) async fn bind_topics(&self, client: &Client, name: &str) -> Result<bool, Failure> {
+        let topology = client.topology();
+        let mut has_new = false;
+        for filter in &self.topic {
+            let binding = Binding::new(topics::EXCHANGE, name, topics::to_key(filter));
+            has_new |= !topology.bindings_to(name).await?.contains(&binding);
+            topology.bind(binding).await?;
+        }
+        Ok(has_new)
     }
 
     /// Sets the options of a partitioned queue, which is created without them.
@@ -159,6 +189,11 @@ impl Extras {
                 options
                     .expires
                     .map(|after| humantime::format_duration(after).to_string()),
+            ),
+            (
+                "key level",
+                (options.key_header.as_deref())
+                    .and_then(|name| Some(name.strip_prefix(KEY_LEVEL_PREFIX)?.into())),
             ),
             (
                 "dead-letter exchange",

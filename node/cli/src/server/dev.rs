@@ -11,7 +11,7 @@ use quorate_node::{Components, Config, Node, StartError};
 use quorate_raft::transport::Reserved;
 use quorate_storage::DataDir;
 
-use super::gateways::Gateways;
+use super::gateways::{GatewayConfig, Gateways};
 use super::log::{self, Log};
 use super::secured::Secured;
 use super::serve::{cap_connections_to_file_limit, start_failure};
@@ -84,6 +84,9 @@ pub struct Args {
     /// guest/guest
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "5672", value_parser = clap::value_parser!(u16).range(1..))]
     amqp: Option<u16>,
+    /// Serve MQTT on the first node, also over WebSocket, on port 1883 unless another is given
+    #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "1883", value_parser = clap::value_parser!(u16).range(1..))]
+    mqtt: Option<u16>,
     /// Serve STOMP on the first node, also over WebSocket, on port 61613 unless another is given
     #[arg(long, value_name = "PORT", num_args = 0..=1, default_missing_value = "61613", value_parser = clap::value_parser!(u16).range(1..))]
     stomp: Option<u16>,
@@ -224,7 +227,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
         () = stop.requested() => return Ok(()),
         nodes = starting => nodes.map_err(|e| dev_start_failure(&e))?,
     };
-    let gateways = Gateways::start(&nodes[0], &first, &quorate_amqp::Config::default());
+    let gateways = Gateways::start(&nodes[0], &first, &GatewayConfig::default());
     let kafka = Vec::from_iter(
         nodes
             .iter()
@@ -258,6 +261,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
             note(&format!("console and HTTP API at {scheme}://{}/", health[0]));
             let login = if secured.is_some() { "amqps://USER:TOKEN" } else { "amqp://guest:guest" };
             args.amqp.inspect(|port| note(&format!("AMQP at {login}@{}/", local(*port))));
+            args.mqtt.inspect(|port| note(&format!("MQTT at {}", local(*port))));
             args.stomp.inspect(|port| note(&format!("STOMP at {}", local(*port))));
             kafka.first().inspect(|first| note(&format!("Kafka at {}", first.addr())));
             build_info::warn_if_unoptimised();
@@ -325,6 +329,7 @@ async fn spread_partitions(nodes: &[Node]) {
 fn add_gateways(args: &Args, configs: &mut [Config]) {
     let addr = |port| SocketAddr::new(args.listen, port).to_string();
     configs[0].amqp_addr = args.amqp.map(addr);
+    configs[0].mqtt_addr = args.mqtt.map(addr);
     configs[0].stomp_addr = args.stomp.map(addr);
     for (nth, config) in (0..).zip(configs) {
         let port = args
@@ -393,7 +398,7 @@ fn dev_start_failure(e: &StartError) -> Failure {
             )
         }
         StartError::Listen {
-            what: what @ ("AMQP" | "STOMP"),
+            what: what @ ("AMQP" | "MQTT" | "STOMP"),
             ..
         } => Failure::new(
             e.to_string(),

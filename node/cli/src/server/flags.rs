@@ -63,6 +63,13 @@ pub struct Args {
     /// [default: 1024]
     #[arg(long, value_name = "N")]
     amqp_connections_max: Option<String>,
+    /// Listen address (host:port) for MQTT clients, also over WebSocket, with the TLS settings of
+    /// --client-addr [default: none]
+    #[arg(long, value_name = "ADDR")]
+    mqtt_addr: Option<String>,
+    /// Maximum number of MQTT connections to this node [default: 16384]
+    #[arg(long, value_name = "N")]
+    mqtt_connections_max: Option<String>,
     /// Listen address (host:port) for STOMP clients, also over WebSocket, with the TLS settings of
     /// --client-addr. AMQP's policies and its limit on connections apply to it too [default: none]
     #[arg(long, value_name = "ADDR")]
@@ -298,6 +305,8 @@ impl Args {
             ("amqp-addr", &self.amqp_addr),
             ("amqp-policy", &self.amqp_policy),
             ("amqp-connections-max", &self.amqp_connections_max),
+            ("mqtt-addr", &self.mqtt_addr),
+            ("mqtt-connections-max", &self.mqtt_connections_max),
             ("stomp-addr", &self.stomp_addr),
             ("kafka-addr", &self.kafka_addr),
             ("advertise-kafka-addr", &self.advertise_kafka_addr),

@@ -1,6 +1,7 @@
-//! Runs the AMQP and STOMP gateways beside a node.
+//! Runs the AMQP, MQTT and STOMP gateways beside a node.
 
 use std::io;
+use std::num::NonZero;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,15 +41,53 @@ impl Connector for ThisNode {
     }
 }
 
+/// The gateways' settings. STOMP has AMQP's.
+#[derive(Clone, Default)]
+pub(super) struct GatewayConfig {
+    amqp: Config,
+    mqtt: quorate_mqtt::Config,
+}
+
+impl GatewayConfig {
+    /// Lowers the limits on connections to what the node's open file limit allows. An AMQP
+    /// connection also takes a client connection. MQTT's share theirs.
+    pub(super) fn cap_connections(&mut self, node: &quorate_node::Config) {
+        let half = node.client_connections_max.div_ceil(2);
+        self.amqp.connections_max = self.amqp.connections_max.min(half);
+        let wanted = self.mqtt.connections_max;
+        // The replicas need spare descriptors too.
+        self.mqtt.connections_max = wanted.min((node.spare_descriptors / 4 * 3).max(half));
+        if node.mqtt_addr.is_some() && self.mqtt.connections_max < wanted {
+            tracing::warn!(
+                mqtt_connections_max = self.mqtt.connections_max,
+                wanted,
+                "the open file limit reduces the maximum number of MQTT connections"
+            );
+        }
+    }
+}
+
 impl Settings {
-    pub(super) fn amqp(&self) -> Result<Config, Invalid> {
-        let connections_max: std::num::NonZero<usize> =
-            number("amqp-connections-max", self.text("amqp-connections-max")).map_err(
-                |invalid| Invalid {
-                    problem: "must be a number of at least 1".into(),
-                    ..invalid
-                },
-            )?;
+    pub(super) fn gateways(&self) -> Result<GatewayConfig, Invalid> {
+        Ok(GatewayConfig {
+            amqp: self.amqp()?,
+            mqtt: quorate_mqtt::Config {
+                connections_max: self.connection_limit("mqtt-connections-max")?,
+                ..quorate_mqtt::Config::default()
+            },
+        })
+    }
+
+    fn connection_limit(&self, key: &'static str) -> Result<usize, Invalid> {
+        let limit: NonZero<usize> = number(key, self.text(key)).map_err(|invalid| Invalid {
+            problem: "must be a number of at least 1".into(),
+            ..invalid
+        })?;
+        Ok(limit.get())
+    }
+
+    fn amqp(&self) -> Result<Config, Invalid> {
+        let connections_max = self.connection_limit("amqp-connections-max")?;
         let policies = match self.text("amqp-policy") {
             "" => Ok(Default::default()),
             _ if self.text("amqp-addr").is_empty() && self.text("stomp-addr").is_empty() => {
@@ -61,7 +100,7 @@ impl Settings {
             problem,
         })?);
         Ok(Config {
-            connections_max: connections_max.get(),
+            connections_max,
             policies,
             ..Config::default()
         })
@@ -72,16 +111,29 @@ impl Settings {
 #[derive(Default)]
 pub(super) struct Gateways {
     amqp: Option<Arc<quorate_amqp::Gateway>>,
+    mqtt: Option<Arc<quorate_mqtt::Gateway>>,
     stomp: Option<Arc<quorate_stomp::Gateway>>,
     accepting: JoinSet<()>,
 }
 
 impl Gateways {
-    pub(super) fn start(node: &Node, of_node: &quorate_node::Config, config: &Config) -> Self {
+    pub(super) fn start(node: &Node, of_node: &quorate_node::Config, all: &GatewayConfig) -> Self {
+        let budgets = node.service().session_budgets();
         let config = Config {
             node: of_node.name.clone(),
-            budgets: node.service().session_budgets().clone(),
-            ..config.clone()
+            budgets: budgets.clone(),
+            ..all.amqp.clone()
+        };
+        let mqtt = quorate_mqtt::Config {
+            budgets: budgets.clone(),
+            ..all.mqtt.clone()
+        };
+        let rules = |subprotocols| {
+            Arc::new(websocket::Rules {
+                subprotocols,
+                origins: of_node.http.cors_origins.clone(),
+                hosts: of_node.http.hosts.clone(),
+            })
         };
         let random = Arc::new(SystemRandom);
         let mut all = Self::default();
@@ -91,14 +143,17 @@ impl Gateways {
             let serve = move |io| gateway.serve(Box::new(io));
             all.accepting.spawn(accept(listener, "AMQP", serve));
         }
+        if let Some(GatewayPort { listener, node }) = node.take_mqtt_port() {
+            let gateway = quorate_mqtt::Gateway::new(mqtt, random.clone(), builder(node));
+            let gateway = Arc::clone(all.mqtt.insert(gateway.into()));
+            let rules = rules(&["mqtt", "mqttv3.1"]);
+            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            all.accepting.spawn(accept(listener, "MQTT", serve));
+        }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
             let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
-            let rules = Arc::new(websocket::Rules {
-                subprotocols: &["v12.stomp", "v11.stomp", "v10.stomp"],
-                origins: of_node.http.cors_origins.clone(),
-                hosts: of_node.http.hosts.clone(),
-            });
+            let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"]);
             let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
             all.accepting.spawn(accept(listener, "STOMP", serve));
         }
@@ -109,8 +164,9 @@ impl Gateways {
     pub(super) async fn stop(self) {
         drop(self.accepting);
         let amqp = OptionFuture::from(self.amqp.as_ref().map(|it| it.stop()));
+        let mqtt = OptionFuture::from(self.mqtt.as_ref().map(|it| it.stop()));
         let stomp = OptionFuture::from(self.stomp.as_ref().map(|it| it.stop()));
-        let _ = tokio::time::timeout(STOP_TIMEOUT, futures::future::join(amqp, stomp)).await;
+        let _ = tokio::time::timeout(STOP_TIMEOUT, futures::future::join3(amqp, mqtt, stomp)).await;
     }
 }
 

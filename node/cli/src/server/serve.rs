@@ -13,7 +13,7 @@ use quorate_storage::{DataDir, left_out, shard_dirs};
 use tokio::time::Instant;
 
 pub use super::flags::Args;
-use super::gateways::Gateways;
+use super::gateways::{GatewayConfig, Gateways};
 use super::recent::Recent;
 use super::settings::{self, Settings};
 use super::stop::{NodeStop, start_exit_deadline};
@@ -44,7 +44,9 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     }
     let mut config = settings.config().map_err(invalid_settings)?;
     settings.threads().map_err(invalid_settings)?;
-    let mut amqp = settings.amqp().map_err(|e| invalid_settings(e.into()))?;
+    let mut gateways = settings
+        .gateways()
+        .map_err(|e| invalid_settings(e.into()))?;
     let kafka = settings.kafka().map_err(|e| invalid_settings(e.into()))?;
     let transport = settings
         .transport()
@@ -64,9 +66,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let levels = log::init_stderr_logging(settings.log().map_err(invalid_settings)?);
     warn_of_dev_directory(&config);
     cap_connections_to_file_limit(&mut config, 1);
-    amqp.connections_max = amqp
-        .connections_max
-        .min(config.client_connections_max.div_ceil(2));
+    gateways.cap_connections(&config);
     let name = config.name.clone();
     let stop = NodeStop::listen(move || match gather().and_then(|settings| settings.log()) {
         Ok(_) if log::env_levels().is_some() => {
@@ -100,7 +100,7 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     });
     let _watchdog = systemd::spawn_watchdog();
     let ended = loop {
-        let ended = serve(&config, &parts, &amqp, &kafka, recent.clone(), &stop).await?;
+        let ended = serve(&config, &parts, &gateways, &kafka, recent.clone(), &stop).await?;
         if ended.as_ref().is_err_and(|why| should_rejoin(why, &config)) {
             retry_while_in_use(async || {
                 DataDir::open(&config.data_dir)
@@ -160,7 +160,7 @@ fn warn_of_dev_directory(config: &Config) {
 async fn serve(
     config: &Config,
     parts: &Components,
-    amqp: &quorate_amqp::Config,
+    gateways: &GatewayConfig,
     kafka: &quorate_kafka::Config,
     recent: Arc<Recent>,
     stop: &NodeStop,
@@ -173,7 +173,7 @@ async fn serve(
         }
     };
     node.service().runs_in(recent);
-    let gateways = Gateways::start(&node, config, amqp);
+    let gateways = Gateways::start(&node, config, gateways);
     let _kafka = quorate_kafka::Gateway::start(&node, kafka.clone());
     print_line(&format!(
         "ready {} serves clients on {}",

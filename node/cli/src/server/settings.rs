@@ -14,7 +14,7 @@ use quorate_tls::Identity;
 const FIRST_TOKEN_BYTES_MIN: usize = 32;
 
 /// Every setting, in the order that `--print-config` shows them.
-pub(crate) const KEYS: [&str; 63] = [
+pub(crate) const KEYS: [&str; 65] = [
     "name",
     "data-dir",
     "client-addr",
@@ -27,6 +27,8 @@ pub(crate) const KEYS: [&str; 63] = [
     "amqp-addr",
     "amqp-policy",
     "amqp-connections-max",
+    "mqtt-addr",
+    "mqtt-connections-max",
     "stomp-addr",
     "kafka-addr",
     "advertise-kafka-addr",
@@ -179,6 +181,7 @@ impl Settings {
         config.kafka = self.kafka_listeners();
         let optional = |key| text(key).filter(|addr| !addr.is_empty()).map(str::to_owned);
         config.amqp_addr = optional("amqp-addr");
+        config.mqtt_addr = optional("mqtt-addr");
         config.stomp_addr = optional("stomp-addr");
         config.http = self.http()?;
         config.advertise_client_addr = text("advertise-client-addr").map(str::to_owned);
@@ -407,6 +410,7 @@ fn default(key: &str) -> Option<String> {
         "balance-after" => Some(format!("{}m", config.sharding.balance_after.as_secs() / 60)),
         "shards-per-node" => Some(config.sharding.shards_per_node.to_string()),
         "catalogue-max-age" => Some("0".into()),
+        "mqtt-connections-max" => Some(quorate_mqtt::limits::CONNECTIONS_DEFAULT.to_string()),
         "amqp-connections-max" => Some(quorate_amqp::limits::CONNECTIONS_DEFAULT.to_string()),
         "kafka-namespace" => Some("default".into()),
         "kafka-partitions" => Some("1".into()),

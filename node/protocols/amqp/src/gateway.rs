@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{BoxedIo, ClientBuilder, Random};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use quorate_gateway::Admission;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
 use crate::connection::direct::Host;
 use crate::connection::{self, GatewayState};
 use crate::declare::Policies;
 use crate::exception::{Exception, NOT_ALLOWED};
-use crate::limits::{CONNECTIONS_DEFAULT, REFUSAL_TIMEOUT, REFUSALS_MAX};
+use crate::limits::CONNECTIONS_DEFAULT;
 use crate::login::Logins;
 use crate::shared::Process;
 use crate::wire::frame;
@@ -45,9 +44,7 @@ impl Default for Config {
 /// Serves AMQP connections. The caller handles listening and TLS.
 pub struct Gateway {
     host: Arc<GatewayState>,
-    connections: TaskTracker,
-    refusals: TaskTracker,
-    connections_max: usize,
+    admission: Admission,
 }
 
 impl Gateway {
@@ -67,9 +64,7 @@ impl Gateway {
         };
         Self {
             host: Arc::new(host),
-            connections: TaskTracker::new(),
-            refusals: TaskTracker::new(),
-            connections_max: config.connections_max,
+            admission: Admission::new(config.connections_max),
         }
     }
 
@@ -86,34 +81,21 @@ impl Gateway {
     /// Like [`Self::serve`], for another protocol. `refusal` encodes why a connection is refused.
     pub fn serve_with<F: Future<Output = ()> + Send + 'static>(
         &self,
-        mut io: BoxedIo,
-        refusal: impl FnOnce(Exception) -> Vec<u8>,
+        io: BoxedIo,
+        refusal: impl FnOnce(Exception) -> Vec<u8> + Send + 'static,
         serve: impl FnOnce(Host, BoxedIo) -> F,
     ) {
-        if self.connections.len() < self.connections_max {
-            let host = Host(Arc::clone(&self.host));
-            return drop(self.connections.spawn(serve(host, io)));
-        }
-        let refusal = refusal(NOT_ALLOWED.with(format!(
-            "node connection limit ({}) is reached",
-            self.connections_max
-        )));
-        // Closing a socket with unread bytes would discard the refusal.
-        if self.refusals.len() < REFUSALS_MAX {
-            self.refusals
-                .spawn(tokio::time::timeout(REFUSAL_TIMEOUT, async move {
-                    io.read_u64().await?;
-                    io.write_all(&refusal).await?;
-                    io.shutdown().await
-                }));
-        }
+        self.admission.admit(
+            io,
+            |_, why| refusal(NOT_ALLOWED.with(why)),
+            |io| serve(Host(Arc::clone(&self.host)), io),
+        );
     }
 
     /// Confirms what was received, requeues unacknowledged messages, and closes all connections.
     /// The caller sets the deadline.
     pub async fn stop(&self) {
         self.host.stopping.cancel();
-        self.connections.close();
-        self.connections.wait().await;
+        self.admission.wait().await;
     }
 }

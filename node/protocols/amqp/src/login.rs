@@ -5,48 +5,34 @@ use std::collections::VecDeque;
 
 use parking_lot::Mutex;
 use quorate_client::{Client, ClientBuilder, Reason};
+pub(crate) use quorate_gateway::Credentials;
 
 use crate::exception::{ACCESS_REFUSED, Exception, Result};
 use crate::limits::{CLUSTER_TIMEOUT, PUBLISHERS_MAX};
 use crate::wire::table;
 
-#[derive(Clone, PartialEq)]
-pub(crate) struct Credentials {
-    pub(crate) user: String,
-    /// A password, an API token or a JWT.
-    pub(crate) secret: String,
-}
-
-impl Credentials {
-    pub(crate) fn parse(mechanism: &str, response: &[u8]) -> Option<Self> {
-        let text = |bytes: &[u8]| String::from_utf8(bytes.into()).ok();
-        match mechanism {
-            "PLAIN" => {
-                let mut parts = response.split(|byte| *byte == 0).skip(1);
-                Some(Self {
-                    user: text(parts.next()?)?,
-                    secret: text(parts.next()?)?,
-                })
-            }
-            "AMQPLAIN" => {
-                // The response is a table without its length prefix, although some clients include
-                // it.
-                let fields =
-                    table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
-                        .or_else(|| table::parse(response))?;
-                let field = |name| text(&table::scalar(fields.inner().get(name)?)?);
-                Some(Self {
-                    user: field("LOGIN")?,
-                    secret: field("PASSWORD")?,
-                })
-            }
-            _ => None,
+pub(crate) fn parse_credentials(mechanism: &str, response: &[u8]) -> Option<Credentials> {
+    let text = |bytes: &[u8]| String::from_utf8(bytes.into()).ok();
+    match mechanism {
+        "PLAIN" => {
+            let mut parts = response.split(|byte| *byte == 0).skip(1);
+            Some(Credentials {
+                user: text(parts.next()?)?,
+                secret: text(parts.next()?)?,
+            })
         }
-    }
-
-    fn is_token(&self) -> bool {
-        self.secret.starts_with("qrt_")
-            || self.secret.starts_with("eyJ") && self.secret.matches('.').count() == 2
+        "AMQPLAIN" => {
+            // The response is a table without its length prefix, although some clients include
+            // it.
+            let fields = table::parse(&[&(response.len() as u32).to_be_bytes(), response].concat())
+                .or_else(|| table::parse(response))?;
+            let field = |name| text(&table::scalar(fields.inner().get(name)?)?);
+            Some(Credentials {
+                user: field("LOGIN")?,
+                secret: field("PASSWORD")?,
+            })
+        }
+        _ => None,
     }
 }
 
@@ -86,13 +72,7 @@ impl Logins {
     }
 
     fn builder(&self, credentials: &Credentials) -> ClientBuilder {
-        let Credentials { user, secret } = credentials;
-        let builder = (self.builder)().timeout(CLUSTER_TIMEOUT);
-        if credentials.is_token() {
-            builder.token(secret)
-        } else {
-            builder.password(user, secret)
-        }
+        credentials.add_to((self.builder)().timeout(CLUSTER_TIMEOUT))
     }
 
     /// Returns the client that commits for all connections with these credentials. They share its

@@ -12,6 +12,7 @@ mod kafka;
 mod kv;
 mod large_stream;
 mod layout;
+mod mqtt;
 mod namespaces;
 mod producer;
 mod queues;
@@ -36,6 +37,7 @@ use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::consumer_server::ConsumerServer;
 use quorate_proto::v1::kafka_server::KafkaServer;
 use quorate_proto::v1::kv_server::KvServer;
+use quorate_proto::v1::mqtt_sessions_server::MqttSessionsServer;
 use quorate_proto::v1::namespaces_server::NamespacesServer;
 use quorate_proto::v1::producer_server::ProducerServer;
 use quorate_proto::v1::queues_server::QueuesServer;
@@ -275,6 +277,9 @@ impl Api {
                 WorkflowsServer::new(self.clone())
                     .max_decoding_message_size(SETTINGS_BYTES_MAX)
                     .max_encoding_message_size(usize::MAX),
+            )
+            .add_service(
+                MqttSessionsServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX),
             )
             .add_service(
                 TopologyServer::new(self.clone()).max_decoding_message_size(SETTINGS_BYTES_MAX),

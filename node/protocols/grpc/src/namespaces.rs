@@ -129,15 +129,17 @@ impl Namespaces for Api {
     ) -> Result<Response<Self::OccupyStream>, Status> {
         let caller = credentials(&request);
         let connection = connection(&request);
-        let context = self.admit(&caller, request.into_inner().namespace).await?;
+        let request = request.into_inner();
+        let context = self.admit(&caller, request.namespace).await?;
         let ended = self
             .0
             .occupy(context.clone())
             .await
             .map_err(Failure::from)?;
         let share = self.count_connection(&context, connection)?;
+        let listed = (self.0).add_gateway_connection(&context, &request.protocol, &request.name);
         let last = stream::once(async move {
-            let _held = share;
+            let _held = (share, listed);
             Err(Failure::from(QueryError::from(ended.await)).into())
         });
         Ok(Response::new(

@@ -77,12 +77,14 @@ async fn open(
         .await
         .map_err(refused)?;
     let vhost = head.get("host").filter(|it| !is_address(it));
-    let mut opened = link.open(&login, vhost.unwrap_or(DEFAULT_VHOST)).await;
+    let mut opened = link
+        .open("stomp", &login, vhost.unwrap_or(DEFAULT_VHOST))
+        .await;
     // Clients that are given no vhost send the server's name. A namespace may have dots too.
     if vhost.is_some_and(|it| it.contains('.'))
         && opened.as_ref().is_err_and(Exception::is_unknown_vhost)
     {
-        opened = link.open(&login, DEFAULT_VHOST).await;
+        opened = link.open("stomp", &login, DEFAULT_VHOST).await;
     }
     let (session, ended) = opened.map_err(refused)?;
 

@@ -7,7 +7,7 @@ use quorate_machine::command::{
 };
 use quorate_machine::message::Message;
 use quorate_terms::routing::{AMQP_POLICIES_KEY, AMQP_REPLY_TO};
-use quorate_terms::topics;
+use quorate_terms::{mqtt, topics};
 
 use super::{Identified, Principal};
 
@@ -331,6 +331,29 @@ impl Identified {
             Need::To(Permission::Peek, Subject::Key(AMQP_POLICIES_KEY)) => here.next().is_some(),
             Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
                 here.any(|grant| grant.gives(Permission::Admin))
+            }
+            // MQTT's keys belong to their topic or client, whatever the grants for keys say.
+            Need::To(permission, Subject::Key(key))
+                if let Some(topic) = key.strip_prefix(mqtt::RETAINED_PREFIX) =>
+            {
+                let permission = match permission {
+                    Permission::Peek => Permission::Consume,
+                    other => other,
+                };
+                let key = topics::to_key(topic);
+                [Subject::Queue(topics::EXCHANGE), Subject::Topic(&key)]
+                    .into_iter()
+                    .any(|subject| self.is_permitted(namespace, Need::To(permission, subject)))
+            }
+            Need::To(_, Subject::Key(key))
+                if let Some(client_id) = (key.strip_prefix(mqtt::SESSION_PREFIX))
+                    .or_else(|| key.strip_prefix(mqtt::PACKETS_PREFIX)) =>
+            {
+                let queue = mqtt::client_queue(client_id);
+                self.is_permitted(
+                    namespace,
+                    Need::To(Permission::Consume, Subject::Queue(&queue)),
+                )
             }
             // On another user's reply queue, a non-administrator may only publish replies and check
             // whether the owner is still waiting.

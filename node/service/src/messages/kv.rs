@@ -57,7 +57,9 @@ impl Service {
         let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
         self.visible_keys(context, needs, prefix, after, limit, |entry| {
-            permit_key(context, entry).is_ok()
+            // A grant for the prefix does not cover MQTT's keys.
+            let need = Need::To(Permission::Peek, Subject::Key(&entry.key));
+            permit_key(context, entry).is_ok() && context.permit(need).is_ok()
         })
         .await
     }

@@ -89,6 +89,9 @@ pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
         _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
             format!("{key:?} is reserved for Kafka groups and transactions, and for schemas")
         }
+        _ if key.starts_with(quorate_terms::mqtt::SESSION_PREFIX) => {
+            format!("{key:?} is reserved for an MQTT session")
+        }
         _ => return Ok(()),
     };
     Err(Refusal::Invalid {

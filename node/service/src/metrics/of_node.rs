@@ -10,6 +10,7 @@ use super::table as m;
 use super::table::Metric;
 use crate::Service;
 use crate::cluster::planner::{Cause, View};
+use crate::gateway_connections::PROTOCOLS;
 use crate::shards::Shard;
 
 impl Service {
@@ -71,6 +72,7 @@ impl Service {
                 .for_each(|spread| samples.push(metric, &[], Value::Histogram(spread)));
         }
         self.collect_catalogue_metrics(samples);
+        self.collect_gateway_metrics(samples);
         for shard in all.iter().map(|served| &served.shard) {
             collect_replica_metrics(shard, samples);
             if shard.leadership.borrow().mine {
@@ -79,6 +81,15 @@ impl Service {
                 samples.add(&m::REFUSING, &[&shard.id().to_string()], is_refusing.into());
                 collect_member_metrics(shard, samples);
             }
+        }
+    }
+
+    fn collect_gateway_metrics(&self, samples: &mut Samples) {
+        let all = self.all_served();
+        let counts = Vec::from_iter(all.iter().map(|it| it.gateway_connections.counts()));
+        for protocol in PROTOCOLS {
+            let count = counts.iter().filter_map(|it| it.get(protocol)).sum();
+            samples.add(&m::GATEWAY_CONNECTIONS, &[protocol], count);
         }
     }
 

@@ -133,6 +133,7 @@ metrics! {
     REFUSED_CALLS = "refused_calls", Counter, "", &["reason"], "Rejected calls and stream opens, by reason";
     FORWARDED_CALLS = "forwarded_calls", Counter, "", &[], "Calls and streams that this node forwarded to the leader";
     UNROUTABLE = "unroutable_messages", Counter, "", &[], "Messages that were dropped or returned because exchanges found no queue for them";
+    GATEWAY_CONNECTIONS = "gateway_connections", Gauge, "", &["protocol"], "AMQP, MQTT and STOMP connections, on any node, to the namespaces that this node leads";
     FAILED_LOGINS = "failed_logins", Counter, "", &[], "Authentication attempts with an invalid token or password";
     CERTIFICATE = "certificate_expiry_timestamp", Gauge, "seconds", &[], "Unix time at which the node's TLS certificate expires; 0 without a certificate, 1 if it cannot be read";
 

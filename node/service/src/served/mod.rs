@@ -1,9 +1,11 @@
 //! The service's state for each local replica. Shards share none of this state, so a stalled shard
 //! does not delay the others.
 
+pub(crate) mod gateway_connections;
 mod key_use;
 pub(crate) mod lanes;
 mod last_use;
+pub(crate) mod mqtt_sessions;
 pub(crate) mod old_consumers;
 mod order_hazards;
 pub(crate) mod rate_history;
@@ -44,6 +46,8 @@ pub(crate) struct Served {
     /// sequence number used.
     pub(crate) idempotency: tokio::sync::Mutex<BTreeMap<String, (ProducerOpened, u64)>>,
     pub(crate) key_use: key_use::KeyUse,
+    pub(crate) gateway_connections: gateway_connections::Registry,
+    pub(crate) mqtt_sessions: mqtt_sessions::Sessions,
     pub(crate) old_consumers: old_consumers::OldConsumers,
     pub(crate) order_hazards: order_hazards::OrderHazards,
     /// Stops the replica's background tasks.
@@ -84,6 +88,8 @@ impl Served {
             relays: Default::default(),
             idempotency: Default::default(),
             key_use: Default::default(),
+            gateway_connections: Default::default(),
+            mqtt_sessions: Default::default(),
             old_consumers: Default::default(),
             order_hazards: Default::default(),
             stop,

@@ -48,6 +48,7 @@ const LAYERS: [&str; 52] = [
     "moving",
     "worker",
     "queue",
+    "mqtt",
     "schedules",
     "request",
     "joins",

@@ -51,7 +51,7 @@ fn protocols_use_only_the_service() {
         &found,
         "a protocol translates: ask the service for the rest",
     );
-    for protocol in ["amqp", "grpc", "http", "kafka", "stomp"] {
+    for protocol in ["amqp", "gateway", "grpc", "http", "kafka", "mqtt", "stomp"] {
         let needs = dependencies(&format!("node/protocols/{protocol}"));
         assert!(
             !needs.contains("quorate-node"),

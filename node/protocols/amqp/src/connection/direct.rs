@@ -98,6 +98,7 @@ impl Link {
     /// The vhost does not exist, or does not admit the user.
     pub async fn open(
         &self,
+        protocol: &'static str,
         login: &Login,
         vhost: &str,
     ) -> Result<(Session, BoxFuture<'static, Option<Exception>>), Exception> {
@@ -105,7 +106,7 @@ impl Link {
         let peer = table::of([("capabilities", AMQPValue::FieldTable(capabilities))]);
         let opened = self
             .host
-            .open(login, vhost.into(), peer, &self.outbox)
+            .open(login, vhost.into(), (protocol, peer), &self.outbox)
             .await?;
         let shared = Arc::new(opened.shared);
         let mut dispatcher = Dispatcher::new(Arc::clone(&shared), opened.credentials, CHANNEL);

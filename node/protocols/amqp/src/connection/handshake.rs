@@ -8,14 +8,16 @@ use amq_protocol::protocol::connection::{AMQPMethod, TuneOk};
 use amq_protocol::types::{AMQPValue, FieldTable};
 use quorate_budget::node::SessionBudgets;
 use quorate_client::{Client, Occupation, Random, Reason};
+use quorate_terms::limits::NAME_BYTES_MAX;
 use tokio_util::sync::CancellationToken;
 
 use super::reader::{End, Reader};
 use super::supervise;
+use super::supervise::Listing;
 use crate::declare::{Policies, Vhost, namespace_of};
 use crate::exception::{ACCESS_REFUSED, COMMAND_INVALID, Exception, NOT_ALLOWED};
 use crate::limits::{CHANNELS_MAX, FRAME_BYTES_MAX, FRAME_BYTES_MIN, HEARTBEAT_SECONDS};
-use crate::login::{Credentials, Logins, login_refused};
+use crate::login::{Credentials, Logins, login_refused, parse_credentials};
 use crate::method;
 use crate::shared::{ConnectionState, Outbox, Process};
 use crate::wire::frame::Frame;
@@ -56,7 +58,7 @@ pub(super) struct Opened {
     pub(super) shared: ConnectionState,
     pub(super) credentials: Credentials,
     pub(super) channel_max: u16,
-    pub(super) occupation: Option<Occupation>,
+    pub(super) occupation: (Listing, Option<Occupation>),
 }
 
 pub(super) async fn open(
@@ -71,7 +73,7 @@ pub(super) async fn open(
     let Some(AMQPMethod::StartOk(started)) = next_method(reader).await? else {
         return Err(expected("start-ok"));
     };
-    let credentials = Credentials::parse(started.mechanism.as_str(), started.response.as_bytes());
+    let credentials = parse_credentials(started.mechanism.as_str(), started.response.as_bytes());
     let credentials = credentials.ok_or_else(|| {
         ACCESS_REFUSED.with("Login was refused: use the mechanism PLAIN or AMQPLAIN")
     })?;
@@ -100,7 +102,7 @@ pub(super) async fn open(
         return Err(expected("open"));
     };
     let peer = started.client_properties;
-    let opening = host.open(&login, open.virtual_host.into(), peer, outbox);
+    let opening = host.open(&login, open.virtual_host.into(), ("amqp", peer), outbox);
     let opened = opening.await.map_err(|why| why.caused_by((10, 40)))?;
     outbox.send(0, &method!(Connection, connection::OpenOk {}));
     Ok(Opened {
@@ -127,7 +129,7 @@ impl GatewayState {
         &self,
         login: &Login,
         vhost: String,
-        peer: FieldTable,
+        (protocol, peer): (&'static str, FieldTable),
         outbox: &Arc<Outbox>,
     ) -> Result<Opened, Exception> {
         let Login {
@@ -136,14 +138,18 @@ impl GatewayState {
             user,
         } = login;
         let vhost = Vhost::new(vhost, client, Arc::clone(&self.policies));
-        let occupation = open_vhost(&vhost, user).await?;
+        let name = peer.inner().get("connection_name").and_then(table::scalar);
+        let name = String::from_utf8_lossy(&name.unwrap_or_default()).into_owned();
+        let name = name[..name.floor_char_boundary(NAME_BYTES_MAX)].to_owned();
+        let listing = Listing { protocol, name };
+        let occupation = open_vhost(&vhost, user, &listing).await?;
         let publisher = (self.logins).publisher(credentials, namespace_of(&vhost.name))?;
         let outbox = Arc::clone(outbox);
         Ok(Opened {
             shared: ConnectionState::new(user.clone(), vhost, publisher, peer, outbox, self),
             credentials: credentials.clone(),
             channel_max: CHANNELS_MAX,
-            occupation,
+            occupation: (listing, occupation),
         })
     }
 }
@@ -213,10 +219,14 @@ fn tune(tuned: &TuneOk, outbox: &Outbox) -> Result<u16, Exception> {
     }
 }
 
-async fn open_vhost(place: &Vhost, user: &str) -> Result<Option<Occupation>, Exception> {
+async fn open_vhost(
+    place: &Vhost,
+    user: &str,
+    listing: &Listing,
+) -> Result<Option<Occupation>, Exception> {
     let vhost = &place.name;
     let Err(error) = place.client.namespaces().show(namespace_of(vhost)).await else {
-        return Ok(futures::try_join!(supervise::admit(place), place.refresh_format())?.0);
+        return Ok(futures::try_join!(supervise::admit(place, listing), place.refresh_format())?.0);
     };
     Err(match error.reason() {
         Some(Reason::UnknownNamespace | Reason::Invalid) => Exception::unknown_vhost(vhost),

@@ -1,7 +1,6 @@
 //! State shared by the channels of one connection.
 
 mod barrier;
-mod memory;
 mod outbox;
 mod process;
 
@@ -11,11 +10,11 @@ use std::sync::{Arc, OnceLock};
 use amq_protocol::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
 use quorate_client::{Client, DeclaredQueue, Random};
+use quorate_gateway::Memory;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use barrier::{Barrier, Ticket};
-pub(crate) use memory::Memory;
 pub use outbox::Encoder;
 pub(crate) use outbox::Outbox;
 pub(crate) use process::Process;

@@ -3,6 +3,7 @@
 
 mod cloudevents;
 mod cluster;
+mod connections;
 mod consumers;
 mod events;
 mod exchanges;
@@ -60,6 +61,7 @@ pub const ALL: &[&[Route]] = &[
     read::ROUTES,
     receive::ROUTES,
     schedules::ROUTES,
+    connections::ROUTES,
     session::ROUTES,
     status::ROUTES,
     subscriptions::ROUTES,

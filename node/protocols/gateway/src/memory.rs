@@ -6,17 +6,20 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use quorate_budget::node::SessionBudgets;
 use quorate_budget::{Permit, Share};
 use quorate_client::BufferLimit;
+use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX};
+use crate::Outbox;
+use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX, STALL_TIMEOUT, UPLOAD_TIMEOUT};
 
 /// A connection that buffers less than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
 
 /// One connection's access to the budgets.
-pub(crate) struct Memory {
+pub struct Memory {
     small: Share,
     large: Share,
-    pub(crate) transactions: Share,
+    /// The budget of open transactions.
+    pub transactions: Share,
     deliveries: Share,
     /// The bytes of the `deliveries` budget that this connection uses.
     undelivered: Arc<AtomicUsize>,
@@ -29,7 +32,8 @@ struct Charge {
 }
 
 impl Memory {
-    pub(crate) fn new(budgets: &SessionBudgets, namespace: &str) -> Self {
+    /// A connection's access to its namespace's shares.
+    pub fn new(budgets: &SessionBudgets, namespace: &str) -> Self {
         Self {
             small: budgets.small.share(namespace),
             large: budgets.large.share(namespace),
@@ -40,7 +44,7 @@ impl Memory {
     }
 
     /// The budget for a publish of this size.
-    pub(crate) fn publish_budget(&self, bytes: usize) -> &Share {
+    pub fn publish_budget(&self, bytes: usize) -> &Share {
         if bytes <= SMALL_BYTES_MAX {
             &self.small
         } else {
@@ -48,13 +52,29 @@ impl Memory {
         }
     }
 
-    pub(crate) fn are_publishers_waiting(&self) -> bool {
-        self.small.is_contended() || self.large.is_contended()
+    /// Returns when a partly sent message is late, and other publishers wait for memory.
+    pub async fn wait_until_overdue(&self, due: Instant) {
+        sleep_until(due).await;
+        while !self.small.is_contended() && !self.large.is_contended() {
+            sleep(UPLOAD_TIMEOUT).await;
+        }
+    }
+
+    /// Returns when the client has read nothing for a while, and other consumers wait for memory.
+    pub async fn wait_until_stalled(&self, outbox: &Outbox) {
+        let progress = || (outbox.written_bytes(), outbox.backlog() > 0);
+        loop {
+            let before = progress();
+            sleep(STALL_TIMEOUT).await;
+            if before.1 && progress() == before && self.are_consumers_waiting() {
+                return;
+            }
+        }
     }
 
     /// Whether this namespace's delivery budget is so low that even connections that keep up must
     /// wait.
-    pub(crate) fn are_consumers_waiting(&self) -> bool {
+    fn are_consumers_waiting(&self) -> bool {
         !self.deliveries.fits(KEEPS_UP_BYTES)
     }
 }

@@ -1,0 +1,26 @@
+//! What a client logs in with. The cluster checks it, on each of the gateway's requests.
+
+use quorate_client::ClientBuilder;
+
+/// A user name with its secret.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Credentials {
+    /// Ignored if the secret is a token.
+    pub user: String,
+    /// A password, an API token or a JWT.
+    pub secret: String,
+}
+
+impl Credentials {
+    /// Makes a client log in with these credentials.
+    pub fn add_to(&self, builder: ClientBuilder) -> ClientBuilder {
+        let Self { user, secret } = self;
+        let is_token = secret.starts_with("qrt_")
+            || secret.starts_with("eyJ") && secret.matches('.').count() == 2;
+        if is_token {
+            builder.token(secret)
+        } else {
+            builder.password(user, secret)
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! The limits that all gateways share.
+
+use std::time::Duration;
+
+/// Maximum over-limit connections that are sent a refusal concurrently. Further ones are just
+/// closed.
+pub const REFUSALS_MAX: usize = 16;
+/// Timeout for sending a refusal.
+pub const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum bytes of unprocessed requests per connection. Beyond this, the gateway stops reading.
+pub const INBOX_BYTES: u32 = 8 << 20;
+/// Overhead charged for each request on top of its size.
+pub const REQUEST_OVERHEAD_BYTES: usize = 512;
+/// Publishes up to this size are small, and do not wait behind large ones.
+pub const SMALL_BYTES_MAX: usize = 64 << 10;
+/// While others wait for memory, a partly sent message may take this long, and one second more for
+/// each [`UPLOAD_BYTES_PER_SECOND_MIN`] that has arrived.
+pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
+/// See [`UPLOAD_TIMEOUT`].
+pub const UPLOAD_BYTES_PER_SECOND_MIN: u32 = 256 << 10;
+/// While others wait for memory, a client may read nothing for this long.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Deliveries pause while this many bytes are buffered for a client.
+pub const OUTBOX_BYTES: u64 = 512 << 10;
+/// Request processing also pauses while this many bytes are buffered for a client.
+pub const OUTBOX_BYTES_MAX: u64 = 32 << 20;
+/// Maximum bytes of a client's publishes in one log entry. A single message may be larger.
+pub const BATCH_BYTES: usize = 1 << 20;
+/// Maximum bytes of unacknowledged messages per consumer.
+pub const PREFETCH_BYTES: u64 = 32 << 20;
+/// Timeout from accepting a connection to the end of its handshake.
+pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a closing connection waits for the client to read and answer.
+pub const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,0 +1,88 @@
+//! Shares cluster clients among the connections that have the same credentials, which makes an idle
+//! connection cheap.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+use quorate_client::{Client, ClientBuilder};
+use quorate_gateway::Credentials;
+
+use crate::fault::{Fault, Result};
+use crate::limits::CLUSTER_TIMEOUT;
+use crate::packet::Code;
+
+/// Each user of a client needs up to three streams, of the 1,024 that its connection allows.
+const USERS_MAX: usize = 300;
+/// How many clients are kept for devices that connect only briefly.
+const RECENT_MAX: usize = 64;
+
+/// A namespace, and how to log in to it.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Login {
+    pub(crate) namespace: String,
+    pub(crate) credentials: Option<Credentials>,
+}
+
+pub(crate) struct Clients {
+    builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
+    pool: Mutex<Pool>,
+}
+
+#[derive(Default)]
+struct Pool {
+    by_login: BTreeMap<Login, Vec<Weak<Client>>>,
+    /// Unused logins are removed when there are this many.
+    sweep_at: usize,
+    recent: VecDeque<Arc<Client>>,
+}
+
+impl Clients {
+    pub(crate) fn new(builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>) -> Self {
+        Self {
+            builder,
+            pool: Mutex::default(),
+        }
+    }
+
+    /// A client with streams to spare. Each `Arc` counts as one user.
+    pub(crate) fn get(&self, login: &Login) -> Result<Arc<Client>> {
+        let mut pool = self.pool.lock();
+        if pool.by_login.len() >= pool.sweep_at {
+            (pool.by_login).retain(|_, all| all.iter().any(|it| it.strong_count() > 0));
+            pool.sweep_at = 2 * pool.by_login.len() + RECENT_MAX;
+        }
+        let all = pool.by_login.entry(login.clone()).or_default();
+        all.retain(|client| client.strong_count() > 0);
+        let mut spare = all.iter().filter(|it| it.strong_count() < USERS_MAX);
+        if let Some(client) = spare.find_map(Weak::upgrade) {
+            return Ok(client);
+        }
+        let client = Arc::new(self.build(login)?);
+        all.push(Arc::downgrade(&client));
+        Ok(client)
+    }
+
+    /// Keeps a client whose login has worked, so that its next connection finds a producer session.
+    pub(crate) fn keep(&self, client: &Arc<Client>) {
+        let recent = &mut self.pool.lock().recent;
+        recent.retain(|other| !Arc::ptr_eq(other, client));
+        recent.push_front(Arc::clone(client));
+        recent.truncate(RECENT_MAX);
+    }
+
+    fn build(&self, login: &Login) -> Result<Client> {
+        let builder = (self.builder)().namespace(&login.namespace);
+        let builder = match &login.credentials {
+            Some(credentials) => credentials.add_to(builder),
+            None => builder,
+        };
+        let client = builder.timeout(CLUSTER_TIMEOUT).build();
+        client.map_err(|_| {
+            Fault::new(
+                Code::BAD_CREDENTIALS,
+                "the user name or password is invalid",
+            )
+        })
+    }
+}

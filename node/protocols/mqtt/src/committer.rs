@@ -1,0 +1,277 @@
+//! Commits what a client sends, in order: its messages, and each step of a QoS 2 exchange.
+//!
+//! All waiting steps go into one transaction, and only one is in flight. The client library applies
+//! it once even if the leader changes, and it fails if another connection has taken the session.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_client::{Delivery, Error, Reason, Tolerance, Transaction, Unmet};
+use quorate_gateway::limits::BATCH_BYTES;
+use quorate_terms::limits::{TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
+use quorate_terms::mqtt::{PACKETS_PREFIX, RETAINED_PREFIX};
+use quorate_terms::topics;
+
+use crate::exchanges::Exchanges;
+use crate::fault::{Fault, Result};
+use crate::message::Stored;
+use crate::packet::{Code, Version};
+use crate::reader::Charge;
+use crate::stored::StoredSession;
+
+/// How often a step is retried while a queue, a quota or the disk is full.
+const BLOCKED_RETRY: Duration = Duration::from_millis(500);
+
+pub(crate) enum Step {
+    Publish(Box<Publication>),
+    /// A message that fails without a request, which must still be answered in its turn.
+    Refuse {
+        qos: u8,
+        id: u16,
+        fault: Fault,
+    },
+    /// `PUBREL`
+    Release(u16),
+    /// `PUBREC`
+    Received(u16, Box<Delivery<Bytes>>),
+    /// `PUBCOMP`
+    Complete(u16),
+}
+
+pub(crate) struct Publication {
+    pub(crate) stored: Stored,
+    pub(crate) qos: u8,
+    pub(crate) id: u16,
+    /// The topic, if the message is retained.
+    pub(crate) retained_for: Option<String>,
+}
+
+/// A step, and the code that answers it.
+pub(crate) struct Done {
+    pub(crate) step: Step,
+    pub(crate) code: Code,
+    _charge: Charge,
+}
+
+/// A batch, the exchanges after it, and how its transaction ended.
+type Attempt = (Vec<Done>, Exchanges, std::result::Result<(), Error>);
+
+pub(crate) struct Committer {
+    session: Arc<StoredSession>,
+    protocol: Version,
+    /// The version of the session's key.
+    pub(crate) fence: u64,
+    /// Whether the session outlives its connection, so that its exchanges must be stored.
+    is_persistent: bool,
+    exchanges: Exchanges,
+    waiting: VecDeque<Done>,
+    in_flight: Option<BoxFuture<'static, Attempt>>,
+    /// Halved after a refused batch, which isolates a faulty message.
+    batch_max: usize,
+    pause: Duration,
+}
+
+impl Committer {
+    pub(crate) fn new(
+        session: Arc<StoredSession>,
+        protocol: Version,
+        fence: u64,
+        is_persistent: bool,
+        exchanges: Exchanges,
+    ) -> Self {
+        Self {
+            session,
+            protocol,
+            fence,
+            is_persistent,
+            exchanges,
+            waiting: VecDeque::new(),
+            in_flight: None,
+            batch_max: TRANSACTION_MESSAGES_MAX,
+            pause: Duration::ZERO,
+        }
+    }
+
+    pub(crate) fn push(&mut self, step: Step, charge: Charge) {
+        self.waiting.push_back(Done {
+            step,
+            code: Code::SUCCESS,
+            _charge: charge,
+        });
+    }
+
+    pub(crate) fn is_busy(&self) -> bool {
+        self.in_flight.is_some() || !self.waiting.is_empty()
+    }
+
+    /// Returns the next steps that are done, or waits forever if there are none. Cancel safe.
+    pub(crate) async fn next(&mut self) -> Result<Vec<Done>> {
+        loop {
+            if self.in_flight.is_none() && !self.waiting.is_empty() {
+                self.in_flight = Some(self.start());
+            }
+            let Some(in_flight) = &mut self.in_flight else {
+                self.waiting.shrink_to(4);
+                return std::future::pending().await;
+            };
+            let (batch, exchanges, outcome) = in_flight.await;
+            self.in_flight = None;
+            let Err(error) = outcome else {
+                self.exchanges = exchanges;
+                self.batch_max += self.batch_max / 16 + 1;
+                self.batch_max = self.batch_max.min(TRANSACTION_MESSAGES_MAX);
+                return Ok(batch);
+            };
+            self.recover(batch, &error)?;
+        }
+    }
+
+    /// Puts a refused batch back, in a form that gets further.
+    fn recover(&mut self, mut batch: Vec<Done>, error: &Error) -> Result {
+        let Error::Refused(refusal) = error else {
+            return Err(error.into());
+        };
+        match refusal.unmet {
+            Some(Unmet::Require { .. }) => return Err(Fault::taken_over()),
+            // The message returns with the same packet id on the next connection.
+            Some(_) => return Err(Fault::new(Code::UNSPECIFIED_ERROR, &refusal.message)),
+            None => {}
+        }
+        let is_full = matches!(
+            refusal.reason,
+            Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace
+        ) && refusal.details.get("fits") != Some("never");
+        match &mut batch[..] {
+            [Done { step, .. }] => match step {
+                Step::Publish(message) if message.qos > 0 && self.protocol == Version::V5 => {
+                    *step = Step::Refuse {
+                        qos: message.qos,
+                        id: message.id,
+                        fault: error.into(),
+                    };
+                }
+                // No packet can refuse this step, so the client has to wait.
+                _ if is_full => self.pause = BLOCKED_RETRY,
+                _ => return Err(error.into()),
+            },
+            several => self.batch_max = several.len() / 2,
+        }
+        for done in batch.into_iter().rev() {
+            self.waiting.push_front(done);
+        }
+        Ok(())
+    }
+
+    fn start(&mut self) -> BoxFuture<'static, Attempt> {
+        let mut batch = self.next_batch();
+        let mut exchanges = self.exchanges.clone();
+        let (transaction, published) = self.transaction(&mut batch, &mut exchanges);
+        let pause = std::mem::take(&mut self.pause);
+        Box::pin(async move {
+            let Some(transaction) = transaction else {
+                return (batch, exchanges, Ok(()));
+            };
+            if !pause.is_zero() {
+                tokio::time::sleep(pause).await;
+            }
+            let outcome = transaction.commit_skipping(Tolerance::Unroutable).await;
+            let outcome = outcome.map(|(_, skipped)| {
+                let unroutable = skipped.unroutable.iter();
+                for at in unroutable.filter_map(|nth| published.get(*nth as usize)) {
+                    batch[*at].code = Code::NO_MATCHING_SUBSCRIBERS;
+                }
+            });
+            (batch, exchanges, outcome)
+        })
+    }
+
+    fn next_batch(&mut self) -> Vec<Done> {
+        let mut bytes = 0;
+        // Leaves a part for the key of the exchanges.
+        let mut parts = 1;
+        let fits = |done: &&Done| {
+            match &done.step {
+                Step::Publish(message) => {
+                    let message_bytes = message.stored.message.value.len();
+                    let is_retained = usize::from(message.retained_for.is_some());
+                    bytes += message_bytes * (1 + is_retained);
+                    parts += is_retained;
+                }
+                Step::Received(..) => parts += 1,
+                _ => {}
+            }
+            bytes <= BATCH_BYTES && parts <= TRANSACTION_PARTS_MAX
+        };
+        let count = self.waiting.iter().take(self.batch_max).take_while(fits);
+        let count = count.count().max(1);
+        self.waiting.drain(..count).collect()
+    }
+
+    /// Applies the steps to `exchanges`. Returns their transaction, unless they change nothing that
+    /// is stored, and the step of each of its messages.
+    fn transaction(
+        &self,
+        batch: &mut [Done],
+        exchanges: &mut Exchanges,
+    ) -> (Option<Transaction>, Vec<usize>) {
+        let mut transaction = self.session.client.transaction();
+        let mut published = Vec::new();
+        let mut retained = BTreeMap::new();
+        let mut has_changes = false;
+        for (at, Done { step, code, .. }) in batch.iter_mut().enumerate() {
+            *code = Code::SUCCESS;
+            match &*step {
+                Step::Publish(message)
+                    if message.qos < 2 || exchanges.inbound.insert(message.id) =>
+                {
+                    let Stored {
+                        message: content,
+                        content_type,
+                    } = &message.stored;
+                    transaction =
+                        transaction.publish_via(topics::EXCHANGE, content.clone(), content_type);
+                    published.push(at);
+                    retained.extend(
+                        message
+                            .retained_for
+                            .as_ref()
+                            .map(|it| (it, &message.stored)),
+                    );
+                }
+                Step::Publish(_) | Step::Refuse { .. } => {}
+                Step::Release(id) => {
+                    if !exchanges.inbound.remove(id) {
+                        *code = Code::PACKET_ID_NOT_FOUND;
+                    }
+                }
+                Step::Received(id, delivery) => {
+                    exchanges.outbound.insert(*id);
+                    transaction = transaction.ack(delivery);
+                    has_changes = true;
+                }
+                Step::Complete(id) => drop(exchanges.outbound.remove(id)),
+            }
+        }
+        for (topic, stored) in retained {
+            let key = format!("{RETAINED_PREFIX}{topic}");
+            transaction = match stored.message.value.is_empty() {
+                true => transaction.delete(&key),
+                false => transaction.put_for(&key, stored.encode(), stored.message.meta.ttl),
+            };
+        }
+        if self.is_persistent && *exchanges != self.exchanges {
+            let key = format!("{PACKETS_PREFIX}{}", self.session.holder.client_id);
+            transaction = match exchanges.encode() {
+                value if value.is_empty() => transaction.delete(&key),
+                value => transaction.put(&key, value),
+            };
+            has_changes = true;
+        }
+        let transaction = transaction.require_version(&self.session.key(), self.fence);
+        let is_needed = has_changes || !published.is_empty();
+        (is_needed.then_some(transaction), published)
+    }
+}

@@ -1,0 +1,151 @@
+//! The life cycle of a connection, from `CONNECT` to its close.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_client::BoxedIo;
+use quorate_gateway::Outbox;
+use quorate_gateway::limits::{CLOSE_TIMEOUT, HANDSHAKE_TIMEOUT};
+use tokio::io::AsyncWriteExt as _;
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::GatewayState;
+use crate::fault::Fault;
+use crate::handshake::{self, Opened};
+use crate::limits::CLUSTER_TIMEOUT;
+use crate::output::Output;
+use crate::packet::{Code, Encoder, Version, decode_connect};
+use crate::reader::{End, Reader};
+
+/// How long an evicted connection still reads. A client that has reconnected at once may have sent
+/// messages and `DISCONNECT` just before.
+const LAST_READ: Duration = Duration::from_millis(20);
+/// How long the writer keeps its buffers without output.
+const WRITER_IDLE: Duration = Duration::from_secs(30);
+
+pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
+    let (read, mut write) = tokio::io::split(io);
+    let outbox = Arc::new(Outbox::default());
+    let mut output = Output {
+        outbox: Arc::clone(&outbox),
+        encoder: Encoder::new(Version::V3),
+    };
+    let writer = AbortOnDropHandle::new(tokio::spawn(async move {
+        let _ = outbox.write(&mut write, || WRITER_IDLE, &[]).await;
+        outbox.close();
+        let _ = write.shutdown().await;
+    }));
+    let mut reader = Reader::new(read);
+    let opening = Box::pin(open(&gateway, &mut reader, &mut output));
+    match gateway.stopping.run_until_cancelled(opening).await {
+        Some(Ok(opened)) => run(&gateway, &mut reader, opened).await,
+        Some(Err(End::Failed(fault))) => {
+            tracing::info!(reason = ?fault.text, "refusing an MQTT connection");
+            output.write(|encoder, out| encoder.refuse_connect(out, &fault));
+        }
+        Some(Err(_)) | None => {}
+    }
+    output.outbox.close();
+    let farewell = async {
+        let _ = writer.await;
+        reader.discard().await;
+    };
+    // A client that does not read is cut off.
+    let _ = timeout(CLOSE_TIMEOUT, farewell).await;
+}
+
+async fn open(
+    gateway: &Arc<GatewayState>,
+    reader: &mut Reader,
+    output: &mut Output,
+) -> Result<Box<Opened>, End> {
+    let packet = timeout(HANDSHAKE_TIMEOUT, reader.connect()).await;
+    let (version, connect) = decode_connect(packet.map_err(|_| End::Lost)??);
+    output.encoder = Encoder::new(version);
+    let connect = connect?;
+    if connect.keep_alive_seconds > 0 {
+        reader.silence_max = Duration::from_millis(1500) * connect.keep_alive_seconds.into();
+    }
+    let opened = handshake::open(Arc::clone(gateway), connect, output).await?;
+    Ok(Box::new(opened))
+}
+
+async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened>) {
+    let end = match exchange_packets(gateway, reader, &mut opened).await {
+        End::Disconnected(_, Some(1..)) if !opened.is_persistent => End::Failed(Fault::protocol(
+            "a session that began without an expiry cannot get one in DISCONNECT",
+        )),
+        end => end,
+    };
+    let session = &mut opened.session;
+    let (discard_will, expiry_seconds) = match end {
+        End::Disconnected(code, expiry_seconds) => (code == Code::SUCCESS, expiry_seconds),
+        End::Lost => (false, None),
+        End::Failed(fault) => {
+            let client_id = &session.stored.holder.client_id;
+            tracing::info!(client_id, reason = ?fault.text, "closing an MQTT connection");
+            (session.output).write(|encoder, out| encoder.disconnect(out, &fault));
+            session.output.outbox.close();
+            (false, None)
+        }
+    };
+    Box::pin(session.deliveries.close()).await;
+    Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
+}
+
+/// Returns when the connection has ended, and what the client had sent has taken effect.
+async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &mut Opened) -> End {
+    let Opened {
+        session,
+        hold,
+        memory,
+        subscriptions,
+        ..
+    } = opened;
+    let output = session.output.clone();
+    let stored = Arc::clone(&session.stored);
+    let (sender, inbox) = mpsc::unbounded_channel();
+    let mut working = pin!(async {
+        for subscription in std::mem::take(subscriptions) {
+            Box::pin(session.add(subscription)).await?;
+        }
+        session.run(inbox).await
+    });
+    let evicted = async {
+        let fault = stored.keep(hold).await;
+        sleep(LAST_READ).await;
+        fault
+    };
+    let end = tokio::select! {
+        biased;
+        () = gateway.stopping.cancelled() => {
+            Fault::new(Code::SERVER_SHUTTING_DOWN, "the node is shutting down").into()
+        }
+        Err(end) = reader.forward(sender, memory, &output) => end,
+        Err(fault) = &mut working => return fault.into(),
+        fault = evicted => fault.into(),
+        () = memory.wait_until_stalled(&output.outbox) => {
+            let text = "the client does not read, and others wait for memory";
+            Fault::new(Code::QUOTA_EXCEEDED, text).into()
+        }
+        // The reader may be waiting for the client to read.
+        () = wait_until_broken(&output.outbox) => End::Lost,
+    };
+    match timeout(CLUSTER_TIMEOUT, working).await {
+        Ok(Err(fault)) => fault.into(),
+        _ => end,
+    }
+}
+
+/// Returns some time after a write has failed.
+async fn wait_until_broken(outbox: &Outbox) {
+    loop {
+        sleep(WRITER_IDLE).await;
+        if outbox.is_closed() {
+            return;
+        }
+    }
+}

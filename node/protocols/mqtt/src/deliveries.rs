@@ -1,0 +1,377 @@
+//! Sends a session's messages to its client, and tracks them until they are acknowledged.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use quorate_client::{BufferLimit as _, Client, Consumer, Delivery, Raw, ReceiveError};
+use quorate_gateway::Memory;
+use quorate_gateway::limits::{OUTBOX_BYTES, PREFETCH_BYTES};
+use quorate_terms::limits::CONSUMER_LABEL_BYTES_MAX;
+use quorate_terms::mqtt::RETAINED_FOR_HEADER;
+use quorate_terms::topics;
+
+use crate::fault::{Fault, Result};
+use crate::limits::{OWN_CREDIT, SHARED_CREDIT};
+use crate::message::View;
+use crate::output::Output;
+use crate::packet::{Ack, Code, Options, Outgoing, Properties, Property, Version};
+
+/// A message of the session's queue gets its packet id from its position, so that a later
+/// connection repeats it. The ids above these are for shared subscriptions.
+const OWN_IDS: u16 = 32_768;
+/// Maximum deliveries before the connection does something else.
+const DELIVERIES_PER_TURN: usize = 256;
+/// The key of the session's own queue among the sources. No topic filter is empty.
+const OWN: &str = "";
+
+pub(crate) struct Subscription {
+    /// The filter without `$share/GROUP/`.
+    pub(crate) topics: String,
+    pub(crate) is_shared: bool,
+    pub(crate) options: Options,
+    pub(crate) identifier: u32,
+}
+
+struct Source {
+    consumer: Consumer<Bytes, Raw>,
+    /// Reserves the consumer's stream.
+    _client: Option<Arc<Client>>,
+}
+
+/// A packet id that is in use.
+enum Flight {
+    /// Waits for `PUBACK` or `PUBREC`, as its QoS says.
+    Sent(u8, Box<Delivery<Bytes>>),
+    /// Its `PUBREC` or `PUBCOMP` is being committed.
+    Committing,
+    /// Waits for `PUBCOMP`.
+    Released,
+}
+
+impl Flight {
+    fn into_delivery(self) -> Option<Box<Delivery<Bytes>>> {
+        match self {
+            Self::Sent(_, delivery) => Some(delivery),
+            Self::Committing | Self::Released => None,
+        }
+    }
+}
+
+/// How the subscriptions that match a message want it.
+#[derive(Default)]
+struct Wanted {
+    qos: u8,
+    retain: bool,
+    identifiers: Vec<u32>,
+}
+
+pub(crate) struct Deliveries {
+    output: Output,
+    memory: Arc<Memory>,
+    client_id: Bytes,
+    /// The client's Receive Maximum.
+    window: usize,
+    /// By filter.
+    pub(crate) subscriptions: BTreeMap<String, Subscription>,
+    /// By the filter of a shared subscription, or [`OWN`]. The next turn is the first's.
+    sources: Vec<(String, Source)>,
+    flights: BTreeMap<u16, Flight>,
+    /// A message and its source, while it waits for a packet id.
+    blocked: Option<(String, Box<Delivery<Bytes>>)>,
+    last_shared_id: u16,
+}
+
+impl Deliveries {
+    pub(crate) fn new(output: Output, memory: Arc<Memory>, client_id: Bytes, window: u16) -> Self {
+        Self {
+            output,
+            memory,
+            client_id,
+            window: window.into(),
+            subscriptions: BTreeMap::new(),
+            sources: Vec::new(),
+            flights: BTreeMap::new(),
+            blocked: None,
+            last_shared_id: u16::MAX,
+        }
+    }
+
+    /// Consumes the session's queue, unless it does so already.
+    pub(crate) async fn attach_own(&mut self, client: &Client, queue: &str) -> Result {
+        if !self.has_source(OWN) {
+            let consumer = self.attach(client, queue, OWN_CREDIT).await?;
+            let source = Source {
+                consumer,
+                _client: None,
+            };
+            self.sources.push((OWN.into(), source));
+        }
+        Ok(())
+    }
+
+    /// Consumes the queue of a shared subscription, unless it does so already.
+    pub(crate) async fn attach_shared(
+        &mut self,
+        client: Arc<Client>,
+        filter: &str,
+        queue: &str,
+    ) -> Result {
+        if !self.has_source(filter) {
+            let credit = SHARED_CREDIT.min(self.window as u32);
+            let source = Source {
+                consumer: self.attach(&client, queue, credit).await?,
+                _client: Some(client),
+            };
+            self.sources.push((filter.into(), source));
+        }
+        Ok(())
+    }
+
+    fn has_source(&self, key: &str) -> bool {
+        self.sources.iter().any(|(known, _)| known == key)
+    }
+
+    fn attach(
+        &self,
+        client: &Client,
+        queue: &str,
+        credit: u32,
+    ) -> impl Future<Output = std::result::Result<Consumer<Bytes, Raw>, quorate_client::Error>> + use<>
+    {
+        let mut name = format!("mqtt {}", String::from_utf8_lossy(&self.client_id));
+        name.truncate(name.floor_char_boundary(CONSUMER_LABEL_BYTES_MAX));
+        let consumer = client
+            .raw_queue(queue)
+            .consumer()
+            .name(name)
+            .until_deleted();
+        let consumer = consumer.credit(credit).credit_bytes(PREFETCH_BYTES);
+        Box::pin(consumer.buffer_limit(self.memory.clone()).attach())
+    }
+
+    /// Stops consuming for a shared subscription. Its unacknowledged messages go to other members.
+    pub(crate) async fn detach_shared(&mut self, filter: &str) {
+        let Some(at) = self.sources.iter().position(|(key, _)| key == filter) else {
+            return;
+        };
+        if let Some((_, delivery)) = self.blocked.take_if(|(key, _)| key == filter) {
+            delivery.leave();
+        }
+        drop(self.sources.remove(at).1.consumer.detach().await);
+    }
+
+    /// Returns the unacknowledged messages to their queues.
+    pub(crate) async fn close(&mut self) {
+        let sent = std::mem::take(&mut self.flights).into_values();
+        let sent = sent.filter_map(Flight::into_delivery);
+        let blocked = self.blocked.take().map(|(_, delivery)| delivery);
+        sent.chain(blocked).for_each(|delivery| delivery.leave());
+        // If a detach fails, the consumer's session times out.
+        let detaches = self.sources.drain(..).map(|(_, it)| it.consumer.detach());
+        futures::future::join_all(detaches).await;
+    }
+
+    pub(crate) fn has_space(&self) -> bool {
+        self.output.outbox.backlog() < OUTBOX_BYTES
+    }
+
+    /// Sends the messages that are ready. Returns once it has handled any.
+    pub(crate) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result> {
+        let mut count = 0;
+        while count < DELIVERIES_PER_TURN && (count == 0 || self.has_space()) {
+            let next = match self.blocked.take() {
+                Some((source, delivery)) => Some((source, *delivery)),
+                None => self.poll_sources(cx)?,
+            };
+            let Some((source, delivery)) = next else {
+                break;
+            };
+            if let Some(delivery) = self.send(&source, delivery) {
+                self.blocked = Some((source, Box::new(delivery)));
+                break;
+            }
+            count += 1;
+        }
+        if count == 0 {
+            Poll::Pending
+        } else {
+            Poll::Ready(Ok(()))
+        }
+    }
+
+    fn poll_sources(&mut self, cx: &mut Context<'_>) -> Result<Option<(String, Delivery<Bytes>)>> {
+        for _ in 0..self.sources.len() {
+            self.sources.rotate_left(1);
+            let (key, source) = &mut self.sources[0];
+            match source.consumer.poll_next_unpin(cx) {
+                Poll::Pending => {}
+                Poll::Ready(Some(Ok(delivery))) => return Ok(Some((key.clone(), delivery))),
+                Poll::Ready(Some(Err(ReceiveError::Session(error)))) => return Err(error.into()),
+                Poll::Ready(_) => {
+                    return Err(Fault::new(
+                        Code::UNSPECIFIED_ERROR,
+                        "a queue's consumer ended",
+                    ));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sends or discards a message. Returns it if it has to wait for a packet id.
+    fn send(&mut self, source: &str, delivery: Delivery<Bytes>) -> Option<Delivery<Bytes>> {
+        let view = View(&delivery);
+        let topic = view.topic();
+        let wanted = self.wanted(source, &view, &topic);
+        // At QoS 0, a message that may have been sent is not sent again.
+        let Some(wanted) = wanted.filter(|it| it.qos > 0 || !delivery.redelivered) else {
+            delivery.ack_later();
+            return None;
+        };
+        let id = match (wanted.qos, source) {
+            (0, _) => 0,
+            (_, OWN) => ((delivery.position - 1) % u64::from(OWN_IDS)) as u16 + 1,
+            _ => self.last_shared_id.checked_add(1).unwrap_or(OWN_IDS + 1),
+        };
+        let is_full = id != 0 && self.flights.len() >= self.window;
+        match self.flights.get_mut(&id) {
+            // The lease was lost, but the client still has the packet.
+            Some(Flight::Sent(_, held)) if source == OWN && held.position == delivery.position => {
+                std::mem::replace(held, Box::new(delivery)).leave();
+                return None;
+            }
+            Some(_) => return Some(delivery),
+            None if is_full => return Some(delivery),
+            None => {}
+        }
+        let mut properties = match self.output.encoder.version {
+            Version::V3 => Properties::default(),
+            Version::V5 => view.properties(),
+        };
+        for identifier in wanted.identifiers {
+            properties.set_number(Property::SubscriptionIdentifier, identifier);
+        }
+        let message = Outgoing {
+            topic: &topic,
+            qos: wanted.qos,
+            retain: wanted.retain,
+            is_duplicate: delivery.redelivered && source == OWN,
+            id,
+            properties: &properties,
+            payload: &delivery.value,
+        };
+        // MQTT discards a message that exceeds the client's Maximum Packet Size.
+        let mut fits = true;
+        let end = (self.output).write(|encoder, out| fits = encoder.publish(out, &message));
+        if end == u64::MAX {
+            // The socket has failed.
+            return Some(delivery);
+        }
+        (self.output.outbox).hold(self.memory.charge(delivery.value.len()), end);
+        if id == 0 || !fits {
+            delivery.ack_later();
+            return None;
+        }
+        if source != OWN {
+            self.last_shared_id = id;
+        }
+        self.flights
+            .insert(id, Flight::Sent(wanted.qos, Box::new(delivery)));
+        None
+    }
+
+    /// `None` if no subscription wants the message.
+    fn wanted(&self, source: &str, view: &View<'_>, topic: &str) -> Option<Wanted> {
+        if topic.is_empty() {
+            return None;
+        }
+        let retained_for = view.0.meta.header(RETAINED_FOR_HEADER);
+        let retained_for = retained_for.filter(|_| source == OWN);
+        let mut found: Option<Wanted> = None;
+        for (filter, subscription) in &self.subscriptions {
+            let Subscription { options, .. } = subscription;
+            let applies = match retained_for {
+                Some(only) => only == filter.as_bytes(),
+                None if subscription.is_shared => source == filter,
+                None => source == OWN,
+            };
+            if !applies
+                || !topics::matches(&subscription.topics, topic)
+                || options.no_local() && retained_for.is_none() && view.is_from(&self.client_id)
+            {
+                continue;
+            }
+            let wanted = found.get_or_insert_default();
+            wanted.qos = wanted.qos.max(options.qos().min(view.qos()));
+            wanted.retain |=
+                retained_for.is_some() || options.retain_as_published() && view.was_retained();
+            (wanted.identifiers).extend(Some(subscription.identifier).filter(|it| *it != 0));
+        }
+        // An exchange that has begun is completed even after an unsubscribe.
+        let may_have_begun = view.0.redelivered
+            && source == OWN
+            && !view.is_from(&self.client_id)
+            && !topic.starts_with('$');
+        found.or_else(|| {
+            may_have_begun.then(|| Wanted {
+                qos: view.qos(),
+                ..Wanted::default()
+            })
+        })
+    }
+
+    /// Handles `PUBACK`, or a `PUBREC` that refuses the message.
+    pub(crate) fn acknowledge(&mut self, id: u16, qos: u8) -> Result {
+        if let Some(delivery) = self.take_sent(id, qos)? {
+            delivery.ack_later();
+        }
+        Ok(())
+    }
+
+    /// Handles `PUBREC`, and returns the message if that must be committed. An unknown id may be
+    /// that of a message which is about to be sent again, so it gets no `PUBREL`.
+    pub(crate) fn receive(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
+        if matches!(self.flights.get(&id), Some(Flight::Released)) {
+            self.release(id);
+        }
+        let delivery = self.take_sent(id, 2)?;
+        if delivery.is_some() {
+            self.flights.insert(id, Flight::Committing);
+        }
+        Ok(delivery)
+    }
+
+    fn take_sent(&mut self, id: u16, qos: u8) -> Result<Option<Box<Delivery<Bytes>>>> {
+        let Some(&Flight::Sent(sent_qos, _)) = self.flights.get(&id) else {
+            return Ok(None);
+        };
+        if sent_qos != qos {
+            let text = format!("message {id} has QoS {sent_qos}, but was acknowledged as {qos}");
+            return Err(Fault::protocol(text));
+        }
+        Ok(self.flights.remove(&id).and_then(Flight::into_delivery))
+    }
+
+    /// Sends `PUBREL` for a message whose `PUBREC` is committed.
+    pub(crate) fn release(&mut self, id: u16) {
+        self.flights.insert(id, Flight::Released);
+        self.output.ack(Ack::Released, id, Code::SUCCESS);
+    }
+
+    /// Handles `PUBCOMP`, and returns whether that must be committed.
+    pub(crate) fn complete(&mut self, id: u16) -> bool {
+        let is_released = matches!(self.flights.get(&id), Some(Flight::Released));
+        if is_released {
+            self.flights.insert(id, Flight::Committing);
+        }
+        is_released
+    }
+
+    /// Frees the id of a message whose `PUBCOMP` is committed.
+    pub(crate) fn forget(&mut self, id: u16) {
+        self.flights.remove(&id);
+    }
+}

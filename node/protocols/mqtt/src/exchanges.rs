@@ -1,0 +1,72 @@
+//! The packet ids of a session's unfinished QoS 2 exchanges.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use prost::Message as _;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Exchanges {
+    /// The client's messages that are stored, and whose `PUBREL` is missing.
+    pub(crate) inbound: BTreeSet<u16>,
+    /// The messages that the client has, and whose `PUBCOMP` is missing.
+    pub(crate) outbound: BTreeSet<u16>,
+}
+
+/// The stored form: the first and last id of each run. The protobuf tags must never change.
+#[derive(prost::Message)]
+struct Row {
+    #[prost(uint32, repeated, tag = "1")]
+    inbound: Vec<u32>,
+    #[prost(uint32, repeated, tag = "2")]
+    outbound: Vec<u32>,
+}
+
+impl Exchanges {
+    pub(crate) fn decode(value: Bytes) -> Self {
+        let row = Row::decode(value).unwrap_or_default();
+        let ids = |runs: Vec<u32>| {
+            let runs = runs.as_chunks().0.iter();
+            let ids = runs.flat_map(|[first, last]| *first as u16..=*last as u16);
+            ids.take(u16::MAX.into()).collect()
+        };
+        Self {
+            inbound: ids(row.inbound),
+            outbound: ids(row.outbound),
+        }
+    }
+
+    pub(crate) fn encode(&self) -> Vec<u8> {
+        let runs = |ids: &BTreeSet<u16>| {
+            let mut runs: Vec<u32> = Vec::new();
+            for id in ids.iter().copied().map(u32::from) {
+                match runs.last_mut() {
+                    Some(last) if *last + 1 == id => *last = id,
+                    _ => runs.extend([id, id]),
+                }
+            }
+            runs
+        };
+        let row = Row {
+            inbound: runs(&self.inbound),
+            outbound: runs(&self.outbound),
+        };
+        row.encode_to_vec()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_ids_are_stored_as_one_run() {
+        let exchanges = Exchanges {
+            inbound: (1..=u16::MAX).collect(),
+            outbound: [1, 3, 4].into(),
+        };
+        let stored = b"\x0A\x04\x01\xFF\xFF\x03\x12\x04\x01\x01\x03\x04";
+        assert_eq!(exchanges.encode(), stored);
+        assert_eq!(Exchanges::decode(Bytes::from_static(stored)), exchanges);
+    }
+}

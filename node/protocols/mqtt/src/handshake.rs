@@ -1,0 +1,175 @@
+//! Answers `CONNECT`: logs in, and opens the client's session.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_client::Reason;
+use quorate_client::mqtt::MqttHold;
+use quorate_gateway::{Credentials, Memory};
+use quorate_proto::v1;
+use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, check_topic, is_client_id};
+use quorate_terms::names::{is_name, namespace_of_vhost};
+
+use crate::GatewayState;
+use crate::clients::Login;
+use crate::committer::Committer;
+use crate::deliveries::Deliveries;
+use crate::exchanges::Exchanges;
+use crate::fault::{Fault, Result};
+use crate::limits::{PACKET_BYTES_MAX, TOPIC_ALIASES_MAX};
+use crate::message::Stored;
+use crate::output::Output;
+use crate::packet::{Code, Connect, Properties, Property, Publish, Version};
+use crate::session::{Session, check_syntax};
+use crate::stored::StoredSession;
+
+/// A connection that has been sent its `CONNACK`.
+pub(crate) struct Opened {
+    pub(crate) session: Session,
+    pub(crate) hold: MqttHold,
+    pub(crate) memory: Arc<Memory>,
+    pub(crate) is_persistent: bool,
+    /// Those of an earlier connection.
+    pub(crate) subscriptions: Vec<v1::MqttSubscription>,
+}
+
+pub(crate) async fn open(
+    gateway: Arc<GatewayState>,
+    connect: Connect,
+    output: &mut Output,
+) -> Result<Opened> {
+    let version = output.encoder.version;
+    let window = apply_limits(&connect.properties, output)?;
+    let client_id = client_id(&gateway, &connect, version)?;
+    let expiry_seconds = match version {
+        Version::V5 => connect.properties.number(Property::SessionExpiry),
+        Version::V3 => (!connect.clean_start).then_some(u32::MAX),
+    };
+    let id_bytes = Bytes::from(client_id.clone());
+    let will = connect.will.as_ref().map(|it| will(it, &id_bytes));
+    let request = v1::OpenMqttSessionRequest {
+        clean_start: connect.clean_start,
+        expiry_seconds: expiry_seconds.unwrap_or_default(),
+        will: will.transpose()?,
+        ..v1::OpenMqttSessionRequest::default()
+    };
+    let is_persistent = request.expiry_seconds > 0;
+    let login = login(&connect)?;
+    let stored = Arc::new(StoredSession {
+        client: gateway.clients.get(&login)?,
+        holder: v1::MqttHolder {
+            client_id,
+            connection: gateway.random.next_u64().max(1),
+        },
+    });
+    let (event, hold) = stored
+        .open(request)
+        .await
+        .map_err(|error| match error.reason() {
+            Some(Reason::Unauthenticated) if login.credentials.is_some() => bad_credentials(),
+            _ => error.into(),
+        })?;
+    gateway.clients.keep(&stored.client);
+
+    let mut properties = Properties::default();
+    properties.set_number(Property::TopicAliasMaximum, TOPIC_ALIASES_MAX.into());
+    properties.set_number(Property::MaximumPacketSize, PACKET_BYTES_MAX as u32);
+    if connect.client_id.is_empty() {
+        properties.set_bytes(Property::AssignedClientId, &id_bytes);
+    }
+    // The client's Maximum Packet Size must not keep it from learning the outcome.
+    let encoder = crate::packet::Encoder::new(version);
+    output.write(|_, out| encoder.accept_connect(out, event.present, &properties));
+
+    let memory = Arc::new(Memory::new(&gateway.budgets, &login.namespace));
+    let mut deliveries = Deliveries::new(output.clone(), memory.clone(), id_bytes.clone(), window);
+    let exchanges = Exchanges::decode(event.packets);
+    (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
+    // What an earlier connection has stored must be kept up to date, until the session ends.
+    let is_stored = is_persistent || exchanges != Exchanges::default();
+    let session = Session {
+        committer: Committer::new(stored.clone(), version, event.version, is_stored, exchanges),
+        gateway,
+        login,
+        client_id: id_bytes,
+        stored,
+        output: output.clone(),
+        deliveries,
+        aliases: BTreeMap::new(),
+    };
+    Ok(Opened {
+        session,
+        hold,
+        memory,
+        is_persistent,
+        subscriptions: event.subscriptions,
+    })
+}
+
+/// Applies what the client can receive, and returns its Receive Maximum.
+fn apply_limits(properties: &Properties, output: &mut Output) -> Result<u16> {
+    if properties.bytes(Property::AuthenticationMethod).is_some() {
+        let text = "log in with a user name and a password, or with a token as the password";
+        return Err(Fault::new(Code::BAD_AUTHENTICATION_METHOD, text));
+    }
+    if properties.bytes(Property::AuthenticationData).is_some() {
+        return Err(Fault::protocol("authentication data needs a method"));
+    }
+    if let Some(limit) = properties.positive(Property::MaximumPacketSize)? {
+        output.encoder.packet_bytes_max = limit as usize;
+    }
+    output.encoder.explains = properties.number(Property::RequestProblemInformation) != Some(0);
+    let window = properties.positive(Property::ReceiveMaximum)?;
+    Ok(window.map_or(u16::MAX, |window| window as u16))
+}
+
+fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Result<String> {
+    let invalid = |text: String| Err(Fault::new(Code::CLIENT_ID_INVALID, text));
+    match connect.client_id.as_str() {
+        "" if version == Version::V3 && !connect.clean_start => {
+            invalid("a persistent session needs a client id".into())
+        }
+        "" => {
+            let [high, low] = [(); 2].map(|()| gateway.random.next_u64());
+            Ok(format!("auto-{high:016x}{low:016x}"))
+        }
+        given if is_client_id(given) => Ok(given.into()),
+        _ => invalid(format!("a client id may have {CLIENT_ID_BYTES_MAX} bytes")),
+    }
+}
+
+fn will(will: &Publish, client_id: &Bytes) -> Result<v1::MqttWill> {
+    check_syntax(will)?;
+    check_topic(&will.topic, will.retain).map_err(|it| Fault::new(Code::TOPIC_NAME_INVALID, it))?;
+    Ok(v1::MqttWill {
+        topic: will.topic.clone(),
+        message: Stored::of(will, client_id).encode(),
+        retain: will.retain,
+        delay_seconds: will.properties.number(Property::WillDelay).unwrap_or(0),
+    })
+}
+
+/// As in RabbitMQ, the user name may start with a namespace and a colon.
+fn login(connect: &Connect) -> Result<Login> {
+    let name = connect.user.as_deref().unwrap_or_default();
+    let (namespace, user) = name.split_once(':').unwrap_or(("", name));
+    let namespace = namespace_of_vhost(namespace);
+    if !is_name(namespace) {
+        let text = "what precedes the user name's first colon must be a namespace";
+        return Err(Fault::new(Code::BAD_CREDENTIALS, text));
+    }
+    let secret = connect.password.as_deref().unwrap_or_default();
+    let secret = str::from_utf8(secret).map_err(|_| bad_credentials())?;
+    Ok(Login {
+        namespace: namespace.into(),
+        credentials: (!secret.is_empty()).then(|| Credentials {
+            user: user.into(),
+            secret: secret.into(),
+        }),
+    })
+}
+
+fn bad_credentials() -> Fault {
+    Fault::new(Code::BAD_CREDENTIALS, "wrong user name, password or token")
+}

@@ -1,0 +1,23 @@
+//! The gateway's limits, beside those in [`quorate_gateway::limits`] and [`quorate_terms::mqtt`].
+
+use std::time::Duration;
+
+/// Default maximum connections per node.
+pub const CONNECTIONS_DEFAULT: usize = 16_384;
+/// Maximum size of a `PUBLISH` packet.
+pub const PACKET_BYTES_MAX: usize = quorate_terms::limits::BODY_BYTES_MAX;
+/// Maximum size of any other packet, and of a packet's properties.
+pub const CONTROL_BYTES_MAX: usize = 64 << 10;
+/// Maximum properties in a packet, and topic filters in a `SUBSCRIBE` or `UNSUBSCRIBE`.
+pub const ITEMS_MAX: usize = 1024;
+/// How many topic aliases a client may define.
+pub const TOPIC_ALIASES_MAX: u16 = 32;
+/// Maximum shared subscriptions of a session. Each uses a stream.
+pub const SHARED_MAX: usize = 64;
+/// How many messages are prefetched from the session's queue.
+pub const OWN_CREDIT: u32 = 256;
+/// How many are prefetched from a shared queue, and so withheld from the group's other members.
+pub const SHARED_CREDIT: u32 = 64;
+/// How long a request waits for a leader before its connection is closed, so that the client tries
+/// another node.
+pub const CLUSTER_TIMEOUT: Duration = Duration::from_secs(30);

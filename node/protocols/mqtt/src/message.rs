@@ -1,0 +1,174 @@
+//! Translates between MQTT's messages and Quorate's. User properties are headers, and the rest is
+//! in headers that start with `mqtt-`.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_client::{Delivery, Message, Meta};
+use quorate_proto::v1;
+use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, TTL_MS_MAX};
+use quorate_terms::pattern::check_subject;
+use quorate_terms::routing::ROUTING_KEY_HEADER;
+use quorate_terms::topics;
+
+use crate::packet::{Properties, Property, Publish};
+
+const QOS: &str = "mqtt-qos";
+const RETAIN: &str = "mqtt-retain";
+const CLIENT: &str = "mqtt-client";
+const UTF8: &str = "mqtt-utf8";
+/// All user properties as on the wire, if some of them cannot be headers.
+const USER_PROPERTIES: &str = "mqtt-user-properties";
+/// Only for a value that the message's own field cannot hold.
+const CONTENT_TYPE: &str = "mqtt-content-type";
+const COPIED: [(Property, &str); 2] = [
+    (Property::ResponseTopic, "mqtt-response-topic"),
+    (Property::CorrelationData, "mqtt-correlation-data"),
+];
+/// Leaves headers for the gateway and the cluster.
+const USER_HEADERS_MAX: usize = HEADERS_MAX - 12;
+
+/// A message to store.
+#[derive(Clone)]
+pub(crate) struct Stored {
+    pub(crate) message: Message<Bytes>,
+    pub(crate) content_type: String,
+}
+
+impl Stored {
+    pub(crate) fn of(publish: &Publish, client_id: &Bytes) -> Self {
+        let properties = &publish.properties;
+        let mut meta = Meta::default();
+        let mut add = |name: &str, value: Bytes| meta.headers.push((name.into(), value));
+        add(QOS, ["0", "1", "2"][usize::from(publish.qos)].into());
+        add(CLIENT, client_id.clone());
+        if publish.retain {
+            add(RETAIN, "1".into());
+        }
+        if let Some(format) = properties.number(Property::PayloadFormat) {
+            add(UTF8, format.to_string().into());
+        }
+        for (property, name) in COPIED {
+            if let Some(value) = properties.bytes(property) {
+                add(name, value.clone());
+            }
+        }
+        let content_type = match properties.bytes(Property::ContentType) {
+            Some(text) if text.is_empty() || text.len() > CONTENT_TYPE_BYTES_MAX => {
+                add(CONTENT_TYPE, text.clone());
+                String::new()
+            }
+            Some(text) => String::from_utf8_lossy(text).into(),
+            None => String::new(),
+        };
+        let plain = properties.user.iter().filter(|(name, _)| is_plain(name));
+        let plain = plain.take(USER_HEADERS_MAX);
+        if plain.clone().count() < properties.user.len() {
+            let mut all = Properties::default();
+            all.user.clone_from(&properties.user);
+            add(USER_PROPERTIES, all.encode().into());
+        }
+        plain.for_each(|(name, value)| add(name, value.clone().into()));
+
+        let key = topics::to_key(&publish.topic);
+        match check_subject(&key) {
+            Ok(()) => meta.subject = key,
+            Err(_) => add(ROUTING_KEY_HEADER, key.into()),
+        }
+        let expiry = properties
+            .number(Property::MessageExpiry)
+            .filter(|it| *it > 0);
+        meta.ttl = expiry.map(|it| Duration::from_millis(TTL_MS_MAX.min(u64::from(it) * 1000)));
+        let value = publish.payload.clone();
+        Self {
+            message: Message { value, meta },
+            content_type,
+        }
+    }
+
+    /// The form of a will or a retained message. The leader restores its topic.
+    pub(crate) fn encode(&self) -> Bytes {
+        let Message { value, meta } = &self.message;
+        let headers = meta.headers.iter().cloned();
+        let message = v1::Message {
+            headers: (headers.map(|(name, value)| v1::Header { name, value })).collect(),
+            body: value.clone(),
+            content_type: self.content_type.clone(),
+            ttl_ms: meta.ttl.map_or(0, |ttl| ttl.as_millis() as u64),
+            ..v1::Message::default()
+        };
+        message.encode_to_vec().into()
+    }
+}
+
+/// Whether a user property and a header can have this name, without a meaning to the cluster.
+fn is_plain(name: &str) -> bool {
+    let reserved = ["mqtt-", "quorate-", "amqp-"];
+    !name.is_empty() && !reserved.iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// What a delivery is to MQTT, whichever protocol published it.
+pub(crate) struct View<'a>(pub(crate) &'a Delivery<Bytes>);
+
+impl View<'_> {
+    /// Empty if the message has no routing key.
+    pub(crate) fn topic(&self) -> String {
+        let meta = &self.0.meta;
+        let key = meta.header(ROUTING_KEY_HEADER).map(String::from_utf8_lossy);
+        topics::from_key(key.as_deref().unwrap_or(&meta.subject))
+    }
+
+    pub(crate) fn qos(&self) -> u8 {
+        match self.0.meta.header(QOS) {
+            Some(b"0") => 0,
+            Some(b"2") => 2,
+            _ => 1,
+        }
+    }
+
+    pub(crate) fn was_retained(&self) -> bool {
+        self.0.meta.header(RETAIN).is_some()
+    }
+
+    pub(crate) fn is_from(&self, client_id: &[u8]) -> bool {
+        self.0.meta.header(CLIENT) == Some(client_id)
+    }
+
+    pub(crate) fn properties(&self) -> Properties {
+        let Delivery {
+            meta,
+            content_type,
+            published_at_ms,
+            ..
+        } = self.0;
+        let mut all = Properties::default();
+        if let Some(format) = meta.header(UTF8) {
+            all.set_number(Property::PayloadFormat, (format == b"1").into());
+        }
+        if let Some(ttl) = meta.ttl {
+            let left = self
+                .0
+                .until(UNIX_EPOCH + Duration::from_millis(*published_at_ms) + ttl);
+            let seconds = left.min(ttl).as_millis().div_ceil(1000).max(1);
+            all.set_number(Property::MessageExpiry, seconds as u32);
+        }
+        let own_type = (!content_type.is_empty()).then_some(content_type.as_bytes());
+        if let Some(text) = own_type.or_else(|| meta.header(CONTENT_TYPE)) {
+            all.set_bytes(Property::ContentType, text);
+        }
+        for (property, name) in COPIED {
+            if let Some(value) = meta.header(name) {
+                all.set_bytes(property, value);
+            }
+        }
+        let exact = meta.header(USER_PROPERTIES).map(Bytes::copy_from_slice);
+        match exact.and_then(Properties::parse_user) {
+            Some(user) => all.user = user,
+            None => (meta.headers.iter())
+                .filter(|(name, _)| is_plain(name))
+                .for_each(|(name, value)| all.add_user(name, value)),
+        }
+        all
+    }
+}

@@ -1,0 +1,110 @@
+//! A connection's calls to the session that the leader keeps for it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use quorate_client::mqtt::MqttHold;
+use quorate_client::{Client, Error};
+use quorate_proto::v1;
+use quorate_terms::mqtt::SESSION_PREFIX;
+
+use crate::fault::{Fault, Result};
+
+/// Keeps a leader that refuses at once from being asked in a tight loop.
+const RESUME_PAUSE: Duration = Duration::from_millis(50);
+
+pub(crate) struct StoredSession {
+    pub(crate) client: Arc<Client>,
+    pub(crate) holder: v1::MqttHolder,
+}
+
+impl StoredSession {
+    /// The key whose version fences the connection's transactions.
+    pub(crate) fn key(&self) -> String {
+        format!("{SESSION_PREFIX}{}", self.holder.client_id)
+    }
+
+    pub(crate) async fn open(
+        &self,
+        request: v1::OpenMqttSessionRequest,
+    ) -> std::result::Result<(v1::MqttSessionEvent, MqttHold), Error> {
+        let request = v1::OpenMqttSessionRequest {
+            namespace: self.client.namespace(),
+            holder: Some(self.holder.clone()),
+            ..request
+        };
+        self.client.mqtt_sessions().open(&request).await
+    }
+
+    /// Keeps the session across changes of leader, and returns why that has ended.
+    pub(crate) async fn keep(&self, hold: &mut MqttHold) -> Fault {
+        while !hold.is_evicted().await {
+            tokio::time::sleep(RESUME_PAUSE).await;
+            let request = v1::OpenMqttSessionRequest {
+                resume: true,
+                ..v1::OpenMqttSessionRequest::default()
+            };
+            match Box::pin(self.open(request)).await {
+                Ok((event, _)) if event.lost => break,
+                Ok((_, resumed)) => *hold = resumed,
+                Err(error) => return error.into(),
+            }
+        }
+        Fault::taken_over()
+    }
+
+    /// The key's version, which a failed call may have changed.
+    pub(crate) async fn version(&self) -> Result<u64> {
+        // This changes nothing, but fails unless the connection still holds the session.
+        self.unsubscribe("").await
+    }
+
+    /// Returns the key's new version.
+    pub(crate) async fn subscribe(&self, subscription: v1::MqttSubscription) -> Result<u64> {
+        let request = v1::MqttSubscribeRequest {
+            namespace: self.client.namespace(),
+            holder: Some(self.holder.clone()),
+            subscription: Some(subscription),
+        };
+        Ok(self.client.mqtt_sessions().call(request).await?.version)
+    }
+
+    /// Returns the key's new version.
+    pub(crate) async fn unsubscribe(&self, filter: &str) -> Result<u64> {
+        let request = v1::MqttUnsubscribeRequest {
+            namespace: self.client.namespace(),
+            holder: Some(self.holder.clone()),
+            filter: filter.into(),
+        };
+        Ok(self.client.mqtt_sessions().call(request).await?.version)
+    }
+
+    pub(crate) async fn copy_retained(&self, filter: &str) -> Result {
+        let mut cursor = String::new();
+        loop {
+            let request = v1::CopyRetainedRequest {
+                namespace: self.client.namespace(),
+                holder: Some(self.holder.clone()),
+                filter: filter.into(),
+                cursor,
+            };
+            cursor = self.client.mqtt_sessions().call(request).await?.cursor;
+            if cursor.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    /// If this fails, the leader treats the connection as lost.
+    pub(crate) async fn close(&self, discard_will: bool, expiry_seconds: Option<u32>) {
+        let request = v1::CloseMqttSessionRequest {
+            namespace: self.client.namespace(),
+            holder: Some(self.holder.clone()),
+            discard_will,
+            expiry_seconds,
+        };
+        if let Err(error) = self.client.mqtt_sessions().call(request).await {
+            tracing::debug!(%error, "failed to record the end of an MQTT connection");
+        }
+    }
+}

@@ -1,0 +1,282 @@
+//! Publishes the wills of MQTT sessions whose connection has ended, and expires those sessions.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use prost::Message as _;
+use quorate_machine::command::{Permission, Put, Tolerance};
+use quorate_machine::limits::PAGE_MAX;
+use quorate_machine::message::Message;
+use quorate_machine::read::{self, ReadError};
+use quorate_machine::reply::Refusal;
+use quorate_terms::mqtt::{RETAINED_PREFIX, SESSION_PREFIX, check_topic};
+use quorate_terms::routing::EXCHANGES;
+use quorate_terms::topics;
+
+use super::invalid;
+use super::retained::addressed;
+use super::row::{Row, Will};
+use super::session::Session;
+use crate::access::{Need, Principal, Proof};
+use crate::error::CommandError;
+use crate::error::describe::Describe as _;
+use crate::messages::transactions::Transaction;
+use crate::served::Served;
+use crate::served::mqtt_sessions::SessionId;
+use crate::{Context, Service};
+
+/// How long a connection has to resume its hold before it counts as failed.
+pub(super) const GRACE_MS: u64 = 10_000;
+/// The delay before a failed step is retried. It also caps every sleep, because replicated time
+/// may advance faster than the local timer.
+const PAUSE_MS: u64 = 1000;
+/// Leaves the rest of the row for subscriptions.
+const WILL_BYTES_MAX: usize = 32 << 10;
+/// How many sessions are ended at a time.
+const CONCURRENCY: usize = 64;
+
+impl Will {
+    /// Checks that the caller could publish the will now.
+    pub(super) fn check(&self, context: &Context) -> Result<(), CommandError> {
+        check_topic(&self.topic, self.retain).map_err(|problem| invalid("will", problem))?;
+        Refusal::unless_at_most("will", self.message.len(), WILL_BYTES_MAX, "bytes")?;
+        quorate_machine::admit(&self.message, || u64::MAX)?;
+        quorate_machine::admit(&self.message().encode_to_vec().into(), || 0)?;
+        self.permit(context.principal(), context.namespace())
+    }
+
+    fn permit(&self, principal: &Principal, namespace: &str) -> Result<(), CommandError> {
+        let key = topics::to_key(&self.topic);
+        Ok(principal.permit_exchange(namespace, Permission::Publish, topics::EXCHANGE, &key)?)
+    }
+
+    fn message(&self) -> Message {
+        let message = Message::decode(self.message.clone()).unwrap_or_default();
+        addressed(message, &self.topic)
+    }
+}
+
+impl Session {
+    /// Records the end of the connection, does what is due, and sets the next deadline.
+    pub(super) async fn close_and_advance(&mut self) -> Result<(), CommandError> {
+        let was_open = self.row.connection != 0;
+        self.row.close(self.now_ms()?);
+        let version = self.version;
+        self.advance(false).await?;
+        if was_open && self.version == version {
+            self.save().await?;
+        }
+        let deadline_ms = self.row.deadline_ms().filter(|_| self.version != 0);
+        let sessions = &self.context.served()?.mqtt_sessions;
+        sessions.set_deadline(&self.id(), deadline_ms);
+        Ok(())
+    }
+
+    /// Publishes the closed session's will and ends the session, if they are due. With
+    /// `is_awaited`, a will that cannot be stored now does not keep the client from connecting.
+    pub(super) async fn advance(&mut self, is_awaited: bool) -> Result<(), CommandError> {
+        let now_ms = self.now_ms()?;
+        let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
+        let version = self.version;
+        if is_due(self.row.will_ms())
+            && let Some(will) = self.row.will.take()
+            && let Err(error) = self.publish_will(&will).await
+        {
+            let is_final = match &error {
+                CommandError::Refused(Refusal::PreconditionFailed { .. }) => false,
+                CommandError::Refused(Refusal::QuotaReached { .. }) | CommandError::NoSpace(_) => {
+                    is_awaited
+                }
+                CommandError::Refused(_) | CommandError::Denied(_) => true,
+                _ => false,
+            };
+            if !is_final {
+                return Err(error);
+            }
+            tracing::warn!(
+                namespace = self.context.namespace(),
+                client_id = self.client_id,
+                "discarding an MQTT will: {}",
+                error.describe().message
+            );
+            self.save().await?;
+        }
+        if is_due(self.row.ends_ms()) {
+            if self.row.has_queue || !self.row.subscriptions.is_empty() {
+                // If the cleanup is interrupted, the session must not look intact.
+                if self.version == version {
+                    self.save().await?;
+                }
+                self.remove_subscriptions().await?;
+            }
+            self.delete().await?;
+        }
+        Ok(())
+    }
+
+    /// Publishes the will for its owner, and stores the row without it.
+    async fn publish_will(&mut self, will: &Will) -> Result<(), CommandError> {
+        let namespace = self.context.namespace();
+        let id = self.row.owner;
+        let lookup = self.service.query(&self.context, [Need::Nothing], |state| {
+            Ok(read::user_by_id(state, id)?)
+        });
+        match (id, lookup.await?.0) {
+            (0, _) => {}
+            (_, Some(user)) => {
+                will.permit(&Principal::user(user, Proof::Password, 0), namespace)?
+            }
+            (_, None) => return Err(invalid("will", "its user was deleted").into()),
+        }
+        let message = will.message();
+        let encoded = bytes::Bytes::from(message.encode_to_vec());
+        let mut put = vec![self.put()];
+        if will.retain {
+            let key = format!("{RETAINED_PREFIX}{}", will.topic);
+            put.push(match message.body.is_empty() {
+                true => Put {
+                    key,
+                    delete: true,
+                    ..Put::default()
+                },
+                false => Put {
+                    key,
+                    value: encoded.clone(),
+                    ttl_ms: message.ttl_ms,
+                    delete: false,
+                },
+            });
+        }
+        let transaction = Transaction {
+            bytes: 2 * encoded.len() + put[0].value.len(),
+            require: vec![self.fence()],
+            publish: vec![(EXCHANGES.into(), vec![encoded])],
+            put,
+            tolerance: Tolerance::Rejected.into(),
+            ..Transaction::default()
+        };
+        let done = self.service.commit(&self.context, transaction).await?;
+        self.version = done.versions.first().copied().unwrap_or_default();
+        Ok(())
+    }
+}
+
+impl Service {
+    /// Attends to the shard's sessions whenever this node leads it.
+    pub(crate) async fn expire_mqtt_sessions(self, served: Arc<Served>) {
+        let mut leadership = served.shard.leadership.clone();
+        let mut moves = served.shard.hub.moves();
+        while leadership.wait_for(|now| now.mine).await.is_ok() {
+            tokio::select! {
+                biased;
+                _ = leadership.changed() => {}
+                _ = moves.changed() => {}
+                () = self.attend_sessions(&served) => {}
+            }
+        }
+    }
+
+    async fn attend_sessions(&self, served: &Arc<Served>) {
+        let pause = |ms: u64| tokio::time::sleep(Duration::from_millis(ms.min(PAUSE_MS)));
+        // The wait lets the new leader apply the rows that its predecessor wrote.
+        pause(PAUSE_MS).await;
+        while served.shard.is_importing()
+            || served.shard.read(|_| ()).await.is_err()
+            || set_all_deadlines(served).await.is_err()
+        {
+            pause(PAUSE_MS).await;
+        }
+        let sessions = &served.mqtt_sessions;
+        let mut running = FuturesUnordered::new();
+        loop {
+            let now_ms = served.shard.time.now_ms();
+            let next_ms = match (running.len() < CONCURRENCY).then(|| sessions.take_due(now_ms)) {
+                Some(Ok(id)) => {
+                    running.push(self.attend_session(served, id));
+                    continue;
+                }
+                Some(Err(next_ms)) => next_ms,
+                None => None,
+            };
+            tokio::select! {
+                biased;
+                Some(()) = running.next() => {}
+                () = sessions.changed.notified() => {}
+                () = pause(next_ms.unwrap_or(now_ms) - now_ms), if next_ms.is_some() => {}
+            }
+        }
+    }
+
+    async fn attend_session(&self, served: &Arc<Served>, id: SessionId) {
+        let sessions = &served.mqtt_sessions;
+        let (namespace, client_id) = &id;
+        let context = Context::new(Principal::Node, namespace.clone(), Some(served.clone()));
+        let attend = async {
+            if sessions.holder(&id).is_some() || served.shard.has_left(namespace) {
+                return Ok(());
+            }
+            let mut session = Session::load(self, &context, client_id).await?;
+            if session.version == 0 || sessions.holder(&id).is_some() {
+                return Ok(());
+            }
+            session.close_and_advance().await
+        };
+        match Box::pin(attend).await {
+            Ok(()) | Err(CommandError::Refused(Refusal::UnknownNamespace(_))) => {}
+            Err(error) => {
+                tracing::debug!(
+                    namespace,
+                    client_id,
+                    ?error,
+                    "failed to end an MQTT session"
+                );
+                sessions.set_deadline(&id, Some(served.shard.time.now_ms() + PAUSE_MS));
+            }
+        }
+    }
+}
+
+/// Sets a deadline for every stored session of the shard.
+async fn set_all_deadlines(served: &Served) -> Result<(), ReadError> {
+    let state = served.shard.state();
+    let mut after = String::new();
+    loop {
+        let (namespaces, more) = read::namespaces(&state.read(), &after, PAGE_MAX)?;
+        for namespace in &namespaces {
+            set_deadlines_in(served, &namespace.name).await?;
+        }
+        match namespaces.last() {
+            Some(last) if more => after.clone_from(&last.name),
+            _ => return Ok(()),
+        }
+    }
+}
+
+async fn set_deadlines_in(served: &Served, namespace: &str) -> Result<(), ReadError> {
+    let state = served.shard.state();
+    let mut after = String::new();
+    loop {
+        let (page, more) =
+            read::kv_keys(&state.read(), namespace, SESSION_PREFIX, &after, PAGE_MAX)?;
+        let grace_ms = served.shard.time.now_ms() + GRACE_MS;
+        for entry in &page {
+            let row = Row::decode(entry.value.clone()).unwrap_or_default();
+            let at_ms = match row.connection {
+                0 => row.deadline_ms(),
+                _ => Some(grace_ms),
+            };
+            let id = (namespace.into(), entry.key[SESSION_PREFIX.len()..].into());
+            // A request may have set a deadline since the page was read.
+            if at_ms.is_some() {
+                served.mqtt_sessions.set_deadline(&id, at_ms);
+            }
+        }
+        match page.last() {
+            Some(last) if more => after.clone_from(&last.key),
+            _ => return Ok(()),
+        }
+        tokio::task::yield_now().await;
+    }
+}

@@ -1,0 +1,264 @@
+//! The stored sessions of MQTT clients, on the leader.
+//!
+//! A session is a row under a reserved key, and a queue with one binding per subscription. A
+//! connection holds its session through an open stream, which costs nothing while it is idle. When
+//! that stream is lost for good, the leader publishes the will and later expires the session
+//! ([`ending`]). Every change requires the version of the row, so it happens once even across
+//! leaders. See `docs/adr/034-mqtt.md`.
+
+mod ending;
+mod retained;
+mod row;
+mod session;
+mod subscriptions;
+
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use quorate_machine::command::Permission;
+use quorate_machine::reply::Refusal;
+use quorate_machine::versions::JOINS;
+use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
+
+use crate::access::{Need, Subject};
+use crate::budgets::connections::Share;
+use crate::error::{CommandError, Unavailable};
+use crate::gateway_connections::Listed;
+use crate::served::mqtt_sessions::{Holder, SessionId};
+use crate::{Context, Service};
+use ending::GRACE_MS;
+use row::Row;
+pub use row::{Subscription, Will};
+use session::Session;
+
+/// How long a new connection waits for the previous one to store what it has received.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// One connection of an MQTT client.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Connection {
+    /// The client's id.
+    pub client_id: String,
+    /// Random and not 0.
+    pub number: u64,
+}
+
+/// How a connection opens its session.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Open {
+    /// Discards any earlier session of the client.
+    pub clean_start: bool,
+    /// How long the session outlives the connection; `u32::MAX` means forever.
+    pub expiry_seconds: u32,
+    /// What is published if the connection fails.
+    pub will: Option<Will>,
+    /// Only replaces a lost [`Hold`], and never takes the session from another connection.
+    pub resume: bool,
+}
+
+/// A session that a connection holds.
+pub struct Opened {
+    /// Whether it existed before this connection.
+    pub present: bool,
+    /// The version of its key.
+    pub version: u64,
+    /// Its subscriptions.
+    pub subscriptions: Vec<Subscription>,
+    /// The gateway's record of its unfinished QoS 2 exchanges.
+    pub packets: Bytes,
+    /// The connection counts as alive until this is dropped.
+    pub hold: Hold,
+}
+
+/// See [`Opened::hold`].
+pub struct Hold {
+    service: Service,
+    context: Context,
+    id: SessionId,
+    holder: Arc<Holder>,
+    _counted: (Vec<Share>, Option<Listed>),
+}
+
+impl Hold {
+    /// Returns when another connection wants the session.
+    pub async fn evicted(&self) {
+        self.holder.evicted.cancelled().await;
+    }
+
+    /// Returns when the hold must be resumed, possibly on another node.
+    pub async fn interrupted(&self) -> Unavailable {
+        let Ok(shard) = self.service.shard(&self.context) else {
+            return Unavailable::NoQuorum;
+        };
+        tokio::select! {
+            biased;
+            why = shard.lost_namespace(self.context.namespace()) => why,
+            why = self.service.access_changed(&self.context) => why,
+            () = self.service.0.stopping.cancelled() => Unavailable::ShuttingDown,
+        }
+    }
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        if let Ok(served) = self.context.served()
+            && served.mqtt_sessions.release(&self.id, &self.holder)
+        {
+            let at_ms = served.shard.time.now_ms() + GRACE_MS;
+            served.mqtt_sessions.set_deadline(&self.id, Some(at_ms));
+        }
+    }
+}
+
+impl Service {
+    /// Makes a connection the holder of its client's session. `None` if it resumes, and has lost
+    /// the session meanwhile.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. The request may be repeated.
+    pub fn open_mqtt_session<'a>(
+        &'a self,
+        context: &'a Context,
+        connection: &'a Connection,
+        open: Open,
+    ) -> BoxFuture<'a, Result<Option<Opened>, CommandError>> {
+        Box::pin(async move {
+            check_connection(context, connection)?;
+            let served = context.served()?;
+            let id = (context.namespace().into(), connection.client_id.clone());
+            // A client that takes over its own session counts once. Quotas close no connection.
+            let mut hasher = DefaultHasher::new();
+            id.hash(&mut hasher);
+            let shares = match self.count_connection(context, ("mqtt", hasher.finish())) {
+                Err(_) if open.resume => Vec::new(),
+                shares => shares?,
+            };
+            if !open.resume {
+                self.check_open(context, &open).await?;
+                let previous = served.mqtt_sessions.holder(&id);
+                if let Some(previous) = previous.filter(|it| it.connection != connection.number) {
+                    previous.evicted.cancel();
+                    let _ = tokio::time::timeout(HANDOVER_TIMEOUT, previous.gone.cancelled()).await;
+                }
+            }
+            let mut session = Session::load(self, context, &connection.client_id).await?;
+            let is_holder = session.row.connection == connection.number;
+            if open.resume && !is_holder {
+                return Ok(None);
+            }
+            if !is_holder {
+                // If this request is cancelled, its write may still take effect.
+                let at_ms = session.now_ms()? + GRACE_MS;
+                served.mqtt_sessions.set_deadline(&id, Some(at_ms));
+                session.take_over(connection.number, open).await?;
+            }
+            let listed = self.add_gateway_connection(context, "mqtt", &connection.client_id);
+            Ok(Some(Opened {
+                present: session.row.was_present,
+                version: session.version,
+                subscriptions: std::mem::take(&mut session.row.subscriptions),
+                packets: std::mem::take(&mut session.packets),
+                hold: Hold {
+                    service: self.clone(),
+                    context: context.clone(),
+                    holder: served.mqtt_sessions.hold(id.clone(), connection.number),
+                    id,
+                    _counted: (shares, listed),
+                },
+            }))
+        })
+    }
+
+    /// Records the end of a connection, unless another has taken its session.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. The request may be repeated.
+    pub fn close_mqtt_session<'a>(
+        &'a self,
+        context: &'a Context,
+        connection: &'a Connection,
+        discard_will: bool,
+        expiry_seconds: Option<u32>,
+    ) -> BoxFuture<'a, Result<(), CommandError>> {
+        Box::pin(async move {
+            check_connection(context, connection)?;
+            let mut session = Session::load(self, context, &connection.client_id).await?;
+            if session.row.connection != connection.number {
+                return Ok(());
+            }
+            let row = &mut session.row;
+            row.will.take_if(|_| discard_will);
+            row.expiry_seconds = expiry_seconds.unwrap_or(row.expiry_seconds);
+            let sessions = &context.served()?.mqtt_sessions;
+            session.close_and_advance().await?;
+            let id = session.id();
+            if let Some(holder) = sessions.holder(&id) {
+                sessions.release(&id, &holder);
+            }
+            Ok(())
+        })
+    }
+
+    async fn check_open(&self, context: &Context, open: &Open) -> Result<(), CommandError> {
+        if let Some(will) = &open.will {
+            will.check(context)?;
+        }
+        // An older leader would neither publish wills nor expire sessions.
+        if self.shard(context)?.replica.written_version() < JOINS
+            && !self.is_version_active(context, JOINS).await?
+        {
+            return Err(invalid("version", "MQTT needs format version 7 on every node").into());
+        }
+        Ok(())
+    }
+}
+
+impl Session {
+    async fn take_over(&mut self, connection: u64, open: Open) -> Result<(), CommandError> {
+        let is_new = self.version == 0;
+        if is_new {
+            let shard = self.service.shard(&self.context)?;
+            self.service.check_disk_space(shard)?;
+        } else {
+            // A session whose queue was deleted has lost its subscriptions.
+            if open.clean_start || self.has_lost_queue().await? {
+                self.row.expiry_seconds = 0;
+            }
+            self.row.close(self.now_ms()?);
+            self.advance(true).await?;
+        }
+        let caller = self.context.principal().caller();
+        self.row = Row {
+            connection,
+            owner: caller.map_or(0, |it| it.user),
+            expiry_seconds: open.expiry_seconds,
+            closed_ms: 0,
+            will: open.will,
+            was_present: self.version != 0,
+            ..std::mem::take(&mut self.row)
+        };
+        self.save().await
+    }
+}
+
+/// Checks that the caller may use the client id.
+fn check_connection(context: &Context, connection: &Connection) -> Result<(), CommandError> {
+    if !is_client_id(&connection.client_id) || connection.number == 0 {
+        let problem =
+            format!("needs a number, and a client id of 1 to {CLIENT_ID_BYTES_MAX} bytes");
+        return Err(invalid("holder", problem).into());
+    }
+    if context.namespace().contains('@') {
+        return Err(invalid("namespace", "an MQTT session cannot name a partition").into());
+    }
+    let queue = client_queue(&connection.client_id);
+    Ok(context.permit(Need::To(Permission::Consume, Subject::Queue(&queue)))?)
+}
+
+fn invalid(field: &'static str, problem: impl Into<String>) -> Refusal {
+    let problem = problem.into().into();
+    Refusal::Invalid { field, problem }
+}

@@ -1,0 +1,91 @@
+//! The stored form of an MQTT session. The protobuf tags must never change.
+
+use bytes::Bytes;
+
+/// An expiry that never comes.
+const FOREVER: u32 = u32::MAX;
+
+/// A topic filter that a session receives.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Subscription {
+    /// The filter, with any prefix `$share/GROUP/`.
+    #[prost(string, tag = "1")]
+    pub filter: String,
+    /// The options byte of MQTT 5, which only the gateway reads.
+    #[prost(uint32, tag = "2")]
+    pub options: u32,
+    /// The subscription identifier; 0 if there is none.
+    #[prost(uint32, tag = "3")]
+    pub identifier: u32,
+}
+
+/// The message that is published if a connection fails.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Will {
+    /// Its topic.
+    #[prost(string, tag = "1")]
+    pub topic: String,
+    /// The encoded message.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub message: Bytes,
+    /// Whether it becomes the topic's retained message.
+    #[prost(bool, tag = "3")]
+    pub retain: bool,
+    /// How long the client has to come back first.
+    #[prost(uint32, tag = "4")]
+    pub delay_seconds: u32,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Row {
+    /// The connection that holds the session; 0 after it has ended.
+    #[prost(fixed64, tag = "1")]
+    pub(super) connection: u64,
+    /// The user of the last connection; 0 if the cluster had no users.
+    #[prost(uint64, tag = "2")]
+    pub(super) owner: u64,
+    #[prost(uint32, tag = "3")]
+    pub(super) expiry_seconds: u32,
+    /// When the last connection ended, by replicated time.
+    #[prost(uint64, tag = "4")]
+    pub(super) closed_ms: u64,
+    #[prost(message, optional, tag = "5")]
+    pub(super) will: Option<Will>,
+    #[prost(message, repeated, tag = "6")]
+    pub(super) subscriptions: Vec<Subscription>,
+    /// Whether the session's queue may exist.
+    #[prost(bool, tag = "7")]
+    pub(super) has_queue: bool,
+    /// Whether the session existed before its connection, for a repeated request.
+    #[prost(bool, tag = "8")]
+    pub(super) was_present: bool,
+}
+
+impl Row {
+    /// Records the end of the connection, unless that is recorded.
+    pub(super) fn close(&mut self, now_ms: u64) {
+        if std::mem::take(&mut self.connection) != 0 {
+            self.closed_ms = now_ms;
+        }
+    }
+
+    /// When the closed session ends.
+    pub(super) fn ends_ms(&self) -> Option<u64> {
+        (self.expiry_seconds != FOREVER).then(|| self.after(self.expiry_seconds))
+    }
+
+    /// When the closed session's will is published.
+    pub(super) fn will_ms(&self) -> Option<u64> {
+        let delay_seconds = self.will.as_ref()?.delay_seconds;
+        Some(self.after(delay_seconds.min(self.expiry_seconds)))
+    }
+
+    /// When the closed session next needs attention.
+    pub(super) fn deadline_ms(&self) -> Option<u64> {
+        self.will_ms().or_else(|| self.ends_ms())
+    }
+
+    fn after(&self, seconds: u32) -> u64 {
+        self.closed_ms + u64::from(seconds) * 1000
+    }
+}

@@ -1,0 +1,128 @@
+//! Reads and writes one MQTT session, while its lock is held.
+
+use bytes::Bytes;
+use prost::Message as _;
+use quorate_machine::command::{Condition, Put, Require, RequireVersion, Transact};
+use quorate_machine::read;
+use quorate_machine::reply::Refusal;
+use quorate_terms::mqtt::{PACKETS_PREFIX, SESSION_PREFIX, client_queue};
+use tokio::sync::OwnedMutexGuard;
+
+use super::row::Row;
+use crate::access::Need;
+use crate::error::CommandError;
+use crate::served::mqtt_sessions::SessionId;
+use crate::{Context, Service};
+
+pub(super) struct Session {
+    pub(super) service: Service,
+    /// Skips the permission checks, which the caller has made.
+    pub(super) context: Context,
+    pub(super) client_id: String,
+    pub(super) row: Row,
+    /// The version of the row's key; 0 if there is no session.
+    pub(super) version: u64,
+    /// The value of the key that the gateway keeps for QoS 2.
+    pub(super) packets: Bytes,
+    _lock: OwnedMutexGuard<()>,
+}
+
+impl Session {
+    pub(super) async fn load(
+        service: &Service,
+        context: &Context,
+        client_id: &str,
+    ) -> Result<Self, CommandError> {
+        let namespace = context.namespace();
+        let sessions = &context.served()?.mqtt_sessions;
+        let lock = sessions.lock(namespace, &client_queue(client_id)).await;
+        let keys = [SESSION_PREFIX, PACKETS_PREFIX].map(|prefix| format!("{prefix}{client_id}"));
+        let (found, _) = service
+            .query(context, [Need::Nothing], |state| {
+                read::kv(state, namespace, &keys)
+            })
+            .await?;
+        let [row, packets] = keys.map(|key| found.iter().find(|entry| entry.key == key));
+        let value = row.map(|it| it.value.clone()).unwrap_or_default();
+        Ok(Self {
+            service: service.clone(),
+            context: context.preauthorized(false),
+            client_id: client_id.into(),
+            row: Row::decode(value).map_err(|e| CommandError::Internal(e.to_string()))?,
+            version: row.map_or(0, |it| it.version),
+            packets: packets.map(|it| it.value.clone()).unwrap_or_default(),
+            _lock: lock,
+        })
+    }
+
+    pub(super) fn id(&self) -> SessionId {
+        (self.context.namespace().into(), self.client_id.clone())
+    }
+
+    pub(super) fn now_ms(&self) -> Result<u64, CommandError> {
+        Ok(self.service.shard(&self.context)?.time.now_ms())
+    }
+
+    /// Refuses a request of a connection that has lost the session.
+    pub(super) fn check_holder(&self, connection: u64) -> Result<(), Refusal> {
+        match self.row.connection == connection {
+            true => Ok(()),
+            false => Err(Refusal::Invalid {
+                field: "holder",
+                problem: "the connection no longer holds the session".into(),
+            }),
+        }
+    }
+
+    /// Makes a transaction fail if the row has changed since it was read.
+    pub(super) fn fence(&self) -> Require {
+        require_version(format!("{SESSION_PREFIX}{}", self.client_id), self.version)
+    }
+
+    /// The write that stores the row.
+    pub(super) fn put(&self) -> Put {
+        Put {
+            key: format!("{SESSION_PREFIX}{}", self.client_id),
+            value: self.row.encode_to_vec().into(),
+            ..Put::default()
+        }
+    }
+
+    /// Stores the row. That works on a full disk too, so that subscribers can return and drain
+    /// their queues.
+    pub(super) async fn save(&mut self) -> Result<(), CommandError> {
+        self.version = self.write(vec![self.put()]).await?;
+        Ok(())
+    }
+
+    /// Deletes the session's keys.
+    pub(super) async fn delete(&mut self) -> Result<(), CommandError> {
+        let delete = |prefix| Put {
+            key: format!("{prefix}{}", self.client_id),
+            delete: true,
+            ..Put::default()
+        };
+        self.write([SESSION_PREFIX, PACKETS_PREFIX].map(delete).into())
+            .await?;
+        (self.row, self.version, self.packets) = Default::default();
+        Ok(())
+    }
+
+    /// Returns the new version of the first key.
+    async fn write(&self, put: Vec<Put>) -> Result<u64, CommandError> {
+        let command = Transact {
+            namespace: self.context.namespace().into(),
+            require: vec![self.fence()],
+            put,
+            ..Transact::default()
+        };
+        let done = self.service.propose(&self.context, command).await?;
+        Ok(done.versions.first().copied().unwrap_or_default())
+    }
+}
+
+pub(super) fn require_version(key: String, version: u64) -> Require {
+    Require {
+        condition: Some(Condition::Version(RequireVersion { key, version })),
+    }
+}

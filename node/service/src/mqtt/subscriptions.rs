@@ -1,0 +1,267 @@
+//! Keeps the queues and bindings of an MQTT session in step with its subscriptions.
+//!
+//! The row lists a subscription before its binding is made and until that is removed, so the end of
+//! the session finds everything that belongs to it.
+
+use futures::future::BoxFuture;
+use quorate_machine::command::{
+    Binding, CreateQueue, DeclareQueue, Label, OnFull, Order, Permission, QueueOptions,
+    QueueSettings, ReadyLimit, RemoveQueue, Settings,
+};
+use quorate_machine::limits::{DEATHS_MAX, LEASE_MS_MAX};
+use quorate_machine::read::Bindings;
+use quorate_machine::reply::Refusal;
+use quorate_terms::mqtt::{Filter, client_queue};
+use quorate_terms::topics;
+
+use super::session::Session;
+use super::{Connection, Subscription, check_connection, invalid};
+use crate::access::{Need, Principal, Subject};
+use crate::error::CommandError;
+use crate::{Context, Service};
+
+const SUBSCRIPTIONS_MAX: usize = 1024;
+/// A subscriber's queue drops its oldest waiting messages beyond these limits.
+const QUEUE_LENGTH_MAX: u64 = 100_000;
+const QUEUE_BYTES_MAX: u64 = 64 << 20;
+
+impl Service {
+    /// Adds or replaces a subscription. Returns the new version of the session's key.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. The request may be repeated. The version may have changed even so.
+    pub fn mqtt_subscribe<'a>(
+        &'a self,
+        context: &'a Context,
+        connection: &'a Connection,
+        subscription: Subscription,
+    ) -> BoxFuture<'a, Result<u64, CommandError>> {
+        Box::pin(async move {
+            let text = subscription.filter.clone();
+            let filter = permit_filter(context, connection, &text)?;
+            let mut session = Session::load(self, context, &connection.client_id).await?;
+            session.check_holder(connection.number)?;
+            let before = session.row.clone();
+            let all = &mut session.row.subscriptions;
+            match all.iter_mut().find(|known| known.filter == text) {
+                Some(known) => *known = subscription,
+                None => all.push(subscription),
+            }
+            if all.len() > SUBSCRIPTIONS_MAX {
+                return Err(Refusal::LimitReached {
+                    what: "subscriptions of an MQTT session",
+                    limit: SUBSCRIPTIONS_MAX as u64,
+                }
+                .into());
+            }
+            session.row.has_queue |= filter.shared_queue.is_none();
+            if session.row != before {
+                session.save().await?;
+            }
+            if let Err(error) = session.bind(&filter).await {
+                if matches!(error, CommandError::Refused(_) | CommandError::NoSpace(_)) {
+                    session.row.subscriptions = before.subscriptions;
+                    session.save().await?;
+                }
+                return Err(error);
+            }
+            Ok(session.version)
+        })
+    }
+
+    /// Removes a subscription if it exists. Returns the new version of the session's key.
+    ///
+    /// # Errors
+    /// See [`CommandError`]. The request may be repeated.
+    pub fn mqtt_unsubscribe<'a>(
+        &'a self,
+        context: &'a Context,
+        connection: &'a Connection,
+        filter: &'a str,
+    ) -> BoxFuture<'a, Result<u64, CommandError>> {
+        Box::pin(async move {
+            check_connection(context, connection)?;
+            let mut session = Session::load(self, context, &connection.client_id).await?;
+            session.check_holder(connection.number)?;
+            let all = &session.row.subscriptions;
+            if let Some(at) = all.iter().position(|known| known.filter == filter) {
+                session.unbind(&parse(filter)?).await?;
+                session.row.subscriptions.remove(at);
+                session.save().await?;
+            }
+            Ok(session.version)
+        })
+    }
+}
+
+/// Checks that the caller may receive these topics, through the filter's queue.
+pub(super) fn permit_filter<'a>(
+    context: &Context,
+    connection: &Connection,
+    text: &'a str,
+) -> Result<Filter<'a>, CommandError> {
+    check_connection(context, connection)?;
+    let filter = parse(text)?;
+    let queue = queue_of(&filter, &connection.client_id);
+    for permission in [Permission::Consume, Permission::Publish] {
+        context.permit(Need::To(permission, Subject::Queue(&queue)))?;
+    }
+    context.principal().permit_exchange(
+        context.namespace(),
+        Permission::Consume,
+        topics::EXCHANGE,
+        &topics::to_key(filter.topics),
+    )?;
+    Ok(filter)
+}
+
+fn parse(text: &str) -> Result<Filter<'_>, Refusal> {
+    Filter::parse(text).map_err(|problem| invalid("filter", problem))
+}
+
+fn queue_of(filter: &Filter<'_>, client_id: &str) -> String {
+    (filter.shared_queue.clone()).unwrap_or_else(|| client_queue(client_id))
+}
+
+impl Session {
+    /// Each member of a group has a binding of its own, so the bindings are the list of members.
+    fn binding(&self, filter: &Filter<'_>) -> Binding {
+        let member = filter.shared_queue.as_ref().map(|_| Label {
+            name: "mqtt.client".into(),
+            value: self.client_id.clone().into(),
+        });
+        Binding {
+            source: topics::EXCHANGE.into(),
+            target: queue_of(filter, &self.client_id),
+            key: topics::to_key(filter.topics),
+            labels: member.into_iter().collect(),
+            ..Binding::default()
+        }
+    }
+
+    async fn bind(&self, filter: &Filter<'_>) -> Result<(), CommandError> {
+        let Self {
+            service, context, ..
+        } = self;
+        let binding = self.binding(filter);
+        let sessions = &context.served()?.mqtt_sessions;
+        let (order, _lock) = match &filter.shared_queue {
+            Some(queue) => (
+                Order::None,
+                Some(sessions.lock(context.namespace(), queue).await),
+            ),
+            None => (Order::Total, None),
+        };
+        if !self.exists(&binding.target).await? {
+            let declare = declaration(binding.target.clone(), order);
+            Box::pin(service.declare_queue(context, declare)).await?;
+        }
+        Box::pin(service.bind(context, binding, false)).await
+    }
+
+    /// Also removes a shared queue with its last member.
+    async fn unbind(&self, filter: &Filter<'_>) -> Result<(), CommandError> {
+        let context = self.as_node()?;
+        let sessions = &context.served()?.mqtt_sessions;
+        let binding = self.binding(filter);
+        let Some(queue) = &filter.shared_queue else {
+            return unless_missing(Box::pin(self.service.bind(&context, binding, true)).await);
+        };
+        let _lock = sessions.lock(context.namespace(), queue).await;
+        let leave = async {
+            self.service.bind(&context, binding, true).await?;
+            let members = (self.service).bindings(&context, Bindings::ToQueue(queue), &[]);
+            match members.await?.0.is_empty() {
+                true => self.remove_queue(queue.clone()).await,
+                false => Ok(()),
+            }
+        };
+        unless_missing(Box::pin(leave).await)
+    }
+
+    /// Removes the session's queue, and leaves its groups.
+    pub(super) async fn remove_subscriptions(&self) -> Result<(), CommandError> {
+        for subscription in &self.row.subscriptions {
+            let filter = parse(&subscription.filter)?;
+            if filter.shared_queue.is_some() {
+                self.unbind(&filter).await?;
+            }
+        }
+        if self.row.has_queue {
+            unless_missing(self.remove_queue(client_queue(&self.client_id)).await)?;
+        }
+        Ok(())
+    }
+
+    /// Whether the queue of one of the subscriptions is missing.
+    pub(super) async fn has_lost_queue(&self) -> Result<bool, CommandError> {
+        let mut queues = Vec::new();
+        for subscription in &self.row.subscriptions {
+            queues.push(queue_of(&parse(&subscription.filter)?, &self.client_id));
+        }
+        queues.sort();
+        queues.dedup();
+        for queue in queues {
+            if !self.exists(&queue).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn exists(&self, queue: &str) -> Result<bool, CommandError> {
+        let found = self.service.declared_queue(&self.as_node()?, queue).await;
+        let exists = found.is_ok();
+        unless_missing(found.map(drop).map_err(Into::into))?;
+        Ok(exists)
+    }
+
+    async fn remove_queue(&self, name: String) -> Result<(), CommandError> {
+        let command = RemoveQueue {
+            name,
+            ..RemoveQueue::default()
+        };
+        self.service.remove_queue(&self.as_node()?, command).await
+    }
+
+    /// For cleanup, which must work even if the user has lost a permission.
+    fn as_node(&self) -> Result<Context, CommandError> {
+        let served = Some(self.context.served()?.clone());
+        let namespace = self.context.namespace().into();
+        Ok(Context::new(Principal::Node, namespace, served).preauthorized(false))
+    }
+}
+
+fn unless_missing(done: Result<(), CommandError>) -> Result<(), CommandError> {
+    match done {
+        Err(CommandError::Refused(Refusal::UnknownQueue(_))) => Ok(()),
+        done => done,
+    }
+}
+
+fn declaration(name: String, order: Order) -> DeclareQueue {
+    DeclareQueue {
+        create: CreateQueue {
+            name,
+            // MQTT has no deadline for an acknowledgement, and a bad link is not a message's fault.
+            settings: Settings {
+                order: order.into(),
+                lease_ms: LEASE_MS_MAX,
+                max_deaths: DEATHS_MAX,
+                ..Settings::default()
+            },
+            queue: QueueSettings {
+                max_length: QUEUE_LENGTH_MAX,
+                max_bytes: QUEUE_BYTES_MAX,
+                on_full: OnFull::DropOldest.into(),
+                ..QueueSettings::default()
+            },
+            ..CreateQueue::default()
+        },
+        options: QueueOptions {
+            ready_limit: Some(ReadyLimit::default()),
+            ..QueueOptions::default()
+        },
+        replace: false,
+    }
+}
