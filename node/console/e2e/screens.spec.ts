@@ -27,6 +27,7 @@ const SCREENS = {
   'publish?queue=orders': 'quorate publish',
   schedules: 'nightly',
   consumers: 'worker-1',
+  connections: '--mqtt',
   kv: 'stock',
   cluster: 'n3',
   namespaces: 'default',

@@ -26,6 +26,7 @@ async function freeAddresses(count: number): Promise<string[]> {
 const NAMES = ['n1', 'n2', 'n3'];
 const DATA_NODES = ['d4', 'd5'];
 const ALL = [...NAMES, ...DATA_NODES];
+const LISTENERS = ['client', 'peer', 'http', 'mqtt'] as const;
 
 /** Three nodes in separate processes, on free loopback ports. */
 export class Cluster {
@@ -33,14 +34,15 @@ export class Cluster {
   private addresses: string[] = [];
   private processes = new Map<string, ChildProcess>();
 
-  private address(name: string, kind: 'client' | 'peer' | 'http') {
-    return this.addresses[ALL.indexOf(name) * 3 + ['client', 'peer', 'http'].indexOf(kind)];
+  private address(name: string, kind: (typeof LISTENERS)[number]) {
+    return this.addresses[ALL.indexOf(name) * LISTENERS.length + LISTENERS.indexOf(kind)];
   }
 
   url = (name = 'n1') => `http://${this.address(name, 'http')}/`;
+  mqttPort = () => Number(this.address('n1', 'mqtt')?.split(':')[1]);
 
   async start() {
-    this.addresses = await freeAddresses(ALL.length * 3);
+    this.addresses = await freeAddresses(ALL.length * LISTENERS.length);
     await this.launch(NAMES);
   }
 
@@ -65,6 +67,7 @@ export class Cluster {
       'client-addr': this.address(name, 'client'),
       'peer-addr': this.address(name, 'peer'),
       'http-addr': this.address(name, 'http'),
+      'mqtt-addr': this.address(name, 'mqtt'),
       ...(NAMES.includes(name)
         ? { bootstrap: NAMES.map((it) => `${it}=${this.address(it, 'peer')}`).join(',') }
         : { join: this.address('n1', 'peer'), zone: `zone-${name}` }),

@@ -71,6 +71,7 @@ export const bindings = (exchange: string) => get<'Bindings'>(scoped(`${exchange
 export const explain = (source: Source) => get<'Explanation'>(below(source, 'explain'));
 export const schedules = (after?: string) => get<'Schedules'>(scoped('schedules', { after }));
 export const producers = (after?: string) => get<'Producers'>(scoped('producers', { after }));
+export const connections = (params: Params) => get<'Connections'>(scoped('connections', params));
 export const kafkaGroups = (group?: string) =>
   query<{ offsets: KafkaOffset[]; more?: boolean }>(scoped('kafka-groups', { group }));
 export const entries = (params: Params) => get<'Entries'>(local('kv', { ...params, limit: PAGE_ROWS }));

@@ -8,6 +8,7 @@
     schedules: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18M12 7v5l3 2',
     schemas: 'M9 4H7v6l-3 2 3 2v6h2M15 4h2v6l3 2-3 2v6h-2',
     consumers: 'M12 3v11M8 10l4 4 4-4M4 15v5h16v-5',
+    connections: 'M9 3v5M15 3v5M6 8h12v3a6 6 0 0 1-12 0zM12 17v4',
     'kafka-groups': 'M3 6h18M3 12h18M3 18h18M16 4v4M8 10v4M13 16v4',
     kv: 'M8 11a4.500 4.500 0 1 0 0 9 4.500 4.500 0 0 0 0-9M11 12l9-9M16 7l3 3',
     cluster: 'M9 3h6v6H9zM3 15h6v6H3zM15 15h6v6h-6zM12 9v3M6 15v-3h12v3',

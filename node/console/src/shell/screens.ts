@@ -3,6 +3,7 @@ import type { IconName } from '../components/Icon.svelte';
 import ApiReference from '../screens/api/ApiReference.svelte';
 import Audit from '../screens/Audit.svelte';
 import Cluster from '../screens/cluster/Cluster.svelte';
+import Connections from '../screens/Connections.svelte';
 import Consumers from '../screens/consumers/Consumers.svelte';
 import Exchanges from '../screens/exchanges/Exchanges.svelte';
 import KafkaGroups from '../screens/kafka/KafkaGroups.svelte';
@@ -26,6 +27,7 @@ export const SCREENS = [
   { id: 'schedules', letter: 's', view: Schedules },
   { id: 'schemas', letter: 'h', view: Schemas },
   { id: 'consumers', letter: 'n', view: Consumers },
+  { id: 'connections', letter: 't', view: Connections },
   { id: 'kafka-groups', letter: 'f', view: KafkaGroups },
   { id: 'kv', letter: 'v', view: Kv },
   { id: 'cluster', letter: 'c', view: Cluster },

@@ -53,6 +53,12 @@ export const admin = {
   'cluster.undrain': 'Undrain',
   'cluster.undrainText': 'The member may become the leader again.',
   'cluster.up': '{up} of {all} members up',
+  'connections.empty':
+    'No connections in this namespace. To enable the gateways, run quorate dev --amqp --mqtt --stomp.',
+  'connections.filter': 'Filter by name or user',
+  'connections.lead': 'AMQP, MQTT and STOMP clients, oldest first. Only administrators see those of other users.',
+  'connections.protocol': 'Protocol',
+  'connections.total': '{n#connection/connections}',
   'consumers.away': 'Disconnected',
   'consumers.connected': 'Connected',
   'consumers.credit': 'Credit',

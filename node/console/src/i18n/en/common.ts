@@ -65,6 +65,7 @@ export const common = {
   'nav.api': 'API reference',
   'nav.audit': 'Audit log',
   'nav.cluster': 'Cluster',
+  'nav.connections': 'Connections',
   'nav.consumers': 'Consumers',
   'nav.dark': 'Dark',
   'nav.exchanges': 'Exchanges',

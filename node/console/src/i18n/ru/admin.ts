@@ -57,6 +57,13 @@ export const admin: typeof english = {
   'cluster.undrain': 'Вернуть в строй',
   'cluster.undrainText': 'Узел снова сможет стать лидером.',
   'cluster.up': 'На связи узлов: {up} из {all}',
+  'connections.empty':
+    'В этом пространстве имён нет подключений. Чтобы включить шлюзы, запустите quorate dev --amqp --mqtt --stomp.',
+  'connections.filter': 'Фильтр по имени или пользователю',
+  'connections.lead':
+    'Клиенты AMQP, MQTT и STOMP, сначала самые давние. Чужие подключения видят только администраторы.',
+  'connections.protocol': 'Протокол',
+  'connections.total': '{n#подключение/подключения/подключений}',
   'consumers.away': 'Отключён',
   'consumers.connected': 'Подключён',
   'consumers.credit': 'Кредит',

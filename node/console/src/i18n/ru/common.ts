@@ -67,6 +67,7 @@ export const common: typeof english = {
   'nav.api': 'Справочник API',
   'nav.audit': 'Журнал аудита',
   'nav.cluster': 'Кластер',
+  'nav.connections': 'Подключения',
   'nav.consumers': 'Потребители',
   'nav.dark': 'Тёмная',
   'nav.exchanges': 'Обменники',
