@@ -5,7 +5,7 @@ set -euo pipefail
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 root=${bench%/*} runs=3 seconds=2
 page=$root/docs/performance.md
-sections=(rate queue transact storage idle compare latency workflow compression small amqp kafka clients workflows outbox http alone)
+sections=(rate queue transact storage idle compare latency workflow compression small amqp mqtt kafka clients workflows outbox http alone)
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
@@ -47,7 +47,7 @@ build() {
 measure() {
     local timing=(--runs "$runs" --seconds "$seconds")
     case $1 in
-    compare | latency | amqp | kafka | http) "$bench/$1.sh" "${timing[@]}" ;;
+    compare | latency | amqp | mqtt | kafka | http) "$bench/$1.sh" "${timing[@]}" ;;
     workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;
     # Capped links and counts vary so little that one run is enough.
     rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --runs 1 --mbit 2 --seconds 10 ;;

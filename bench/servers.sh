@@ -96,6 +96,8 @@ quorate_nodes() { echo "127.0.0.1:$quorate_port,127.0.0.1:$((quorate_port + 10))
 
 quorate_amqp_port() { echo $((quorate_port + 10 * ($1 - 1) + 3)); }
 
+quorate_mqtt_port() { echo $((quorate_port + 10 * ($1 - 1) + 5)); }
+
 quorate_start() {
     local i
     for i in 1 2 3; do
@@ -112,6 +114,7 @@ quorate_node() {
         --client-addr "127.0.0.1:$port" --peer-addr "127.0.0.1:$((port + 1))" \
         --http-addr "127.0.0.1:$((port + 2))" --bootstrap "$members" \
         ${quorate_amqp:+--amqp-addr "127.0.0.1:$(quorate_amqp_port "$i")"} \
+        ${with_mqtt:+--mqtt-addr "127.0.0.1:$(quorate_mqtt_port "$i")"} \
         ${quorate_kafka:+--kafka-addr "127.0.0.1:$((port + 4))"}
 }
 
@@ -143,6 +146,8 @@ rabbitmq_needs() { [[ -n $(rabbitmq_sbin) ]] || echo "rabbitmq-server"; }
 rabbitmq_nodes() { echo "127.0.0.1:$rabbitmq_port,127.0.0.1:$((rabbitmq_port + 1)),127.0.0.1:$((rabbitmq_port + 2))"; }
 
 rabbitmq_amqp_port() { echo $((rabbitmq_port + $1 - 1)); }
+
+rabbitmq_mqtt_port() { echo $((rabbitmq_port + 50 + $1)); }
 
 # Its own home for the cluster's cookie, and its own name server, so that a RabbitMQ of the machine is left alone.
 rabbitmq_environment() {
@@ -185,7 +190,8 @@ vm_memory_high_watermark.absolute = 4GB
 disk_free_limit.absolute = 1GB
 log.file.level = warning
 END
-    echo '[].' >"$dir/n$i.plugins"
+    [[ -z ${with_mqtt:-} ]] || echo "mqtt.listeners.tcp.1 = 127.0.0.1:$(rabbitmq_mqtt_port "$i")" >>"$dir/n$i.conf"
+    echo "[${with_mqtt:+rabbitmq_mqtt}]." >"$dir/n$i.plugins"
     (
         rabbitmq_environment
         export RABBITMQ_NODENAME=rb$i@localhost RABBITMQ_NODE_PORT=$((rabbitmq_port + i - 1))

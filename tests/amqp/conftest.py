@@ -13,6 +13,7 @@ pytest.register_assert_rewrite("harness")
 
 from harness.broker import Gateway, running  # noqa: E402
 from harness.client import Client  # noqa: E402
+from harness.mqtt import Mqtt  # noqa: E402
 from harness.stomp import Stomp  # noqa: E402
 from harness.wire import Wire  # noqa: E402
 
@@ -65,3 +66,13 @@ def wire(node: Gateway) -> Iterator[Wire]:
 def stomp(node: Gateway) -> Iterator[Callable[..., Stomp]]:
     with ExitStack() as stack:
         yield lambda *version, **all: stack.enter_context(closing(Stomp(node.stomp_port, *version, **all)))
+
+
+@pytest.fixture
+def mqtt(node: Gateway) -> Iterator[Callable[..., Mqtt]]:
+    with ExitStack() as stack:
+
+        def connect(client_id: str = "", via: Gateway = node, **options: Any) -> Mqtt:
+            return stack.enter_context(closing(Mqtt(via.mqtt_port, client_id, **options)))
+
+        yield connect

@@ -52,8 +52,9 @@ exec 9>"$work/lock" # checks may run at the same time
 flock 9
 cached rabbitmq conda_packages rabbitmq-server=4.2.5
 if [[ ${1:-} == rabbitmq ]]; then exit; fi
+cached mosquitto conda_packages mosquitto=2.0.20
 cached suites venv --requirement "$here/requirements.txt"
 cached sources sources
 cached debian debian_packages "${debian[@]}"
 cached conda conda_packages php=8.5.9 redis-server=8.8.0
-cached npm npm install --silent --no-audit --ignore-scripts --prefix . amqplib@2.4.6
+cached npm npm install --silent --no-audit --ignore-scripts --prefix . amqplib@2.4.6 mqtt@5.18.1 @stomp/stompjs@7.5.0

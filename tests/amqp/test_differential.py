@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from differential import stomp
+from differential import mqtt, stomp
 from differential.brokers import brokers
 from differential.deliberate import EXCUSES, REWRITES
 from differential.rabbitmq import rabbitmq
@@ -32,3 +32,9 @@ def test_quorate_agrees_with_rabbitmq():
 def test_stomp_agrees_with_rabbitmq(node):
     with rabbitmq(with_stomp=True) as port:
         assert stomp.search([node.stomp_port, port], range(500)) == {}
+
+
+@pytest.mark.full
+def test_mqtt_agrees_with_mosquitto(node):
+    with mqtt.mosquitto() as port:
+        assert mqtt.search([node.mqtt_port, port], range(500)) == {}

@@ -306,6 +306,8 @@ bugs! {
     /// The gateway commits the publishes of a transaction without its acknowledgements, which
     /// follow later.
     CommitInParts = "commit-in-parts", "P6";
+    /// The MQTT gateway does not store the packet ids of unfinished QoS 2 exchanges.
+    PacketIdsUnstored = "packet-ids-unstored", "P6";
 
     // Shards.
     /// A data shard serves requests before its copy of the catalogue is as new as its node's.

@@ -17,6 +17,7 @@ mod http;
 mod install;
 mod jobs;
 mod kafka;
+mod mqtt;
 mod neighbours;
 mod orders;
 mod overtaking;
@@ -79,6 +80,8 @@ pub(crate) enum Drill {
     Amqp,
     /// The same with STOMP's receipts and transactions.
     Stomp,
+    /// MQTT's QoS 2 and wills, while leaders and the gateway die.
+    Mqtt,
     /// Dead letters, fan-outs and HTTP requests, while targets fill, an owner is deleted and
     /// leaders die.
     Conservation,
@@ -172,6 +175,7 @@ pub(crate) fn run(
         Drill::Stale => stale::run(stage),
         Drill::Amqp => amqp::run(stage, amqp::Protocol::Amqp),
         Drill::Stomp => amqp::run(stage, amqp::Protocol::Stomp),
+        Drill::Mqtt => mqtt::run(stage),
         Drill::Conservation => conservation::run(stage),
         Drill::Jobs => jobs::run(stage),
         Drill::Overtaking => overtaking::run(stage),

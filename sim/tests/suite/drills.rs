@@ -7,7 +7,7 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 33] = [
+pub const DRILLS: [(&str, &[&str]); 34] = [
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",
@@ -17,6 +17,7 @@ pub const DRILLS: [(&str, &[&str]); 33] = [
             "dead-letter-stays",
         ],
     ),
+    ("mqtt", &["packet-ids-unstored"]),
     ("stomp", &["confirm-before-commit", "commit-in-parts"]),
     (
         "conservation",

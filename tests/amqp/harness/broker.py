@@ -33,10 +33,11 @@ def listens(port: int) -> bool:
 
 class Gateway(Node):
     def __init__(self, home: Path, name: str, flags: Sequence[str]) -> None:
-        amqp, stomp = next(ADDRESSES), next(ADDRESSES)
-        flags = ["--amqp-addr", amqp, "--stomp-addr", stomp, *flags]
+        amqp, mqtt, stomp = (next(ADDRESSES) for _ in range(3))
+        flags = ["--amqp-addr", amqp, "--mqtt-addr", mqtt, "--stomp-addr", stomp, *flags]
         super().__init__(home, name, flags)  # type: ignore[no-untyped-call]
         self.port = int(amqp.split(":")[1])
+        self.mqtt_port = int(mqtt.split(":")[1])
         self.stomp_port = int(stomp.split(":")[1])
         self.url = f"amqp://guest:guest@127.0.0.1:{self.port}/"
 

@@ -28,6 +28,7 @@ pub fn calls() -> Vec<Call> {
         subscription_calls(),
         topology_calls(),
         schema_calls(),
+        mqtt_calls(),
         user_calls(),
     ]
     .concat()
@@ -51,6 +52,27 @@ fn schema_calls() -> Vec<Call> {
         ("Schemas.Get", Permitted, Vec::new()),
         ("Schemas.List", Permitted, Vec::new()),
     ]
+}
+
+fn mqtt_calls() -> Vec<Call> {
+    // All of the service's requests have their holder in the same field.
+    let request = v1::CloseMqttSessionRequest {
+        holder: Some(v1::MqttHolder {
+            client_id: "c".into(),
+            connection: 1,
+        }),
+        ..Default::default()
+    };
+    let names = [
+        "MqttSessions.Close",
+        "MqttSessions.CopyRetained",
+        "MqttSessions.Open",
+        "MqttSessions.Subscribe",
+        "MqttSessions.Unsubscribe",
+    ];
+    names
+        .map(|name| (name, Permitted, request.encode_to_vec()))
+        .into()
 }
 
 fn cluster_calls() -> Vec<Call> {

@@ -8,6 +8,7 @@ from conformance.harness.common import PATIENCE
 
 from drivers.base import Driver
 from drivers.grpc import Grpc
+from drivers.mqtt import SHARED
 from quorate.v1.topology_pb2 import EXCHANGE_KIND_FANOUT, EXCHANGE_KIND_HEADERS, Binding, HeaderRule
 
 from . import topology
@@ -15,7 +16,14 @@ from .scene import HOSTILE, Scene
 
 MIB = 2**20
 # Few slots, so that a small load can fill them.
-FEW_SLOTS = ("--client-connections-max", "100", "--amqp-connections-max", "40")
+FEW_SLOTS = (
+    "--client-connections-max",
+    "100",
+    "--amqp-connections-max",
+    "40",
+    "--mqtt-connections-max",
+    "40",
+)
 
 
 @cache
@@ -24,7 +32,7 @@ def body(size: int) -> bytes:
 
 
 def names(count: int) -> list[str]:
-    return [f"q{number}" for number in range(count)]
+    return [f"{SHARED}q{number}" for number in range(count)]
 
 
 async def open_idle(scene: Scene, method: str, count: int) -> None:

@@ -7,6 +7,7 @@ from conformance.harness.common import PATIENCE
 
 from drivers import DRIVERS
 from drivers.base import Driver
+from drivers.mqtt import SHARED
 from drivers.server import Server
 
 NAMESPACE = "neighbour"
@@ -54,7 +55,7 @@ async def round_trip(node: Server, kind: type[Driver], size: int) -> str | None:
 
 
 def queue_name(kind: type[Driver], size: int) -> str:
-    return f"{kind.name}-{size}"
+    return f"{SHARED}{kind.name}-{size}"
 
 
 def queues() -> list[str]:

@@ -3,7 +3,7 @@
 import asyncio
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
 from typing import Any
@@ -12,7 +12,10 @@ from conformance.harness.cluster import Cluster, running
 from conformance.harness.common import PATIENCE
 
 from drivers.base import Driver
+from drivers.grpc import Grpc
+from drivers.mqtt import Mqtt, topic
 from drivers.server import Server
+from quorate.v1.topology_pb2 import Binding, BindRequest
 
 from . import neighbour
 from .watchdog import CAP_MIB, Watchdog
@@ -37,8 +40,20 @@ class Scene:
     async def admin(self, method: str, path: str, body: object = None) -> Any:
         return await asyncio.to_thread(self.cluster.http, method, path, body)
 
-    async def create(self, queues: Iterable[str], namespace: str = HOSTILE) -> None:
+    async def create(self, queues: Sequence[str], namespace: str = HOSTILE) -> None:
         await asyncio.gather(*(self.admin("PUT", f"queues/{name}?namespace={namespace}") for name in queues))
+        if self.kind is Mqtt or namespace != HOSTILE:
+            await self.bind_topics(queues, namespace)
+
+    async def bind_topics(self, queues: Sequence[str], namespace: str) -> None:
+        client = Grpc(self.node, namespace)
+        try:
+            await client.connect()
+            for name in queues:
+                binding = Binding(source="amq.topic", target=name, key=topic(name))
+                await client.call("Topology/Bind", BindRequest(namespace=namespace, binding=binding))
+        finally:
+            await client.link.close()
 
     async def connect(self, kind: type[Driver] | None = None) -> Driver:
         """The connection stays open to the end, even after a refusal."""

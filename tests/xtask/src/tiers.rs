@@ -27,8 +27,8 @@ const SLOW_MODULES: [&str; 5] = [
     "shards::",
     "storage::",
 ];
-/// The packages that contain or use the AMQP, HTTP and Kafka crates, as a nextest filter.
-const GATEWAY_PACKAGES: &str = "rdeps(quorate-amqp)+rdeps(quorate-http)+rdeps(quorate-kafka)";
+/// The packages that contain or use the gateways and the HTTP API, as a nextest filter.
+const GATEWAY_PACKAGES: &str = "rdeps(quorate-gateway)+rdeps(quorate-http)+rdeps(quorate-kafka)";
 /// Paths that the tests of all other packages neither build nor read.
 const ABOVE_THE_CORE: &[&str] = &[
     "node/cli/src",

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_client::{Delivery, Error, Reason, Tolerance, Transaction, Unmet};
 use quorate_gateway::limits::BATCH_BYTES;
+use quorate_simpoint::{Bug, planted};
 use quorate_terms::limits::{TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_terms::mqtt::{PACKETS_PREFIX, RETAINED_PREFIX};
 use quorate_terms::topics;
@@ -262,7 +263,7 @@ impl Committer {
                 false => transaction.put_for(&key, stored.encode(), stored.message.meta.ttl),
             };
         }
-        if self.is_persistent && *exchanges != self.exchanges {
+        if self.is_persistent && *exchanges != self.exchanges && !planted(Bug::PacketIdsUnstored) {
             let key = format!("{PACKETS_PREFIX}{}", self.session.holder.client_id);
             transaction = match exchanges.encode() {
                 value if value.is_empty() => transaction.delete(&key),

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Access, AddressKind, Condition, DeclareQueue, Forward, Op, PartitionQueue, Permission,
+    Access, AddressKind, Condition, DeclareQueue, Forward, Grant, Op, PartitionQueue, Permission,
     PublishTo, Require, Subject, Transact,
 };
 use quorate_machine::message::Message;
@@ -110,14 +110,18 @@ impl Principal {
         exchange: &str,
         key: &str,
     ) -> Result<(), Denied> {
-        let has_topic = exchange == topics::EXCHANGE
-            && self
-                .permit_on(namespace, permission, Subject::Topic(key))
-                .is_ok();
-        if has_topic {
-            return Ok(());
+        let whole = self.permit_on(namespace, permission, Subject::Queue(exchange));
+        let is_for_topics = |grant: &Grant| grant.pattern.starts_with(topics::GRANT_PREFIX);
+        match self {
+            Self::User(user)
+                if whole.is_err()
+                    && exchange == topics::EXCHANGE
+                    && user.grants.iter().any(is_for_topics) =>
+            {
+                self.permit_on(namespace, permission, Subject::Topic(key))
+            }
+            _ => whole,
         }
-        self.permit_on(namespace, permission, Subject::Queue(exchange))
     }
 
     /// Checks that the principal may propose a command.

@@ -128,7 +128,7 @@ impl Session {
     fn binding(&self, filter: &Filter<'_>) -> Binding {
         let member = filter.shared_queue.as_ref().map(|_| Label {
             name: "mqtt.client".into(),
-            value: self.client_id.clone().into(),
+            value: self.client_id.clone(),
         });
         Binding {
             source: topics::EXCHANGE.into(),

@@ -14,9 +14,13 @@ const USED: &[(&str, &[&str])] = &[
     ("rpc Scrub", &["upkeep"]),
     ("rpc Members", &["members"]),
     ("rpc Status", &["status"]),
-    ("rpc Diagnose", &[]),   // no part of the state: in `drills/`
-    ("rpc Recover", &[]),    // in `operator.rs`
-    ("rpc Occupy", &[]),     // no part of the state: the gateway calls it in `drills/amqp`
+    ("rpc Diagnose", &[]), // no part of the state: in `drills/`
+    ("rpc Recover", &[]),  // in `operator.rs`
+    ("rpc Occupy", &[]),   // no part of the state: the gateway calls it in `drills/amqp`
+    ("rpc Close", &[]),    // in `drills/mqtt`, like the next three
+    ("rpc Subscribe", &[]),
+    ("rpc Unsubscribe", &[]),
+    ("rpc CopyRetained", &[]),
     ("rpc SetOptions", &[]), // in `drills/jobs.rs`, like the next two
     ("rpc MessageStatus", &[]),
     ("Op::SetSubOptions", &[]),

@@ -1,0 +1,210 @@
+//! Tests that MQTT stores and delivers each QoS 2 message once and in order, and publishes each
+//! will once, while leaders and the gateway crash.
+//!
+//! A writer and a reader keep their halves of two sessions across connections. Before the gateway
+//! dies, the writer misses some acknowledgements, so that it has to repeat stored messages.
+
+mod peer;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Buf as _;
+use quorate_client::{Binding, Client, SubscriptionSettings};
+use quorate_mqtt::{Config, Gateway};
+
+use super::harness::{OPERATOR, Outcome, Stage, ms};
+use super::orders::bodies;
+use crate::disk::Loss;
+use crate::world::Seeded;
+use peer::{
+    DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE, field,
+};
+
+/// Each is a topic, and a queue that takes it.
+const NUMBERS: &str = "numbers";
+const WILLS: &str = "wills";
+/// Longer than the leader waits for a lost connection.
+const WILL_WAIT_MS: u64 = 15_000;
+
+#[derive(Default)]
+struct Progress {
+    /// The writer's messages are numbered from 1, and the number is also the packet id.
+    sent: Cell<u16>,
+    goal: Cell<u16>,
+    unreceived: RefCell<BTreeSet<u16>>,
+    unreleased: RefCell<BTreeSet<u16>>,
+    /// While set, the writer ignores what it is sent.
+    is_deaf: Cell<bool>,
+    /// The numbers that the reader has had, and the packet ids whose `PUBREL` it awaits.
+    read: RefCell<Vec<u16>>,
+    held: RefCell<BTreeSet<u16>>,
+    /// How many connections with a will were opened. Each will has that number.
+    wills: Cell<u64>,
+}
+
+pub(super) fn run(stage: &mut Stage) -> Outcome {
+    for name in [NUMBERS, WILLS] {
+        stage.operator_call("create a queue", move |client: Client| async move {
+            client
+                .queues()
+                .create(name, SubscriptionSettings::default())
+                .await?;
+            (client
+                .topology()
+                .bind(Binding::new("amq.topic", name, name)))
+            .await
+        })?;
+    }
+    let progress = Rc::<Progress>::default();
+    let advance = |stage: &mut Stage, ahead: u16| {
+        let wanted = progress.goal.get() + 10;
+        progress.goal.set(wanted + ahead);
+        stage.until("MQTT messages are read", |_| {
+            progress.read.borrow().len() >= wanted.into()
+        })
+    };
+    for loss in [Loss::Nothing, Loss::Unsynced, Loss::Torn] {
+        start(stage, &progress);
+        advance(stage, 30)?;
+        let leader = stage.leader()?;
+        stage.world.crash(leader, loss);
+        stage.heal()?;
+        advance(stage, 0)?;
+        progress.is_deaf.set(true);
+        progress.goal.update(|goal| goal + 4);
+        let pause = ms(100 + stage.rng.below(100));
+        stage.wait(pause)?;
+        stage.world.kill_client(OPERATOR);
+        if loss == Loss::Unsynced {
+            // Only the next leader can publish this will.
+            let leader = stage.leader()?;
+            stage.world.crash(leader, loss);
+            stage.heal()?;
+        }
+    }
+    start(stage, &progress);
+    advance(stage, 0)?;
+    // The last connection stays open, so its will must not follow the others.
+    stage.wait(ms(WILL_WAIT_MS))?;
+    stage.world.kill_client(OPERATOR);
+    check(stage, &progress)
+}
+
+fn start(stage: &mut Stage, progress: &Rc<Progress>) {
+    progress.is_deaf.set(false);
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
+    let books = Rc::clone(&stage.books);
+    let progress = Rc::clone(progress);
+    stage.assign(OPERATOR, move |_| {
+        let random = Arc::new(Seeded::new(host.rng()));
+        let gateway = Gateway::new(Config::default(), random, host.builders());
+        let books = Rc::clone(&books);
+        let progress = Rc::clone(&progress);
+        async move {
+            let work = async {
+                visit(&gateway).await?;
+                progress.wills.update(|count| count + 1);
+                let number = progress.wills.get();
+                let idle = format!("idle-{number}");
+                let _idle = Peer::open(&gateway, &idle, Some((WILLS, number))).await?;
+                let mut reader = Peer::open(&gateway, "reader", None).await?;
+                if number == 1 {
+                    reader.send(SUBSCRIBE, &[&[0, 1], &field(NUMBERS), &[2]]);
+                    reader.next().await?;
+                }
+                let writer = Peer::open(&gateway, "writer", None).await?;
+                futures::future::try_join(write(writer, &progress), read(reader, &progress)).await
+            };
+            books.broken.replace(work.await.err());
+        }
+    });
+}
+
+/// A client that leaves properly, so that its will is discarded.
+async fn visit(gateway: &Gateway) -> Outcome {
+    let mut peer = Peer::open(gateway, "visitor", Some((WILLS, 0))).await?;
+    peer.send(SUBSCRIBE, &[&[0, 1], &field("other"), &[1]]);
+    peer.send(UNSUBSCRIBE, &[&[0, 2], &field("other")]);
+    peer.send(DISCONNECT, &[]);
+    while peer.next().await.is_ok() {}
+    Ok(())
+}
+
+async fn write(mut peer: Peer, progress: &Progress) -> Outcome {
+    let publish = |peer: &mut Peer, number: u16| {
+        let number = number.to_be_bytes();
+        peer.send(PUBLISH_QOS_2, &[&field(NUMBERS), &number, &number]);
+    };
+    for id in progress.unreleased.borrow().iter() {
+        peer.send(PUBREL, &[&id.to_be_bytes()]);
+    }
+    for number in progress.unreceived.borrow().iter() {
+        publish(&mut peer, *number);
+    }
+    loop {
+        while progress.sent.get() < progress.goal.get() && progress.unreceived.borrow().len() < 4 {
+            progress.sent.update(|sent| sent + 1);
+            progress.unreceived.borrow_mut().insert(progress.sent.get());
+            publish(&mut peer, progress.sent.get());
+        }
+        let Ok(packet) = tokio::time::timeout(ms(20), peer.next()).await else {
+            continue;
+        };
+        let (first, mut body) = packet?;
+        let id = body.get_u16();
+        match first {
+            _ if progress.is_deaf.get() => {}
+            PUBREC => {
+                progress.unreceived.borrow_mut().remove(&id);
+                progress.unreleased.borrow_mut().insert(id);
+                peer.send(PUBREL, &[&id.to_be_bytes()]);
+            }
+            _ => drop(progress.unreleased.borrow_mut().remove(&id)),
+        }
+    }
+}
+
+async fn read(mut peer: Peer, progress: &Progress) -> Outcome {
+    loop {
+        let (first, mut body) = peer.next().await?;
+        if first == PUBREL {
+            progress.held.borrow_mut().remove(&body.clone().get_u16());
+            peer.send(PUBCOMP, &[&body]);
+            continue;
+        }
+        body.advance(field(NUMBERS).len());
+        let id = body.get_u16();
+        if progress.held.borrow_mut().insert(id) {
+            progress.read.borrow_mut().push(body.get_u16());
+        }
+        peer.send(PUBREC, &[&id.to_be_bytes()]);
+    }
+}
+
+fn check(stage: &mut Stage, progress: &Progress) -> Outcome {
+    let mut stored = |queue| {
+        let all = stage.operator_call("read a queue", move |client| async move {
+            bodies(&client, queue).await
+        });
+        let number = |mut body: bytes::Bytes| body.get_uint(body.len());
+        all.map(|all| Vec::from_iter(all.into_iter().map(number)))
+    };
+    let mut wills = stored(WILLS)?;
+    wills.sort_unstable();
+    if !wills.iter().copied().eq(1..progress.wills.get()) {
+        return Err(format!("the wills are {wills:?}"));
+    }
+    let read = Vec::from_iter(progress.read.take().into_iter().map(u64::from));
+    let sent = u64::from(progress.sent.get());
+    for (what, numbers) in [("stored", stored(NUMBERS)?), ("read", read)] {
+        if !numbers.iter().copied().eq(1..=sent) {
+            return Err(format!(
+                "{sent} messages were sent, but these were {what}: {numbers:?}"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+"""Grants for topics and client ids, and quotas, in MQTT and STOMP."""
+
+from contextlib import closing
+
+import pytest
+from conformance.harness.cluster import HttpError
+
+from harness import stomp as stomp_client
+from harness.broker import running
+from harness.client import unique
+from harness.mqtt import RefusedError, letters
+from harness.mqtt_packets import Message
+
+NOT_AUTHORIZED = 0x87
+
+
+@pytest.fixture(scope="module")
+def cluster():
+    with running(1) as cluster:
+        token = cluster.nodes[0].cli("user", "create", "admin", "--admin", "--token", "test").strip()
+        cluster.headers["Authorization"] = f"Bearer {token}"
+        cluster.admin = ("", token)
+        yield cluster
+
+
+def grant(pattern, *permissions, **more):
+    return {"namespace": "default", "pattern": pattern, "permissions": permissions} | more
+
+
+def device(cluster, *also):
+    """Creates a user with one client id and its own topics, and returns its login."""
+    name = unique().replace(".", "-")
+    topics = grant(f"amq.topic.{name}.>", "publish", "consume", resource="subject")
+    grants = [topics, grant(f"mqtt.client.{name}", "publish", "consume"), *also]
+    cluster.http("PUT", f"users/{name}", {"grants": grants})
+    return name, cluster.http("POST", f"users/{name}/tokens", {"name": "test"})["token"]
+
+
+def refusal(connect, *arguments, **options):
+    with pytest.raises(RefusedError) as refused:
+        connect(*arguments, **options)
+    return refused.value.code
+
+
+def test_a_device_uses_only_its_own_id_and_topics(cluster, mqtt):
+    name, _ = login = device(cluster, grant(">", "publish", "consume", resource="subject"))
+    assert refusal(mqtt, name) == NOT_AUTHORIZED
+    assert refusal(mqtt, name, login=(name, "wrong")) == 0x86
+    assert refusal(mqtt, "other", login=login) == NOT_AUTHORIZED
+    with pytest.raises(RefusedError, match=r"0x87 .*amq\.topic\.other\.a"):
+        mqtt(name, login=login, will=Message("other/a"))
+    client = mqtt(name, login=login, session_expiry=60)
+    filters = "#", "+/a", f"$share/g/{name}/a", f"{name}/#"
+    assert [client.subscribe(it, 2) for it in filters] == [NOT_AUTHORIZED] * 3 + [2]
+    assert client.publish("other/a", retain=True) == NOT_AUTHORIZED
+    assert client.publish(f"{name}/a", b"a", 2, retain=True) == 0
+    assert letters(client.receive()) == "a"
+
+
+def test_a_grant_for_keys_reaches_neither_retained_messages_nor_sessions(cluster, mqtt):
+    mqtt("admin", login=cluster.admin).publish("secret/a", b"a", retain=True)
+    _, token = device(cluster, grant("*", "publish", "peek", resource="key"))
+    own = {"Authorization": f"Bearer {token}"}
+    assert cluster.entries("$mqtt/")
+    assert cluster.http("GET", "kv?prefix=$mqtt/", headers=own)["entries"] == []
+    for key in "$mqtt/retained/secret/a", "$mqtt/packets/admin":
+        with pytest.raises(HttpError, match="403"):
+            cluster.http("POST", "transact", {"put": [{"key": key, "value": "1"}]}, own)
+    assert cluster.http("GET", "connections", headers=own)["total"] == 0
+
+
+def test_a_deleted_user_is_disconnected_and_has_no_will(cluster, mqtt):
+    name, _ = login = device(cluster)
+    watcher = mqtt(login=cluster.admin)
+    watcher.subscribe(f"{name}/#")
+    client = mqtt(name, login=login, will=Message(f"{name}/will", b"-"))
+    cluster.http("DELETE", f"users/{name}")
+    assert client.ending() == NOT_AUTHORIZED
+    # This ends the earlier session at once.
+    mqtt(name, login=cluster.admin).publish(f"{name}/a", b"a")
+    assert letters(watcher.receive()) == "a"
+
+
+def test_stomp_has_the_same_grants_for_topics(cluster, node):
+    name, token = device(cluster, grant("stomp-subscription-*", "manage", "consume"))
+    with closing(stomp_client.Stomp(node.stomp_port, login=name, passcode=token)) as client:
+        client.subscribe(f"/topic/{name}.#")
+        client.send(f"/topic/{name}.a", "a")
+        assert stomp_client.letters(client.receive()) == "a"
+        with pytest.raises(stomp_client.RefusedError):
+            client.send("/topic/other.a", "b")
+
+
+def test_each_client_id_counts_once_against_the_connection_quota(cluster, mqtt):
+    cluster.http("PUT", "namespaces/small", {"connections": 2})
+    login = ("small:", cluster.admin[1])
+    for client_id in "aba":
+        mqtt(client_id, login=login)
+    assert refusal(mqtt, "c", login=login) == 0x97
