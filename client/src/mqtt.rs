@@ -16,9 +16,9 @@ pub struct MqttSessions(pub(crate) Caller);
 pub struct MqttHold(Streaming<v1::MqttSessionEvent>);
 
 impl MqttHold {
-    /// Returns true when another connection wants the session, and false if the stream is lost.
-    pub async fn is_evicted(&mut self) -> bool {
-        matches!(self.0.message().await, Ok(Some(_)))
+    /// Waits for the next event; `None` if the stream is lost.
+    pub async fn next(&mut self) -> Option<v1::MqttSessionEvent> {
+        self.0.message().await.ok()?
     }
 }
 

@@ -11813,6 +11813,10 @@ pub struct MqttSessionEvent {
     /// The value of the key with the session's unfinished QoS 2 exchanges.
     #[prost(bytes = "bytes", tag = "5")]
     pub packets: ::prost::bytes::Bytes,
+    /// The session's queue has messages, or was deleted. This is repeated every
+    /// second while it has any. No other field is set.
+    #[prost(bool, tag = "6")]
+    pub needs_consumer: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CloseMqttSessionRequest {

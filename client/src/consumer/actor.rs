@@ -117,11 +117,10 @@ impl Actor {
         restarts: bool,
         limit: Option<Arc<dyn BufferLimit>>,
     ) -> Self {
-        let taken = Vec::with_capacity(COMMAND_BATCH_MAX);
         Self {
             opener,
             inbox,
-            taken,
+            taken: Vec::new(),
             shared,
             timeout,
             restarts,

@@ -36,7 +36,7 @@ CLIENTS = 3
 def mosquitto() -> Iterator[int]:
     port = int(next(ADDRESSES).split(":")[1])
     with tempfile.TemporaryDirectory(prefix="quorate-mosquitto-") as directory:
-        settings = "user root", "allow_anonymous true", "log_type error", "set_tcp_nodelay true"
+        settings = "user root", "allow_anonymous true", "log_type none", "set_tcp_nodelay true"
         lines = [*settings, f"listener {port} 127.0.0.1"]
         (Path(directory) / "conf").write_text("\n".join(lines))
         with spawned([WORK / "mosquitto/env/sbin/mosquitto", "-c", "conf"], Path(directory)):
@@ -59,9 +59,10 @@ class Generator:
         # Mosquitto does not replace No Local and Retain As Published, so a client keeps its own.
         self.flags = [self.random.choice([0, 0, 4, 8, 12]) for _ in range(CLIENTS)]
         self.filters: dict[int, str] = {}
-        self.connected: set[int] = set()
+        # Whether each open connection has a will.
+        self.connected: dict[int, bool] = {}
         self.steps = [self.step(self.random.randrange(CLIENTS)) for _ in range(35)]
-        self.steps += [self.connect(client) for client in range(CLIENTS)]
+        self.steps += [self.connect(client) for client in range(CLIENTS) if client not in self.connected]
 
     def step(self, client: int) -> Step:
         if client not in self.connected:
@@ -77,9 +78,11 @@ class Generator:
 
     def connect(self, client: int) -> Step:
         pick = self.random.choice
-        self.connected.add(client)
-        options = {"version": self.versions[client], "clean": pick([True, False, False])}
+        # Mosquitto discards a will if another connection resumes its session.
+        clean = self.connected.get(client) or pick([True, False, False])
+        options = {"version": self.versions[client], "clean": clean}
         will = self.message()._replace(properties={}) if self.random.random() < 0.4 else None
+        self.connected[client] = will is not None
         return Step(client, "connect", options | {"will": will, "session_expiry": pick([0, 600, 600])})
 
     def publish(self, client: int) -> Step:
@@ -98,7 +101,7 @@ class Generator:
         )
 
     def leave(self, client: int) -> Step:
-        self.connected.remove(client)
+        del self.connected[client]
         return Step(client, self.random.choice(["disconnect", "close"]), {})
 
 

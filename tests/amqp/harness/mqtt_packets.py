@@ -3,6 +3,7 @@
 import io
 import struct
 from collections.abc import Callable, Mapping
+from types import MappingProxyType
 from typing import Any, NamedTuple
 
 CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(1, 8)
@@ -35,7 +36,7 @@ class Message(NamedTuple):
     payload: bytes = b""
     qos: int = 0
     retain: bool = False
-    properties: Properties = {}
+    properties: Properties = MappingProxyType({})
     id: int = 0
     dup: bool = False
 

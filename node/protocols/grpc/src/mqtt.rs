@@ -4,7 +4,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_proto::v1;
 use quorate_proto::v1::mqtt_sessions_server::MqttSessions;
 use quorate_service::error::QueryError;
-use quorate_service::mqtt::{Connection, Open, Opened, Subscription, Will};
+use quorate_service::mqtt::{Connection, HoldEvent, Open, Opened, Subscription, Will};
 use tonic::{Request, Response, Status};
 
 use super::Api;
@@ -144,19 +144,22 @@ fn events(opened: Opened) -> Events {
         identifier: it.identifier,
     });
     let first = v1::MqttSessionEvent {
-        lost: false,
         present: opened.present,
         version: opened.version,
         subscriptions: subscriptions.collect(),
         packets: opened.packets,
+        ..v1::MqttSessionEvent::default()
     };
-    let rest = stream::unfold((opened.hold, false), |(hold, was_evicted)| async move {
-        let event = tokio::select! {
-            biased;
-            () = hold.evicted(), if !was_evicted => Ok(lost()),
-            why = hold.interrupted() => Err(Failure::from(QueryError::from(why)).into()),
+    let rest = stream::unfold(opened.hold, |mut hold| async move {
+        let event = match hold.next().await {
+            Ok(HoldEvent::Evicted) => Ok(lost()),
+            Ok(HoldEvent::NeedsConsumer) => Ok(v1::MqttSessionEvent {
+                needs_consumer: true,
+                ..v1::MqttSessionEvent::default()
+            }),
+            Err(why) => Err(Failure::from(QueryError::from(why)).into()),
         };
-        Some((event, (hold, true)))
+        Some((event, hold))
     });
     stream::iter([Ok(first)]).chain(rest).boxed()
 }

@@ -107,7 +107,10 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
     } = opened;
     let output = session.output.clone();
     let stored = Arc::clone(&session.stored);
-    #[expect(clippy::disallowed_methods, reason = "each packet holds a share of `INBOX_BYTES`")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "each packet holds a share of `INBOX_BYTES`"
+    )]
     let (sender, inbox) = mpsc::unbounded_channel();
     let mut working = pin!(async {
         for subscription in std::mem::take(subscriptions) {

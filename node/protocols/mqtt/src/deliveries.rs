@@ -82,6 +82,12 @@ pub(crate) struct Deliveries {
     /// A message and its source, while it waits for a packet id.
     blocked: Option<(String, Box<Delivery<Bytes>>)>,
     last_shared_id: u16,
+    /// Whether the session's queue has had messages since the last check.
+    is_used: bool,
+    /// The highest position of the session's queue that this connection has handled.
+    last_position: u64,
+    /// Whether that queue was ever found idle, so that no earlier connection has sent what follows.
+    was_idle: bool,
 }
 
 impl Deliveries {
@@ -96,12 +102,16 @@ impl Deliveries {
             flights: BTreeMap::new(),
             blocked: None,
             last_shared_id: u16::MAX,
+            is_used: false,
+            last_position: 0,
+            was_idle: false,
         }
     }
 
     /// Consumes the session's queue, unless it does so already.
     pub(crate) async fn attach_own(&mut self, client: &Client, queue: &str) -> Result {
-        if !self.has_source(OWN) {
+        self.is_used = true;
+        if !self.consumes_own() {
             let consumer = self.attach(client, queue, OWN_CREDIT).await?;
             let source = Source {
                 consumer,
@@ -110,6 +120,19 @@ impl Deliveries {
             self.sources.push((OWN.into(), source));
         }
         Ok(())
+    }
+
+    pub(crate) fn consumes_own(&self) -> bool {
+        self.has_source(OWN)
+    }
+
+    /// Stops consuming the session's queue, unless that was used since the last call.
+    pub(crate) async fn detach_own_if_unused(&mut self) {
+        let is_waiting = self.blocked.is_some() || self.flights.range(..=OWN_IDS).next().is_some();
+        if !std::mem::take(&mut self.is_used) && !is_waiting && self.has_space() {
+            self.was_idle = true;
+            self.detach(OWN).await;
+        }
     }
 
     /// Consumes the queue of a shared subscription, unless it does so already.
@@ -152,8 +175,8 @@ impl Deliveries {
         Box::pin(consumer.buffer_limit(self.memory.clone()).attach())
     }
 
-    /// Stops consuming for a shared subscription. Its unacknowledged messages go to other members.
-    pub(crate) async fn detach_shared(&mut self, filter: &str) {
+    /// Stops consuming from a source, which takes its unacknowledged messages back.
+    pub(crate) async fn detach(&mut self, filter: &str) {
         let Some(at) = self.sources.iter().position(|(key, _)| key == filter) else {
             return;
         };
@@ -222,7 +245,13 @@ impl Deliveries {
     }
 
     /// Sends or discards a message. Returns it if it has to wait for a packet id.
-    fn send(&mut self, source: &str, delivery: Delivery<Bytes>) -> Option<Delivery<Bytes>> {
+    fn send(&mut self, source: &str, mut delivery: Delivery<Bytes>) -> Option<Delivery<Bytes>> {
+        if source == OWN {
+            self.is_used = true;
+            // A message that arrives during a detach is leased, but not sent.
+            delivery.redelivered &= !self.was_idle || delivery.position <= self.last_position;
+            self.last_position = self.last_position.max(delivery.position);
+        }
         let view = View(&delivery);
         let topic = view.topic();
         let wanted = self.wanted(source, &view, &topic);

@@ -62,6 +62,7 @@ pub(crate) async fn open(
             client_id,
             connection: gateway.random.next_u64().max(1),
         },
+        needs_consumer: Default::default(),
     });
     let (event, hold) = stored
         .open(request)

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::v1;
@@ -10,6 +12,7 @@ use quorate_terms::limits::KV_VALUE_BYTES_MAX;
 use quorate_terms::mqtt::{Filter, check_topic, client_queue};
 use quorate_terms::topics::check_filter;
 use tokio::sync::mpsc;
+use tokio::time::sleep;
 
 use crate::GatewayState;
 use crate::clients::Login;
@@ -22,6 +25,9 @@ use crate::output::Output;
 use crate::packet::{Ack, Code, Options, Packet, Property, Publish, Version};
 use crate::reader::Inbound;
 use crate::stored::StoredSession;
+
+/// A session gives up the consumer of its queue if that was unused for this long.
+const IDLE_CHECK: Duration = Duration::from_secs(10);
 
 pub(crate) struct Session {
     pub(crate) gateway: Arc<GatewayState>,
@@ -38,6 +44,7 @@ impl Session {
     /// Returns once the inbox is closed, and all of its packets have taken effect.
     pub(crate) async fn run(&mut self, mut inbox: mpsc::UnboundedReceiver<Box<Inbound>>) -> Result {
         let mut progress = self.output.outbox.progress();
+        let mut idle_check = pin!(sleep(IDLE_CHECK));
         loop {
             progress.mark_unchanged();
             let has_space = self.deliveries.has_space();
@@ -53,6 +60,14 @@ impl Session {
                     while let Ok(next) = inbox.try_recv() {
                         self.handle(*next).await?;
                     }
+                }
+                () = self.stored.needs_consumer.notified() => {
+                    let queue = client_queue(&self.stored.holder.client_id);
+                    Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await?;
+                }
+                () = &mut idle_check, if self.deliveries.consumes_own() => {
+                    Box::pin(self.deliveries.detach_own_if_unused()).await;
+                    idle_check.set(sleep(IDLE_CHECK));
                 }
                 sent = poll_fn(|cx| self.deliveries.poll_send(cx)), if has_space => sent?,
                 _ = progress.changed(), if !has_space => {}
@@ -243,20 +258,12 @@ impl Session {
             options: Options(stored.options as u8),
             identifier: stored.identifier,
         };
-        let deliveries = &mut self.deliveries;
-        (deliveries.subscriptions).insert(stored.filter.clone(), subscription);
-        match &filter.shared_queue {
-            Some(queue) => {
-                let client = self.gateway.clients.get(&self.login)?;
-                deliveries
-                    .attach_shared(client, &stored.filter, queue)
-                    .await
-            }
-            None => {
-                let queue = client_queue(&self.stored.holder.client_id);
-                deliveries.attach_own(&self.stored.client, &queue).await
-            }
-        }
+        (self.deliveries.subscriptions).insert(stored.filter.clone(), subscription);
+        let Some(queue) = &filter.shared_queue else {
+            return Ok(());
+        };
+        let client = self.gateway.clients.get(&self.login)?;
+        (self.deliveries.attach_shared(client, &stored.filter, queue)).await
     }
 
     async fn unsubscribe_all(&mut self, id: u16, filters: Vec<String>) -> Result {
@@ -277,7 +284,7 @@ impl Session {
 
     async fn unsubscribe(&mut self, filter: &str) -> Result {
         self.deliveries.subscriptions.remove(filter);
-        self.deliveries.detach_shared(filter).await;
+        self.deliveries.detach(filter).await;
         self.committer.fence = self.stored.unsubscribe(filter).await?;
         Ok(())
     }

@@ -7,6 +7,7 @@ use quorate_client::mqtt::MqttHold;
 use quorate_client::{Client, Error};
 use quorate_proto::v1;
 use quorate_terms::mqtt::SESSION_PREFIX;
+use tokio::sync::Notify;
 
 use crate::fault::{Fault, Result};
 
@@ -16,6 +17,8 @@ const RESUME_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) struct StoredSession {
     pub(crate) client: Arc<Client>,
     pub(crate) holder: v1::MqttHolder,
+    /// Notified while the session's queue has messages.
+    pub(crate) needs_consumer: Notify,
 }
 
 impl StoredSession {
@@ -38,7 +41,15 @@ impl StoredSession {
 
     /// Keeps the session across changes of leader, and returns why that has ended.
     pub(crate) async fn keep(&self, hold: &mut MqttHold) -> Fault {
-        while !hold.is_evicted().await {
+        loop {
+            match hold.next().await {
+                Some(event) if event.lost => break,
+                Some(_) => {
+                    self.needs_consumer.notify_one();
+                    continue;
+                }
+                None => {}
+            }
             tokio::time::sleep(RESUME_PAUSE).await;
             let request = v1::OpenMqttSessionRequest {
                 resume: true,

@@ -7,13 +7,13 @@
 //! leaders. See `docs/adr/034-mqtt.md`.
 
 mod ending;
+mod hold;
 mod retained;
 mod row;
 mod session;
 mod subscriptions;
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -24,12 +24,10 @@ use quorate_machine::versions::JOINS;
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
 
 use crate::access::{Need, Subject};
-use crate::budgets::connections::Share;
-use crate::error::{CommandError, Unavailable};
-use crate::gateway_connections::Listed;
-use crate::served::mqtt_sessions::{Holder, SessionId};
+use crate::error::CommandError;
 use crate::{Context, Service};
 use ending::GRACE_MS;
+pub use hold::{Hold, HoldEvent};
 use row::Row;
 pub use row::{Subscription, Will};
 use session::Session;
@@ -71,46 +69,6 @@ pub struct Opened {
     pub packets: Bytes,
     /// The connection counts as alive until this is dropped.
     pub hold: Hold,
-}
-
-/// See [`Opened::hold`].
-pub struct Hold {
-    service: Service,
-    context: Context,
-    id: SessionId,
-    holder: Arc<Holder>,
-    _counted: (Vec<Share>, Option<Listed>),
-}
-
-impl Hold {
-    /// Returns when another connection wants the session.
-    pub async fn evicted(&self) {
-        self.holder.evicted.cancelled().await;
-    }
-
-    /// Returns when the hold must be resumed, possibly on another node.
-    pub async fn interrupted(&self) -> Unavailable {
-        let Ok(shard) = self.service.shard(&self.context) else {
-            return Unavailable::NoQuorum;
-        };
-        tokio::select! {
-            biased;
-            why = shard.lost_namespace(self.context.namespace()) => why,
-            why = self.service.access_changed(&self.context) => why,
-            () = self.service.0.stopping.cancelled() => Unavailable::ShuttingDown,
-        }
-    }
-}
-
-impl Drop for Hold {
-    fn drop(&mut self) {
-        if let Ok(served) = self.context.served()
-            && served.mqtt_sessions.release(&self.id, &self.holder)
-        {
-            let at_ms = served.shard.time.now_ms() + GRACE_MS;
-            served.mqtt_sessions.set_deadline(&self.id, Some(at_ms));
-        }
-    }
 }
 
 impl Service {
@@ -156,18 +114,13 @@ impl Service {
                 session.take_over(connection.number, open).await?;
             }
             let listed = self.add_gateway_connection(context, "mqtt", &connection.client_id);
+            let holder = served.mqtt_sessions.hold(id.clone(), connection.number);
             Ok(Some(Opened {
                 present: session.row.was_present,
                 version: session.version,
                 subscriptions: std::mem::take(&mut session.row.subscriptions),
                 packets: std::mem::take(&mut session.packets),
-                hold: Hold {
-                    service: self.clone(),
-                    context: context.clone(),
-                    holder: served.mqtt_sessions.hold(id.clone(), connection.number),
-                    id,
-                    _counted: (shares, listed),
-                },
+                hold: Hold::new(self, context, id, holder, (shares, listed)),
             }))
         })
     }

@@ -65,6 +65,9 @@ impl Service {
                 }
                 return Err(error);
             }
+            if let Some(holder) = context.served()?.mqtt_sessions.holder(&session.id()) {
+                holder.subscribed.notify_one();
+            }
             Ok(session.version)
         })
     }

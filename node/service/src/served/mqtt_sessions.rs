@@ -37,6 +37,8 @@ pub(crate) struct Holder {
     pub(crate) evicted: CancellationToken,
     /// Cancelled when the stream has ended.
     pub(crate) gone: CancellationToken,
+    /// Notified when the session's queue may have been created.
+    pub(crate) subscribed: Notify,
 }
 
 impl Sessions {

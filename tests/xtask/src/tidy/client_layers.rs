@@ -4,7 +4,7 @@
 use super::sources::{Source, assert_none, sources};
 
 /// The client's modules, lowest layer first. Each may import only from those before it.
-const LAYERS: [&str; 52] = [
+const LAYERS: [&str; 53] = [
     "random",
     "reason",
     "error",
