@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_terms::limits::TRANSACTION_PARTS_MAX;
-use quorate_terms::names::is_reserved_key;
+use quorate_terms::names::is_deleted_by_prefix;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
@@ -149,7 +149,7 @@ impl Kv {
 
     /// Deletes the keys that start with `prefix`, and returns how many. It is not atomic: keys are
     /// deleted in batches, and one that is written meanwhile may or may not be. Schedules and AMQP
-    /// policies are kept.
+    /// policies are kept, and so are MQTT's keys unless the prefix starts with `$mqtt/`.
     ///
     /// # Errors
     /// Those of [`Kv::list`], and [`Error::Unknown`]. Some keys may be deleted then; repeat the
@@ -160,7 +160,7 @@ impl Kv {
         loop {
             let (mut entries, more) = self.list(prefix, &after).await?;
             after = entries.last().map_or(after, |last| last.key.clone());
-            entries.retain(|entry| !is_reserved_key(&entry.key));
+            entries.retain(|entry| is_deleted_by_prefix(&entry.key, prefix));
             let batches = entries.chunks(TRANSACTION_PARTS_MAX).map(|batch| {
                 let delete = |one: &KvEntry| v1::Put {
                     key: one.key.clone(),

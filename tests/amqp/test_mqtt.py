@@ -8,7 +8,7 @@ from conformance.harness.common import until
 
 from harness.client import unique
 from harness.mqtt import RefusedError, letters
-from harness.mqtt_packets import PUBACK, PUBCOMP, PUBREC, PUBREL, Message
+from harness.mqtt_packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, Message, binary, packet
 
 NO_LOCAL, RETAIN_AS_PUBLISHED, RETAINED_IF_NEW, NO_RETAINED = 4, 8, 16, 32
 KEPT = {"clean": False, "session_expiry": 3600}
@@ -71,12 +71,12 @@ def test_other_protocols_exchange_messages_with_mqtt(node, mqtt, stomp, client, 
     assert (frame.body, frame.headers["content-type"], frame.headers["colour"]) == (b"\0a", "a/b", "red")
 
     device.subscribe(f"{topic}/down")
-    properties = pika.BasicProperties("a/b", headers={"colour": "red"})
+    properties = pika.BasicProperties("a/b", headers={"colour": "red"}, correlation_id="c")
     client.channel.basic_publish("amq.topic", f"{topic}.down", b"b", properties)
-    browser.send(f"/topic/{topic}.down", "b", content_type="a/b", colour="red")
+    browser.send(f"/topic/{topic}.down", "b", content_type="a/b", colour="red", correlation_id="c")
     for message in device.receive(2):
         assert message[:3] == (f"{topic}/down", b"b", 1)
-        assert message.properties == {"content_type": "a/b", "user": [("colour", "red")]}
+        assert message.properties == {"content_type": "a/b", "correlation": b"c", "user": [("colour", "red")]}
 
 
 @pytest.mark.parametrize("layout", [[], ["--partitions", "3", "--shards", "1"]])
@@ -227,6 +227,30 @@ def test_an_ended_session_leaves_nothing(cluster, mqtt, topic, expiry):
     assert not mqtt(topic, **KEPT).present
 
 
+def test_deleting_its_key_ends_a_session(cluster, node, mqtt, topic):
+    client = mqtt(topic, **KEPT)
+    client.subscribe(topic)
+    node.cli("kv", "delete", "--prefix", "$m")
+    assert f"mqtt.client.{topic}" in queues(cluster)
+    node.cli("kv", "delete", "--prefix", f"$mqtt/session/{topic}")
+    assert client.ending() == 0x8E
+    assert f"mqtt.client.{topic}" not in queues(cluster)
+
+
+def test_an_idle_session_has_a_consumer_only_while_it_needs_one(cluster, mqtt, topic):
+    def consumers():
+        return cluster.http("GET", f"queues/mqtt.client.{topic}")["stats"]["consumers"]
+
+    client = mqtt(topic)
+    client.subscribe(topic)
+    assert consumers() == 0
+    send(client, topic, "a")
+    assert (letters(client.receive()), consumers()) == ("a", 1)
+    until("the consumer's end", lambda: consumers() == 0)
+    send(client, topic, "b", qos=0)
+    assert letters(client.receive()) == "b"
+
+
 def test_a_session_whose_queue_was_deleted_starts_afresh(cluster, mqtt, topic):
     client = mqtt(topic, **KEPT)
     client.subscribe(topic)
@@ -245,6 +269,68 @@ def test_a_full_queue_refuses_mqtt_5_and_delays_mqtt_3(node, mqtt, topic):
     old.acked(PUBACK, 1)
 
 
+def test_a_waiting_publisher_still_receives_and_leaves_at_once(node, mqtt, topic):
+    node.cli("queue", "create", topic, "--topic", topic, "--max-length", "1")
+    watcher = mqtt()
+    watcher.subscribe(f"{topic}/will")
+    watcher.publish(topic)
+    blocked = mqtt(version=4, will=Message(f"{topic}/will", b"w"))
+    blocked.subscribe(f"{topic}/down", 2)
+    blocked.send(Message(topic, qos=1, id=9))
+    blocked.socket.sendall(packet(SUBSCRIBE, b"\0\x08" + binary("later") + b"\0"))
+    send(watcher, f"{topic}/down", "ab", qos=2)
+    assert (letters(blocked.receive(2)), list(blocked.inbox)) == ("ab", [])
+    blocked.close()
+    assert letters(watcher.receive()) == "w"
+
+
+def test_a_will_waits_for_space_in_its_queue(cluster, node, mqtt, topic):
+    node.cli("queue", "create", topic, "--topic", topic, "--max-length", "1")
+    client = mqtt(will=Message(topic, b"b"))
+    client.publish(topic, b"a")
+    client.disconnect(0x04)
+    assert node.cli("receive", topic, "--count", "2", "--body") == "a\nb\n"
+
+
+def test_retained_messages_beyond_the_queues_limit_all_arrive(mqtt, topic):
+    client, count = mqtt(), 1200
+    for number in range(1, count + 1):
+        client.send(Message(f"{topic}/{number}", b"x" * 60_000, 1, True, id=number))
+    client.subscribe(f"{topic}/+")
+    assert len({message.topic for message in client.receive(count)}) == count
+
+
+def test_a_deleted_shared_queue_costs_a_member_nothing_else(cluster, mqtt, topic):
+    client, writer = mqtt(topic, **KEPT), mqtt()
+    client.subscribe(f"{topic}/own")
+    client.subscribe(f"$share/g/{topic}")
+    client.disconnect()
+    send(writer, f"{topic}/own", "a")
+    cluster.http("DELETE", f"queues/mqtt.share.g.{topic}")
+    client = mqtt(topic, **KEPT)
+    send(writer, topic, "b")
+    assert sorted(letters(client.receive(2))) == ["a", "b"]
+
+
+def test_a_native_message_needs_a_subscribed_subject(cluster, node, mqtt, topic):
+    client, queue = mqtt(topic), f"mqtt.client.{topic}"
+    client.subscribe(f"{topic}/down")
+    node.cli("publish", queue, "1")
+    node.cli("publish", queue, "2", "--subject", f"{topic}.down")
+    assert letters(client.receive()) == "2"
+    until("a parked message", lambda: cluster.http("GET", f"queues/{queue}")["stats"]["parked"] == 1)
+    assert queue not in node.cli("export")
+
+
+def test_another_protocol_cannot_send_what_breaks_a_subscriber(mqtt, client, topic):
+    device = mqtt()
+    device.subscribe(f"{topic}/+")
+    headers = {"note": "a\nb", "mqtt-response-topic": "a/#", "mqtt-retained-for": "x", "CC": [f"{topic}.a\t"]}
+    client.channel.basic_publish("amq.topic", "other", b"a", pika.BasicProperties(headers=headers))
+    [message] = device.receive()
+    assert (message.topic, message.retain, message.properties) == (f"{topic}/a_", False, {})
+
+
 def test_a_message_beyond_a_limit_is_refused_in_its_turn(mqtt, topic):
     client = mqtt()
     client.subscribe(topic)
@@ -260,6 +346,7 @@ def test_a_message_beyond_a_limit_is_refused_in_its_turn(mqtt, topic):
     [
         (b"\x30\xff\xff\xff\x7f", 0x95),
         (b"\x36\x00", 0x81),
+        (b"\x30\x04\0\x01\n\0", 0x81),
         (b"\x30\x04\0\x01#\0", 0x90),
         (b"\x30\x06\0\0\x03\x23\0\x01", 0x82),
         (b"\x82\x08\0\x01\0\0\x02a#\0", 0x81),

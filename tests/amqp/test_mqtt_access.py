@@ -12,6 +12,7 @@ from harness.mqtt import RefusedError, letters
 from harness.mqtt_packets import Message
 
 NOT_AUTHORIZED = 0x87
+KEPT = {"clean": False, "session_expiry": 3600}
 
 
 @pytest.fixture(scope="module")
@@ -27,12 +28,16 @@ def grant(pattern, *permissions, **more):
     return {"namespace": "default", "pattern": pattern, "permissions": permissions} | more
 
 
-def device(cluster, *also):
-    """Creates a user with one client id and its own topics, and returns its login."""
-    name = unique().replace(".", "-")
-    topics = grant(f"amq.topic.{name}.>", "publish", "consume", resource="subject")
+def set_grants(cluster, name, *also, levels=">"):
+    """Gives a user one client id and its own topics."""
+    topics = grant(f"amq.topic.{name}.{levels}", "publish", "consume", resource="subject")
     grants = [topics, grant(f"mqtt.client.{name}", "publish", "consume"), *also]
     cluster.http("PUT", f"users/{name}", {"grants": grants})
+
+
+def device(cluster, *also):
+    """Creates a user, and returns its login."""
+    set_grants(cluster, name := unique().replace(".", "-"), *also)
     return name, cluster.http("POST", f"users/{name}/tokens", {"name": "test"})["token"]
 
 
@@ -82,7 +87,8 @@ def test_a_deleted_user_is_disconnected_and_has_no_will(cluster, mqtt):
 
 
 def test_stomp_has_the_same_grants_for_topics(cluster, node):
-    name, token = device(cluster, grant("stomp-subscription-*", "manage", "consume"))
+    name, token = device(cluster)
+    set_grants(cluster, name, grant(f"stomp-subscription-{name}/*", "manage", "consume"))
     with closing(stomp_client.Stomp(node.stomp_port, login=name, passcode=token)) as client:
         client.subscribe(f"/topic/{name}.#")
         client.send(f"/topic/{name}.a", "a")
@@ -92,8 +98,45 @@ def test_stomp_has_the_same_grants_for_topics(cluster, node):
 
 
 def test_each_client_id_counts_once_against_the_connection_quota(cluster, mqtt):
-    cluster.http("PUT", "namespaces/small", {"connections": 2})
+    cluster.http("PUT", "namespaces/small", {"connections": 3})
     login = ("small:", cluster.admin[1])
-    for client_id in "aba":
-        mqtt(client_id, login=login)
+    *_, client = (mqtt(client_id, login=login) for client_id in "aba")
     assert refusal(mqtt, "c", login=login) == 0x97
+    client.subscribe("a")
+    client.publish("a", b"a")
+    assert letters(client.receive()) == "a"
+
+
+def test_a_subscriber_that_loses_a_grant_loses_only_that_subscription(cluster, mqtt):
+    name, _ = login = device(cluster, grant("mqtt.share.*", "consume"))
+    client, writer = mqtt(name, login=login, **KEPT), mqtt(login=cluster.admin)
+    for topics in f"{name}/a", f"{name}/b", f"$share/g/{name}/a":
+        assert client.subscribe(topics) == 1
+    set_grants(cluster, name, levels="b")
+    assert client.ending() == NOT_AUTHORIZED
+    assert [writer.publish(f"{name}/{it}", it.encode()) for it in "ab"] == [0x10, 0]
+    assert letters(mqtt(name, login=login, **KEPT).receive()) == "b"
+
+
+def test_another_user_resumes_only_the_subscriptions_that_it_may_have(cluster, mqtt):
+    name, _ = login = device(cluster)
+    first = mqtt(name, login=cluster.admin, **KEPT)
+    first.subscribe("hidden")
+    first.subscribe(f"{name}/a")
+    second, writer = mqtt(name, login=login, **KEPT), mqtt(login=cluster.admin)
+    writer.publish("hidden", b"-")
+    writer.publish(f"{name}/a", b"a")
+    assert letters(second.receive()) == "a"
+
+
+@pytest.mark.parametrize("quota", [{"bytes": 1}, {"keys": 1}])
+def test_a_subscriber_returns_and_drains_its_queue_at_a_quota(cluster, node, mqtt, quota):
+    cluster.http("PUT", f"namespaces/{(namespace := unique())}")
+    options = KEPT | {"login": (f"{namespace}:", cluster.admin[1]), "will": Message("will", b"x")}
+    client = mqtt("a", **options)
+    client.subscribe("a", 2)
+    for letter in b"a", b"b":
+        client.publish("a", letter, 2)
+    client.disconnect()
+    cluster.http("PATCH", f"namespaces/{namespace}", quota)
+    assert letters(mqtt("a", **options).receive(2)) == "ab"

@@ -198,3 +198,13 @@ def test_a_bad_frame_names_its_cause_and_ends_the_connection(stomp, sent, cause)
     with pytest.raises(RefusedError, match=cause):
         session.read()
     assert session.input.read() == b""
+
+
+def test_an_error_names_its_own_frame_among_pipelined_ones(stomp, client):
+    session, queue = stomp(), client.queue()
+    for number, name in enumerate([queue] * 20 + [unique()]):
+        session.write("SEND", destination=f"/amq/queue/{name}", receipt=number)
+    assert [session.read().headers["receipt-id"] for _ in range(20)] == list(map(str, range(20)))
+    with pytest.raises(RefusedError) as refusal:
+        session.read()
+    assert refusal.value.frame.headers["receipt-id"] == "20"

@@ -107,10 +107,16 @@ impl Owners {
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
+        // A member of a group must not need `publish`, with which it could forge messages.
+        let is_group =
+            is_topic && (row.binding.target).starts_with(topics::MQTT_SHARED_QUEUE_PREFIX);
         let topic = Subject::Topic(&row.binding.key);
         self.any_owner_satisfies(rows, row.owner.as_ref(), |may| {
             (may(Permission::Consume, from) || is_topic && may(Permission::Consume, topic))
-                && (!checks_target || may(Permission::Manage, to) || may(Permission::Publish, to))
+                && (!checks_target
+                    || may(Permission::Manage, to)
+                    || may(Permission::Publish, to)
+                    || is_group && may(Permission::Consume, to))
         })
     }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
@@ -12,9 +12,10 @@ use http::header::{HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use quorate_raft::transport::BoxedIo;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
-use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::handshake::server::{ErrorResponse, Request, Response};
-use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, accept_hdr_async_with_config};
 
 use crate::origin::{is_allowed_host, is_allowed_origin};
@@ -28,6 +29,8 @@ const READ_BYTES: usize = 4096;
 pub struct Rules {
     /// The names of the protocol, best first.
     pub subprotocols: &'static [&'static str],
+    /// Whether the protocol forbids text messages.
+    pub is_binary: bool,
     /// The web sites that may connect.
     pub origins: Vec<String>,
     /// The node's host names.
@@ -35,17 +38,23 @@ pub struct Rules {
 }
 
 /// Wraps a new connection, whose first read tells whether it is a WebSocket. The protocol's own
-/// first byte must not be `G`, and the caller sets the deadline.
-pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
-    Box::new(Detecting::Pending(Box::pin(async move {
+/// first byte must not be `G`, and the caller sets the deadline. Also returns the limit on a
+/// message's size, which is set if it is one.
+pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> (BoxedIo, Arc<OnceLock<usize>>) {
+    let limit = Arc::new(OnceLock::new());
+    let reported = Arc::clone(&limit);
+    let io = Box::new(Detecting::Pending(Box::pin(async move {
         // Larger reads bypass this buffer.
         let mut io = BufReader::with_capacity(1, io);
         if io.fill_buf().await? != b"G" {
             return Ok(Box::new(io) as BoxedIo);
         }
+        reported.get_or_init(|| MESSAGE_BYTES_MAX);
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
             .write_buffer_size(0)
+            // Bounds the pongs for a client that does not read.
+            .max_write_buffer_size(2 * WRITE_BYTES_MAX)
             .max_frame_size(Some(MESSAGE_BYTES_MAX))
             .max_message_size(Some(MESSAGE_BYTES_MAX));
         let respond = |request: &Request, mut response: Response| {
@@ -63,8 +72,10 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
         Ok(Box::new(Stream {
             socket: socket.map_err(io::Error::other)?,
             unread: Bytes::new(),
+            is_binary: rules.is_binary,
         }))
-    })))
+    })));
+    (io, limit)
 }
 
 impl Rules {
@@ -135,6 +146,20 @@ impl AsyncWrite for Detecting {
 struct Stream {
     socket: WebSocketStream<BufReader<BoxedIo>>,
     unread: Bytes,
+    is_binary: bool,
+}
+
+impl Stream {
+    /// Queues a close frame, which the connection's shutdown sends.
+    fn refuse(&mut self, code: CloseCode, reason: String) -> io::Error {
+        tracing::info!(reason, "closing a WebSocket");
+        let frame = CloseFrame {
+            code,
+            reason: reason.as_str().into(),
+        };
+        let _ = self.socket.start_send_unpin(Message::Close(Some(frame)));
+        io::Error::other(reason)
+    }
 }
 
 impl AsyncRead for Stream {
@@ -145,6 +170,14 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         while self.unread.is_empty() {
             match ready!(self.socket.poll_next_unpin(cx)).transpose() {
+                Ok(Some(Message::Text(_))) if self.is_binary => {
+                    let reason = "messages must be binary".into();
+                    return Poll::Ready(Err(self.refuse(CloseCode::Unsupported, reason)));
+                }
+                Err(Error::Capacity(_)) => {
+                    let reason = format!("a message may have {MESSAGE_BYTES_MAX} bytes");
+                    return Poll::Ready(Err(self.refuse(CloseCode::Size, reason)));
+                }
                 Ok(Some(data @ (Message::Text(_) | Message::Binary(_)))) => {
                     self.unread = data.into_data();
                 }

@@ -538,7 +538,7 @@ async fn bind_if_given(
     addr: Option<&str>,
     what: &'static str,
 ) -> Result<Option<Box<dyn Listener>>, StartError> {
-    let bound = addr.map(|addr| bind(&*ports.clients, addr, what));
+    let bound = addr.map(|addr| bind(&*ports.gateways, addr, what));
     OptionFuture::from(bound).await.transpose()
 }
 

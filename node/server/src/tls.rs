@@ -25,11 +25,13 @@ const WARN_INTERVAL: Duration = Duration::from_secs(10);
 /// The transports of a node.
 pub(crate) struct Ports {
     pub(crate) clients: Arc<dyn Transport>,
+    /// Like `clients`, but ignores ALPN, in which browsers and MQTT clients do not offer HTTP/2.
+    pub(crate) gateways: Arc<dyn Transport>,
     /// Serves the HTTP port. Its outgoing connections are not encrypted.
     pub(crate) http: Arc<dyn Transport>,
     /// Serves the peer port, and connects to other nodes.
     pub(crate) peers: Arc<dyn Transport>,
-    /// The acceptors of the three ports; empty without TLS.
+    /// The acceptors of these ports; empty without TLS.
     pub(crate) acceptors: Vec<Arc<Acceptor>>,
 }
 
@@ -43,6 +45,7 @@ impl Ports {
         let Some(tls) = &config.tls else {
             return Ok(Self {
                 clients: transport.clone(),
+                gateways: transport.clone(),
                 http: transport.clone(),
                 peers: transport,
                 acceptors: Vec::new(),
@@ -70,6 +73,7 @@ impl Ports {
         for_clients(None, HTTP_1).map_err(invalid("tls-key"))?;
         let clients =
             for_clients(tls.client_ca.clone(), HTTP_2).map_err(invalid("tls-client-ca"))?;
+        let gateways = for_clients(tls.client_ca.clone(), b"").map_err(invalid("tls-client-ca"))?;
         // Health probes have no certificate, so the HTTP port accepts anyone and only the HTTP API
         // requires one.
         let http = Acceptor::for_anyone(
@@ -83,13 +87,14 @@ impl Ports {
         let peers = peers.map_err(invalid("tls-peer-ca"))?;
         let connector = Connector::to_members(identity.clone(), ca.clone(), cluster.clone());
         let connector = Arc::new(connector.map_err(invalid("tls-peer-ca"))?);
-        let acceptors = [clients, http, peers].map(Arc::new);
-        let [clients, http, server] = acceptors.clone().map(|acceptor| ServerTls {
+        let acceptors = [clients, gateways, http, peers].map(Arc::new);
+        let [clients, gateways, http, server] = acceptors.clone().map(|acceptor| ServerTls {
             acceptor,
             inner: transport.clone(),
         });
         Ok(Self {
             clients: Arc::new(clients),
+            gateways: Arc::new(gateways),
             http: Arc::new(http),
             peers: Arc::new(MutualTls { connector, server }),
             acceptors: acceptors.to_vec(),

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use crate::limits::{KV_KEY_BYTES_MAX, QUEUE_NAME_BYTES_MAX, SUBJECT_BYTES_MAX};
-use crate::topics;
+use crate::topics::{self, MQTT_CLIENT_QUEUE_PREFIX, MQTT_SHARED_QUEUE_PREFIX};
 
 /// All of MQTT's KV keys start with this.
 pub const KEY_PREFIX: &str = "$mqtt/";
@@ -25,7 +25,7 @@ pub const RETAINED_TOPIC_BYTES_MAX: usize = KV_KEY_BYTES_MAX - RETAINED_PREFIX.l
 
 /// The queue of a client's session.
 pub fn client_queue(client_id: &str) -> String {
-    format!("mqtt.client.{}", escape(client_id, ""))
+    format!("{MQTT_CLIENT_QUEUE_PREFIX}{}", escape(client_id, ""))
 }
 
 /// Whether a session can have this client id.
@@ -67,7 +67,8 @@ impl<'a> Filter<'a> {
                 let is_group = |group: &str| !group.is_empty() && !group.contains(['+', '#']);
                 let (group, topics) = (rest.split_once('/').filter(|it| is_group(it.0)))
                     .ok_or("a shared subscription has the form $share/GROUP/FILTER")?;
-                let queue = format!("mqtt.share.{}.{}", escape(group, "."), escape(topics, ""));
+                let [group, rest] = [escape(group, "."), escape(topics, "")];
+                let queue = format!("{MQTT_SHARED_QUEUE_PREFIX}{group}.{rest}");
                 (topics, Some(queue))
             }
         };

@@ -24,12 +24,17 @@ pub fn is_queue_name(text: &str) -> bool {
         && !text.contains(char::is_control)
 }
 
-/// Whether a KV key holds a schedule or the state of a gateway. Deleting by prefix leaves those.
+/// Whether a KV key holds a schedule or the state of a gateway.
 pub fn is_reserved_key(key: &str) -> bool {
     key.starts_with("$schedule/")
         || key.starts_with(KAFKA_PREFIX)
         || key.starts_with(crate::mqtt::KEY_PREFIX)
         || key == crate::routing::AMQP_POLICIES_KEY
+}
+
+/// Whether deleting by `prefix` deletes this key. MQTT's keys go only if the prefix names them.
+pub fn is_deleted_by_prefix(key: &str, prefix: &str) -> bool {
+    !is_reserved_key(key) || prefix.starts_with(crate::mqtt::KEY_PREFIX)
 }
 
 /// The namespace of an AMQP virtual host: `/` is `default`, and a leading slash is optional.

@@ -9,8 +9,27 @@ pub const GRANT_PREFIX: &str = "amq.topic.";
 /// In a queue's `key_header`, followed by a number from 1: the topic level that becomes the key.
 pub const KEY_LEVEL_PREFIX: &str = "quorate-topic-level:";
 
+/// The start of the name of an MQTT session's queue.
+pub const MQTT_CLIENT_QUEUE_PREFIX: &str = "mqtt.client.";
+/// The start of the name of a shared MQTT subscription's queue.
+pub const MQTT_SHARED_QUEUE_PREFIX: &str = "mqtt.share.";
+/// The start of the name of a STOMP subscription's queue.
+pub const STOMP_QUEUE_PREFIX: &str = "stomp-subscription-";
+
 /// Stands for a level that is a literal `*`. No topic contains it, and so no level equals it.
 const LITERAL_STAR: &str = "+";
+
+/// Whether a gateway keeps this queue for a subscriber. A subscriber that loses its grant only stops
+/// receiving, whereas any other stopped binding refuses the publish.
+pub fn is_subscriber_queue(name: &str) -> bool {
+    [
+        MQTT_CLIENT_QUEUE_PREFIX,
+        MQTT_SHARED_QUEUE_PREFIX,
+        STOMP_QUEUE_PREFIX,
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
+}
 
 /// The routing key of a topic, or the binding key of a topic filter.
 pub fn to_key(topic: &str) -> String {
@@ -26,9 +45,15 @@ pub fn to_key(topic: &str) -> String {
 pub fn from_key(key: &str) -> String {
     let levels = key.split('.').map(|word| match word {
         LITERAL_STAR => "*".into(),
-        _ => word.replace('/', ".").replace(['+', '#', '\0'], "_"),
+        _ => (word.replace('/', ".")).replace(|c| matches!(c, '+' | '#') || is_disallowed(c), "_"),
     });
     levels.collect::<Vec<_>>().join("/")
+}
+
+/// Whether MQTT lets a receiver treat this character as malformed, which some clients do.
+pub fn is_disallowed(character: char) -> bool {
+    let code = u32::from(character);
+    character.is_control() || (0xFDD0..=0xFDEF).contains(&code) || code & 0xFFFE == 0xFFFE
 }
 
 /// Whether a topic matches an MQTT topic filter. A wildcard does not match a leading `$`.
@@ -107,7 +132,7 @@ mod tests {
             assert_eq!((to_key(topic), from_key(key)), (key.into(), topic.into()));
         }
         assert_eq!(to_key("a/+/#"), "a.*.#");
-        assert_eq!(from_key("a.#.b+"), "a/_/b_");
+        assert_eq!(from_key("a.#.b+\n"), "a/_/b__");
     }
 
     #[test]

@@ -170,7 +170,7 @@ fn config(
     let expires =
         names::expiry_of(&chain[0]).map_err(|problem| Error::of(&identity.cert, problem))?;
     let mut config = builder.with_single_cert(chain, key).map_err(failed)?;
-    config.alpn_protocols = vec![protocol.to_vec()];
+    config.alpn_protocols = Vec::from_iter((!protocol.is_empty()).then(|| protocol.to_vec()));
     Ok(Loaded {
         config: Arc::new(config),
         expires,

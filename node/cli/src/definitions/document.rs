@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use quorate_amqp::declare::{Policy, policies};
 use quorate_client::{Client, Error, QueueDetails, Reason};
 use quorate_terms::routing::{AMQP_EXCLUSIVE_LABEL, AMQP_REPLY_TO};
+use quorate_terms::topics::{MQTT_CLIENT_QUEUE_PREFIX, MQTT_SHARED_QUEUE_PREFIX};
 
 use super::queue::Queue;
 use super::schemas::Schemas;
@@ -153,6 +154,9 @@ impl Namespace {
                 .unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL)
                 || info.name.starts_with(AMQP_REPLY_TO)
+                // Without their sessions, nothing would ever remove these.
+                || info.name.starts_with(MQTT_CLIENT_QUEUE_PREFIX)
+                || info.name.starts_with(MQTT_SHARED_QUEUE_PREFIX)
             {
                 continue;
             }

@@ -112,7 +112,7 @@ Examples:
 pub(crate) struct Delete {
     /// The key.
     key: String,
-    /// Delete all keys that begin with KEY, in batches. Schedules and AMQP policies stay.
+    /// Delete all keys that begin with KEY, in batches. Schedules and the gateways' keys stay.
     #[arg(long, conflicts_with = "if_version")]
     prefix: bool,
     /// Delete only if the key has this version [default: any version].

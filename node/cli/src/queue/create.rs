@@ -65,6 +65,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     args.default_subscription
         .limits
         .check(default_subscription.order)?;
+    args.queue_options.check_key_level()?;
     let partitions = args.partitions.filter(|count| *count > 1).unwrap_or(0);
     if partitions > 0 {
         args.default_subscription.limits.check_partitioned()?;
@@ -122,7 +123,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let has_new_compression = apply_compression(&queues, &args.name, later).await?;
     let has_new_topics = args.queue_options.bind_topics(&client, &args.name).await?;
     let updated = match (has_new_limits, has_new_compression) {
-        (false, false) if has_new_topics => Some("topics were"),
+        (false, false) if has_new_topics => Some("bindings were"),
         (true, true) => Some("limits and compression were"),
         (true, false) => Some("limits were"),
         (false, true) => Some("compression was"),

@@ -69,6 +69,19 @@ impl OptionFlags {
         ))
     }
 
+    /// Rejects a key level that one of the topics cannot have.
+    pub(super) fn check_key_level(&self) -> Result<(), Failure> {
+        let level = self.key_level.map_or(0, usize::from);
+        let is_short = |it: &&String| !it.ends_with('#') && it.split('/').count() < level;
+        match self.topic.iter().find(is_short) {
+            None => Ok(()),
+            Some(filter) => Err(Failure::usage(
+                format!("the topics {filter:?} have no level {level}"),
+                "lower --key-level, which counts from 1",
+            )),
+        }
+    }
+
     fn options(&self) -> QueueOptions {
         let mut options = QueueOptions::default();
         options.labels = self.label.iter().cloned().collect();

@@ -54,6 +54,7 @@ impl GatewayConfig {
     pub(super) fn cap_connections(&mut self, node: &quorate_node::Config) {
         let half = node.client_connections_max.div_ceil(2);
         self.amqp.connections_max = self.amqp.connections_max.min(half);
+        self.mqtt.logins_max = half;
         let wanted = self.mqtt.connections_max;
         // The replicas need spare descriptors too.
         self.mqtt.connections_max = wanted.min((node.spare_descriptors / 4 * 3).max(half));
@@ -128,9 +129,10 @@ impl Gateways {
             budgets: budgets.clone(),
             ..all.mqtt.clone()
         };
-        let rules = |subprotocols| {
+        let rules = |subprotocols, is_binary| {
             Arc::new(websocket::Rules {
                 subprotocols,
+                is_binary,
                 origins: of_node.http.cors_origins.clone(),
                 hosts: of_node.http.hosts.clone(),
             })
@@ -146,15 +148,18 @@ impl Gateways {
         if let Some(GatewayPort { listener, node }) = node.take_mqtt_port() {
             let gateway = quorate_mqtt::Gateway::new(mqtt, random.clone(), builder(node));
             let gateway = Arc::clone(all.mqtt.insert(gateway.into()));
-            let rules = rules(&["mqtt", "mqttv3.1"]);
-            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            let rules = rules(&["mqtt", "mqttv3.1"], true);
+            let serve = move |io| {
+                let (io, limit) = websocket::detect(io, rules.clone());
+                gateway.serve(Box::new(io), limit);
+            };
             all.accepting.spawn(accept(listener, "MQTT", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
             let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
-            let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"]);
-            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
+            let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"], false);
+            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone()).0));
             all.accepting.spawn(accept(listener, "STOMP", serve));
         }
         all

@@ -380,13 +380,15 @@ impl Naive {
                 continue;
             }
             let works = |one: &Binding, owner: u64| {
-                let may_write = self.is_topology_owner_permitted(
-                    owner,
-                    namespace,
-                    &[Permission::Manage, Permission::Publish],
-                    &one.target,
-                );
-                !checks_owners
+                let is_group = self.has_joins
+                    && one.source == topics::EXCHANGE
+                    && one.target.starts_with("mqtt.share.");
+                let enough = [Permission::Manage, Permission::Publish, Permission::Consume];
+                let enough = &enough[..if is_group { 3 } else { 2 }];
+                let may_write =
+                    self.is_topology_owner_permitted(owner, namespace, enough, &one.target);
+                let is_subscriber = self.has_joins && topics::is_subscriber_queue(&one.target);
+                !checks_owners && !is_subscriber
                     || self.may_read_binding(owner, namespace, one)
                         && (may_write || !self.has_outboxes)
             };

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use quorate_terms::routing::DELAY_HEADER;
+use quorate_terms::topics::is_subscriber_queue;
 
 use super::matching::{self, Headers};
 use super::{binding_limit, rows_under};
@@ -23,7 +24,7 @@ use crate::store::{Store, StoreError};
 use crate::tables::row::{self, OwnedBinding};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
-use crate::versions::OUTBOXES;
+use crate::versions::{JOINS, OUTBOXES};
 
 /// The queues that a message is routed to, sorted by name.
 pub(crate) type Targets = Rc<[(String, QueueId)]>;
@@ -263,9 +264,10 @@ impl<'m> Walk<'m> {
             if row.binding.source != source {
                 continue;
             }
-            match self.ignores_owners || self.owners.may_bind(&tx.rows, &row)? {
+            let is_subscriber = tx.version >= JOINS && is_subscriber_queue(&row.binding.target);
+            match self.ignores_owners && !is_subscriber || self.owners.may_bind(&tx.rows, &row)? {
                 true => found.push(row),
-                false => self.has_met_stopped = true,
+                false => self.has_met_stopped |= !is_subscriber,
             }
         }
         Ok(vacant.insert(found))

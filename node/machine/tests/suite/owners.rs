@@ -7,7 +7,7 @@ use quorate_machine::MemoryStore;
 use quorate_machine::command::{
     Act, Actor, Address, AddressKind, Batch, Caller, Command, Condition, CreateQueue, DeclareQueue,
     Forward, Grant, OnFull, Op, Permission, Publish, PublishTo, Put, PutUser, QueueOptions,
-    QueueSettings, Require, RequireVersion, Resource, Tick, Transact, UpdateSub, User,
+    QueueSettings, Require, RequireVersion, Resource, Tick, Tolerance, Transact, UpdateSub, User,
 };
 use quorate_machine::message::{Header, Message};
 use quorate_machine::read::{self, Warning};
@@ -408,6 +408,35 @@ fn grant_for_topics_keeps_only_the_bindings_within_it_working() {
         both.run(crate::exchanges::publish_via("amq.topic", ["devices.a.up"]))
             .expect("it is valid");
         assert_eq!(both.peek_all("mine").len(), stored, "{version} {key}");
+    }
+}
+
+#[test]
+fn only_a_subscriber_loses_its_grant_without_refusing_publishers() {
+    for (queue, is_refused) in [("mqtt.share.g.a", false), ("mine", true)] {
+        let mut both = Both::new(7);
+        let permission = if is_refused {
+            Permission::Publish
+        } else {
+            Permission::Consume
+        };
+        let grants = vec![
+            grant(Permission::Consume, "amq.topic"),
+            grant(permission, queue),
+        ];
+        both.set_grants(Some(grants));
+        both.run(Op::CreateQueue(plain_queue(queue)))
+            .expect("a queue");
+        both.as_ben(crate::exchanges::bind("amq.topic", queue, "#"));
+        let Op::Transact(mut publish) = crate::exchanges::publish_via("amq.topic", ["a"]) else {
+            panic!("it is a transaction");
+        };
+        publish.set_tolerance(Tolerance::Unroutable);
+        both.run(Op::Transact(publish.clone()))
+            .expect("the binding works");
+        both.set_grants(Some(Vec::new()));
+        assert_eq!(both.run(Op::Transact(publish)).is_err(), is_refused);
+        assert_eq!(both.peek_all(queue).len(), 1);
     }
 }
 

@@ -12,12 +12,16 @@ pub struct Credentials {
 }
 
 impl Credentials {
+    /// Whether the secret is a token.
+    pub fn is_token(&self) -> bool {
+        self.secret.starts_with("qrt_")
+            || self.secret.starts_with("eyJ") && self.secret.matches('.').count() == 2
+    }
+
     /// Makes a client log in with these credentials.
     pub fn add_to(&self, builder: ClientBuilder) -> ClientBuilder {
         let Self { user, secret } = self;
-        let is_token = secret.starts_with("qrt_")
-            || secret.starts_with("eyJ") && secret.matches('.').count() == 2;
-        if is_token {
+        if self.is_token() {
             builder.token(secret)
         } else {
             builder.password(user, secret)

@@ -52,10 +52,15 @@ impl Memory {
         }
     }
 
+    /// Whether any of the namespace's publishers wait for memory.
+    pub fn are_publishers_waiting(&self) -> bool {
+        self.small.is_contended() || self.large.is_contended()
+    }
+
     /// Returns when a partly sent message is late, and other publishers wait for memory.
     pub async fn wait_until_overdue(&self, due: Instant) {
         sleep_until(due).await;
-        while !self.small.is_contended() && !self.large.is_contended() {
+        while !self.are_publishers_waiting() {
             sleep(UPLOAD_TIMEOUT).await;
         }
     }

@@ -8,7 +8,7 @@ use quorate_service::mqtt::{Connection, HoldEvent, Open, Opened, Subscription, W
 use tonic::{Request, Response, Status};
 
 use super::Api;
-use super::credentials::credentials;
+use super::credentials::{connection, credentials};
 use super::status::Failure;
 
 type Events = BoxStream<'static, Result<v1::MqttSessionEvent, Status>>;
@@ -21,6 +21,7 @@ impl MqttSessions for Api {
         &self,
         request: Request<v1::OpenMqttSessionRequest>,
     ) -> Result<Response<Events>, Status> {
+        let transport = connection(&request);
         let caller = credentials(&request);
         let request = request.into_inner();
         let context = self.admit(&caller, request.namespace).await?;
@@ -34,6 +35,7 @@ impl MqttSessions for Api {
                 delay_seconds: will.delay_seconds,
             }),
             resume: request.resume,
+            transport,
         };
         let connection = connection_in(request.holder);
         let opened = self.0.open_mqtt_session(&context, &connection, open).await;

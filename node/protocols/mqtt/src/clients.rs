@@ -2,11 +2,13 @@
 //! connection cheap.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Deref;
 use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use quorate_client::{Client, ClientBuilder};
 use quorate_gateway::Credentials;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::fault::{Fault, Result};
 use crate::limits::CLUSTER_TIMEOUT;
@@ -24,33 +26,52 @@ pub(crate) struct Login {
     pub(crate) credentials: Option<Credentials>,
 }
 
+/// A client, which uses one of the gateway's connections to the cluster.
+pub(crate) struct Pooled {
+    client: Client,
+    _connection: OwnedSemaphorePermit,
+}
+
+impl Deref for Pooled {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        &self.client
+    }
+}
+
 pub(crate) struct Clients {
+    connections: Arc<Semaphore>,
     builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>,
     pool: Mutex<Pool>,
 }
 
 #[derive(Default)]
 struct Pool {
-    by_login: BTreeMap<Login, Vec<Weak<Client>>>,
+    by_login: BTreeMap<Login, Vec<Weak<Pooled>>>,
     /// Unused logins are removed when there are this many.
     sweep_at: usize,
-    recent: VecDeque<Arc<Client>>,
+    recent: VecDeque<Arc<Pooled>>,
 }
 
 impl Clients {
-    pub(crate) fn new(builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>) -> Self {
+    pub(crate) fn new(builder: Box<dyn Fn() -> ClientBuilder + Send + Sync>, limit: usize) -> Self {
         Self {
+            connections: Arc::new(Semaphore::new(limit)),
             builder,
             pool: Mutex::default(),
         }
     }
 
     /// A client with streams to spare. Each `Arc` counts as one user.
-    pub(crate) fn get(&self, login: &Login) -> Result<Arc<Client>> {
+    pub(crate) fn get(&self, login: &Login) -> Result<Arc<Pooled>> {
         let mut pool = self.pool.lock();
         if pool.by_login.len() >= pool.sweep_at {
             (pool.by_login).retain(|_, all| all.iter().any(|it| it.strong_count() > 0));
             pool.sweep_at = 2 * pool.by_login.len() + RECENT_MAX;
+        }
+        if self.connections.available_permits() == 0 {
+            pool.recent.clear();
         }
         let all = pool.by_login.entry(login.clone()).or_default();
         all.retain(|client| client.strong_count() > 0);
@@ -58,13 +79,24 @@ impl Clients {
         if let Some(client) = spare.find_map(Weak::upgrade) {
             return Ok(client);
         }
-        let client = Arc::new(self.build(login)?);
+        let connection = Arc::clone(&self.connections)
+            .try_acquire_owned()
+            .map_err(|_| {
+                Fault::new(
+                    Code::SERVER_BUSY,
+                    "the node has its limit of different logins",
+                )
+            })?;
+        let client = Arc::new(Pooled {
+            client: self.build(login)?,
+            _connection: connection,
+        });
         all.push(Arc::downgrade(&client));
         Ok(client)
     }
 
     /// Keeps a client whose login has worked, so that its next connection finds a producer session.
-    pub(crate) fn keep(&self, client: &Arc<Client>) {
+    pub(crate) fn keep(&self, client: &Arc<Pooled>) {
         let recent = &mut self.pool.lock().recent;
         recent.retain(|other| !Arc::ptr_eq(other, client));
         recent.push_front(Arc::clone(client));

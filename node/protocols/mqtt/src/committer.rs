@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_client::{Delivery, Error, Reason, Tolerance, Transaction, Unmet};
+use quorate_gateway::Memory;
 use quorate_gateway::limits::BATCH_BYTES;
 use quorate_simpoint::{Bug, planted};
 use quorate_terms::limits::{TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
@@ -25,6 +26,8 @@ use crate::stored::StoredSession;
 
 /// How often a step is retried while a queue, a quota or the disk is full.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
+/// How long it is retried. Meanwhile the reader may be paused, and cannot notice a dead client.
+const BLOCKED_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) enum Step {
     Publish(Box<Publication>),
@@ -40,6 +43,13 @@ pub(crate) enum Step {
     Received(u16, Box<Delivery<Bytes>>),
     /// `PUBCOMP`
     Complete(u16),
+}
+
+impl Step {
+    /// Whether it belongs to a message for the client.
+    fn is_outbound(&self) -> bool {
+        matches!(self, Self::Received(..) | Self::Complete(_))
+    }
 }
 
 pub(crate) struct Publication {
@@ -62,6 +72,7 @@ type Attempt = (Vec<Done>, Exchanges, std::result::Result<(), Error>);
 
 pub(crate) struct Committer {
     session: Arc<StoredSession>,
+    memory: Arc<Memory>,
     protocol: Version,
     /// The version of the session's key.
     pub(crate) fence: u64,
@@ -72,12 +83,19 @@ pub(crate) struct Committer {
     in_flight: Option<BoxFuture<'static, Attempt>>,
     /// Halved after a refused batch, which isolates a faulty message.
     batch_max: usize,
+    /// The steps that belong to messages of the client.
+    unanswered: usize,
     pause: Duration,
+    /// How long the first waiting message may still be retried.
+    patience: Duration,
+    /// Set once the connection has ended, which leaves no time to retry.
+    pub(crate) is_closing: bool,
 }
 
 impl Committer {
     pub(crate) fn new(
         session: Arc<StoredSession>,
+        memory: Arc<Memory>,
         protocol: Version,
         fence: u64,
         is_persistent: bool,
@@ -85,6 +103,7 @@ impl Committer {
     ) -> Self {
         Self {
             session,
+            memory,
             protocol,
             fence,
             is_persistent,
@@ -92,11 +111,15 @@ impl Committer {
             waiting: VecDeque::new(),
             in_flight: None,
             batch_max: TRANSACTION_MESSAGES_MAX,
+            unanswered: 0,
             pause: Duration::ZERO,
+            patience: BLOCKED_MAX,
+            is_closing: false,
         }
     }
 
     pub(crate) fn push(&mut self, step: Step, charge: Charge) {
+        self.unanswered += usize::from(!step.is_outbound());
         self.waiting.push_back(Done {
             step,
             code: Code::SUCCESS,
@@ -106,6 +129,11 @@ impl Committer {
 
     pub(crate) fn is_busy(&self) -> bool {
         self.in_flight.is_some() || !self.waiting.is_empty()
+    }
+
+    /// Whether a message of the client has not been answered yet.
+    pub(crate) fn has_messages(&self) -> bool {
+        self.unanswered > 0
     }
 
     /// Returns the next steps that are done, or waits forever if there are none. Cancel safe.
@@ -122,6 +150,11 @@ impl Committer {
             self.in_flight = None;
             let Err(error) = outcome else {
                 self.exchanges = exchanges;
+                let answered = batch.iter().filter(|it| !it.step.is_outbound()).count();
+                self.unanswered -= answered;
+                if answered > 0 {
+                    self.patience = BLOCKED_MAX;
+                }
                 self.batch_max += self.batch_max / 16 + 1;
                 self.batch_max = self.batch_max.min(TRANSACTION_MESSAGES_MAX);
                 return Ok(batch);
@@ -145,6 +178,8 @@ impl Committer {
             refusal.reason,
             Reason::QueueFull | Reason::QuotaReached | Reason::NoSpace
         ) && refusal.details.get("fits") != Some("never");
+        let may_wait =
+            !self.is_closing && !self.patience.is_zero() && !self.memory.are_publishers_waiting();
         match &mut batch[..] {
             [Done { step, .. }] => match step {
                 Step::Publish(message) if message.qos > 0 && self.protocol == Version::V5 => {
@@ -155,7 +190,10 @@ impl Committer {
                     };
                 }
                 // No packet can refuse this step, so the client has to wait.
-                _ if is_full => self.pause = BLOCKED_RETRY,
+                _ if is_full && may_wait => {
+                    self.pause = BLOCKED_RETRY;
+                    self.patience -= BLOCKED_RETRY;
+                }
                 _ => return Err(error.into()),
             },
             several => self.batch_max = several.len() / 2,
@@ -163,6 +201,8 @@ impl Committer {
         for done in batch.into_iter().rev() {
             self.waiting.push_front(done);
         }
+        // These steps drain the client's own queue, so they may make the space that is missing.
+        (self.waiting.make_contiguous()).sort_by_key(|done| !done.step.is_outbound());
         Ok(())
     }
 

@@ -1,7 +1,7 @@
 //! The life cycle of a connection, from `CONNECT` to its close.
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use quorate_client::BoxedIo;
@@ -15,18 +15,22 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::GatewayState;
 use crate::fault::Fault;
 use crate::handshake::{self, Opened};
-use crate::limits::CLUSTER_TIMEOUT;
+use crate::limits::{CLUSTER_TIMEOUT, PACKET_BYTES_MAX};
 use crate::output::Output;
 use crate::packet::{Code, Encoder, Version, decode_connect};
 use crate::reader::{End, Reader};
 
-/// How long an evicted connection still reads. A client that has reconnected at once may have sent
-/// messages and `DISCONNECT` just before.
+/// How long a connection still reads after an eviction, or when the node stops. Its client may have
+/// sent messages and `DISCONNECT` just before.
 const LAST_READ: Duration = Duration::from_millis(20);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
+pub(crate) async fn serve(
+    gateway: Arc<GatewayState>,
+    io: BoxedIo,
+    packet_limit: Arc<OnceLock<usize>>,
+) {
     let (read, mut write) = tokio::io::split(io);
     let outbox = Arc::new(Outbox::default());
     let mut output = Output {
@@ -39,7 +43,7 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
         let _ = write.shutdown().await;
     }));
     let mut reader = Reader::new(read);
-    let opening = Box::pin(open(&gateway, &mut reader, &mut output));
+    let opening = Box::pin(open(&gateway, &mut reader, &packet_limit, &mut output));
     match gateway.stopping.run_until_cancelled(opening).await {
         Some(Ok(opened)) => run(&gateway, &mut reader, opened).await,
         Some(Err(End::Failed(fault))) => {
@@ -60,6 +64,7 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
 async fn open(
     gateway: &Arc<GatewayState>,
     reader: &mut Reader,
+    packet_limit: &OnceLock<usize>,
     output: &mut Output,
 ) -> Result<Box<Opened>, End> {
     let packet = timeout(HANDSHAKE_TIMEOUT, reader.connect()).await;
@@ -69,7 +74,8 @@ async fn open(
     if connect.keep_alive_seconds > 0 {
         reader.silence_max = Duration::from_millis(1500) * connect.keep_alive_seconds.into();
     }
-    let opened = handshake::open(Arc::clone(gateway), connect, output).await?;
+    let packet_bytes_max = packet_limit.get().copied().unwrap_or(PACKET_BYTES_MAX);
+    let opened = handshake::open(Arc::clone(gateway), connect, packet_bytes_max, output).await?;
     Ok(Box::new(opened))
 }
 
@@ -118,19 +124,19 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
         }
         session.run(inbox).await
     });
-    let evicted = async {
-        let fault = stored.keep(hold).await;
+    let interrupted = async {
+        let fault = gateway
+            .stopping
+            .run_until_cancelled(stored.keep(hold))
+            .await;
         sleep(LAST_READ).await;
-        fault
+        fault.unwrap_or_else(|| Fault::new(Code::SERVER_SHUTTING_DOWN, "the node is shutting down"))
     };
     let end = tokio::select! {
         biased;
-        () = gateway.stopping.cancelled() => {
-            Fault::new(Code::SERVER_SHUTTING_DOWN, "the node is shutting down").into()
-        }
         Err(end) = reader.forward(sender, memory, &output) => end,
         Err(fault) = &mut working => return fault.into(),
-        fault = evicted => fault.into(),
+        fault = interrupted => fault.into(),
         () = memory.wait_until_stalled(&output.outbox) => {
             let text = "the client does not read, and others wait for memory";
             Fault::new(Code::QUOTA_EXCEEDED, text).into()
@@ -139,7 +145,12 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
         () = wait_until_broken(&output.outbox) => End::Lost,
     };
     match timeout(CLUSTER_TIMEOUT, working).await {
-        Ok(Err(fault)) => fault.into(),
+        // A message that found no space does not undo a normal disconnect.
+        Ok(Err(fault)) if fault.code == Code::QUOTA_EXCEEDED => {
+            tracing::info!(reason = ?fault.text, "an MQTT client has left before its messages fit");
+            end
+        }
+        Ok(Err(fault)) if fault.code != Code::SERVER_BUSY => fault.into(),
         _ => end,
     }
 }

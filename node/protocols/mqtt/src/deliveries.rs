@@ -6,13 +6,13 @@ use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use futures::StreamExt as _;
-use quorate_client::{BufferLimit as _, Client, Consumer, Delivery, Raw, ReceiveError};
+use quorate_client::{BufferLimit as _, Client, Consumer, Delivery, Outcome, Raw, ReceiveError};
 use quorate_gateway::Memory;
 use quorate_gateway::limits::{OUTBOX_BYTES, PREFETCH_BYTES};
 use quorate_terms::limits::CONSUMER_LABEL_BYTES_MAX;
-use quorate_terms::mqtt::RETAINED_FOR_HEADER;
 use quorate_terms::topics;
 
+use crate::clients::Pooled;
 use crate::fault::{Fault, Result};
 use crate::limits::{OWN_CREDIT, SHARED_CREDIT};
 use crate::message::View;
@@ -38,7 +38,7 @@ pub(crate) struct Subscription {
 struct Source {
     consumer: Consumer<Bytes, Raw>,
     /// Reserves the consumer's stream.
-    _client: Option<Arc<Client>>,
+    _client: Option<Arc<Pooled>>,
 }
 
 /// A packet id that is in use.
@@ -86,8 +86,8 @@ pub(crate) struct Deliveries {
     is_used: bool,
     /// The highest position of the session's queue that this connection has handled.
     last_position: u64,
-    /// Whether that queue was ever found idle, so that no earlier connection has sent what follows.
-    was_idle: bool,
+    /// Set if the session is new or was idle, so that no earlier connection has sent what follows.
+    pub(crate) is_caught_up: bool,
 }
 
 impl Deliveries {
@@ -104,7 +104,7 @@ impl Deliveries {
             last_shared_id: u16::MAX,
             is_used: false,
             last_position: 0,
-            was_idle: false,
+            is_caught_up: false,
         }
     }
 
@@ -130,7 +130,7 @@ impl Deliveries {
     pub(crate) async fn detach_own_if_unused(&mut self) {
         let is_waiting = self.blocked.is_some() || self.flights.range(..=OWN_IDS).next().is_some();
         if !std::mem::take(&mut self.is_used) && !is_waiting && self.has_space() {
-            self.was_idle = true;
+            self.is_caught_up = true;
             self.detach(OWN).await;
         }
     }
@@ -138,7 +138,7 @@ impl Deliveries {
     /// Consumes the queue of a shared subscription, unless it does so already.
     pub(crate) async fn attach_shared(
         &mut self,
-        client: Arc<Client>,
+        client: Arc<Pooled>,
         filter: &str,
         queue: &str,
     ) -> Result {
@@ -249,16 +249,23 @@ impl Deliveries {
         if source == OWN {
             self.is_used = true;
             // A message that arrives during a detach is leased, but not sent.
-            delivery.redelivered &= !self.was_idle || delivery.position <= self.last_position;
+            delivery.redelivered &= !self.is_caught_up || delivery.position <= self.last_position;
             self.last_position = self.last_position.max(delivery.position);
         }
         let view = View(&delivery);
-        let topic = view.topic();
-        let wanted = self.wanted(source, &view, &topic);
-        // At QoS 0, a message that may have been sent is not sent again.
-        let Some(wanted) = wanted.filter(|it| it.qos > 0 || !delivery.redelivered) else {
-            delivery.ack_later();
-            return None;
+        let wanted = (view.topics()).find_map(|it| Some((self.wanted(source, &view, &it)?, it)));
+        // A message that may have been sent at QoS 0 is repeated only if it was published at QoS 1.
+        let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
+        let (wanted, topic) = match wanted {
+            Some(found) if may_send(&found.0) => found,
+            None if view.is_direct() && view.retained_for().is_none() => {
+                delivery.settle_later(Outcome::park("no subscription matches its subject"));
+                return None;
+            }
+            _ => {
+                delivery.ack_later();
+                return None;
+            }
         };
         let id = match (wanted.qos, source) {
             (0, _) => 0,
@@ -277,7 +284,7 @@ impl Deliveries {
             None => {}
         }
         let mut properties = match self.output.encoder.version {
-            Version::V3 => Properties::default(),
+            Version::V31 | Version::V3 => Properties::default(),
             Version::V5 => view.properties(),
         };
         for identifier in wanted.identifiers {
@@ -314,11 +321,7 @@ impl Deliveries {
 
     /// `None` if no subscription wants the message.
     fn wanted(&self, source: &str, view: &View<'_>, topic: &str) -> Option<Wanted> {
-        if topic.is_empty() {
-            return None;
-        }
-        let retained_for = view.0.meta.header(RETAINED_FOR_HEADER);
-        let retained_for = retained_for.filter(|_| source == OWN);
+        let retained_for = view.retained_for().filter(|_| source == OWN);
         let mut found: Option<Wanted> = None;
         for (filter, subscription) in &self.subscriptions {
             let Subscription { options, .. } = subscription;
@@ -360,11 +363,16 @@ impl Deliveries {
         Ok(())
     }
 
-    /// Handles `PUBREC`, and returns the message if that must be committed. An unknown id may be
-    /// that of a message which is about to be sent again, so it gets no `PUBREL`.
+    /// Handles `PUBREC`, and returns the message if that must be committed.
     pub(crate) fn receive(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
-        if matches!(self.flights.get(&id), Some(Flight::Released)) {
-            self.release(id);
+        match self.flights.get(&id) {
+            Some(Flight::Released) => self.release(id),
+            // Otherwise the message may be about to be sent again, and must not be released first.
+            None if self.is_caught_up => {
+                self.output
+                    .ack(Ack::Released, id, Code::PACKET_ID_NOT_FOUND)
+            }
+            _ => {}
         }
         let delivery = self.take_sent(id, 2)?;
         if delivery.is_some() {

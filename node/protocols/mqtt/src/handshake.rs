@@ -17,7 +17,7 @@ use crate::committer::Committer;
 use crate::deliveries::Deliveries;
 use crate::exchanges::Exchanges;
 use crate::fault::{Fault, Result};
-use crate::limits::{PACKET_BYTES_MAX, TOPIC_ALIASES_MAX};
+use crate::limits::TOPIC_ALIASES_MAX;
 use crate::message::Stored;
 use crate::output::Output;
 use crate::packet::{Code, Connect, Properties, Property, Publish, Version};
@@ -37,6 +37,7 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     gateway: Arc<GatewayState>,
     connect: Connect,
+    packet_bytes_max: usize,
     output: &mut Output,
 ) -> Result<Opened> {
     let version = output.encoder.version;
@@ -44,7 +45,7 @@ pub(crate) async fn open(
     let client_id = client_id(&gateway, &connect, version)?;
     let expiry_seconds = match version {
         Version::V5 => connect.properties.number(Property::SessionExpiry),
-        Version::V3 => (!connect.clean_start).then_some(u32::MAX),
+        Version::V31 | Version::V3 => (!connect.clean_start).then_some(u32::MAX),
     };
     let id_bytes = Bytes::from(client_id.clone());
     let will = connect.will.as_ref().map(|it| will(it, &id_bytes));
@@ -75,7 +76,7 @@ pub(crate) async fn open(
 
     let mut properties = Properties::default();
     properties.set_number(Property::TopicAliasMaximum, TOPIC_ALIASES_MAX.into());
-    properties.set_number(Property::MaximumPacketSize, PACKET_BYTES_MAX as u32);
+    properties.set_number(Property::MaximumPacketSize, packet_bytes_max as u32);
     if connect.client_id.is_empty() {
         properties.set_bytes(Property::AssignedClientId, &id_bytes);
     }
@@ -85,12 +86,20 @@ pub(crate) async fn open(
 
     let memory = Arc::new(Memory::new(&gateway.budgets, &login.namespace));
     let mut deliveries = Deliveries::new(output.clone(), memory.clone(), id_bytes.clone(), window);
+    deliveries.is_caught_up = !event.present;
     let exchanges = Exchanges::decode(event.packets);
     (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
     // What an earlier connection has stored must be kept up to date, until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
     let session = Session {
-        committer: Committer::new(stored.clone(), version, event.version, is_stored, exchanges),
+        committer: Committer::new(
+            stored.clone(),
+            memory.clone(),
+            version,
+            event.version,
+            is_stored,
+            exchanges,
+        ),
         gateway,
         login,
         client_id: id_bytes,
@@ -98,6 +107,8 @@ pub(crate) async fn open(
         output: output.clone(),
         deliveries,
         aliases: BTreeMap::new(),
+        deferred: Default::default(),
+        uncopied: Default::default(),
     };
     Ok(Opened {
         session,
@@ -128,7 +139,7 @@ fn apply_limits(properties: &Properties, output: &mut Output) -> Result<u16> {
 fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Result<String> {
     let invalid = |text: String| Err(Fault::new(Code::CLIENT_ID_INVALID, text));
     match connect.client_id.as_str() {
-        "" if version == Version::V3 && !connect.clean_start => {
+        "" if version != Version::V5 && !connect.clean_start => {
             invalid("a persistent session needs a client id".into())
         }
         "" => {
@@ -162,12 +173,17 @@ fn login(connect: &Connect) -> Result<Login> {
     }
     let secret = connect.password.as_deref().unwrap_or_default();
     let secret = str::from_utf8(secret).map_err(|_| bad_credentials())?;
+    let mut credentials = Credentials {
+        user: user.into(),
+        secret: secret.into(),
+    };
+    // Devices with the same token share a client, whatever they call themselves.
+    if credentials.is_token() {
+        credentials.user.clear();
+    }
     Ok(Login {
         namespace: namespace.into(),
-        credentials: (!secret.is_empty()).then(|| Credentials {
-            user: user.into(),
-            secret: secret.into(),
-        }),
+        credentials: (!secret.is_empty()).then_some(credentials),
     })
 }
 

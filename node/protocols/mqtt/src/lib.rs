@@ -18,8 +18,9 @@ pub mod packet;
 mod reader;
 mod session;
 mod stored;
+mod subscriptions;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use clients::Clients;
 pub use fault::Fault;
@@ -33,6 +34,8 @@ use tokio_util::sync::CancellationToken;
 pub struct Config {
     /// Maximum open connections. Further ones are refused.
     pub connections_max: usize,
+    /// Maximum different logins at a time. Each needs a connection to the cluster.
+    pub logins_max: usize,
     /// The node's memory budgets.
     pub budgets: SessionBudgets,
 }
@@ -41,6 +44,7 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             connections_max: limits::CONNECTIONS_DEFAULT,
+            logins_max: limits::LOGINS_DEFAULT,
             budgets: SessionBudgets::default(),
         }
     }
@@ -67,7 +71,7 @@ impl Gateway {
         builder: impl Fn() -> ClientBuilder + Send + Sync + 'static,
     ) -> Self {
         let state = GatewayState {
-            clients: Clients::new(Box::new(builder)),
+            clients: Clients::new(Box::new(builder), config.logins_max),
             budgets: config.budgets,
             random,
             stopping: CancellationToken::new(),
@@ -78,15 +82,16 @@ impl Gateway {
         }
     }
 
-    /// Serves a connection in a task of its own, or refuses it at once.
-    pub fn serve(&self, io: BoxedIo) {
+    /// Serves a connection in a task of its own, or refuses it at once. `packet_limit` is the
+    /// transport's own limit on a packet's size, if it has set one by the first packet.
+    pub fn serve(&self, io: BoxedIo, packet_limit: Arc<OnceLock<usize>>) {
         let refusal = |first: &[u8], why| {
             let mut out = Vec::new();
             let fault = Fault::new(packet::Code::SERVER_BUSY, why);
             packet::Encoder::for_refusal(first).refuse_connect(&mut out, &fault);
             out
         };
-        let serve = |io| connection::serve(Arc::clone(&self.state), io);
+        let serve = |io| connection::serve(Arc::clone(&self.state), io, packet_limit);
         self.admission.admit(io, refusal, serve);
     }
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// Default maximum connections per node.
 pub const CONNECTIONS_DEFAULT: usize = 16_384;
+/// Default maximum different logins: half of a node's client connections.
+pub const LOGINS_DEFAULT: usize = 2048;
 /// Maximum size of a `PUBLISH` packet.
 pub const PACKET_BYTES_MAX: usize = quorate_terms::limits::BODY_BYTES_MAX;
 /// Maximum size of any other packet, and of a packet's properties.

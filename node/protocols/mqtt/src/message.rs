@@ -8,8 +8,9 @@ use prost::Message as _;
 use quorate_client::{Delivery, Message, Meta};
 use quorate_proto::v1;
 use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, TTL_MS_MAX};
+use quorate_terms::mqtt::RETAINED_FOR_HEADER;
 use quorate_terms::pattern::check_subject;
-use quorate_terms::routing::ROUTING_KEY_HEADER;
+use quorate_terms::routing::{EXCHANGE_HEADER, ROUTING_KEY_HEADER};
 use quorate_terms::topics;
 
 use crate::packet::{Properties, Property, Publish};
@@ -22,10 +23,10 @@ const UTF8: &str = "mqtt-utf8";
 const USER_PROPERTIES: &str = "mqtt-user-properties";
 /// Only for a value that the message's own field cannot hold.
 const CONTENT_TYPE: &str = "mqtt-content-type";
-const COPIED: [(Property, &str); 2] = [
-    (Property::ResponseTopic, "mqtt-response-topic"),
-    (Property::CorrelationData, "mqtt-correlation-data"),
-];
+const RESPONSE_TOPIC: &str = "mqtt-response-topic";
+/// AMQP and STOMP read and write this header, which can hold only a short text.
+const CORRELATION_ID: &str = "amqp-correlation-id";
+const CORRELATION_DATA: &str = "mqtt-correlation-data";
 /// Leaves headers for the gateway and the cluster.
 const USER_HEADERS_MAX: usize = HEADERS_MAX - 12;
 
@@ -49,10 +50,19 @@ impl Stored {
         if let Some(format) = properties.number(Property::PayloadFormat) {
             add(UTF8, format.to_string().into());
         }
-        for (property, name) in COPIED {
-            if let Some(value) = properties.bytes(property) {
-                add(name, value.clone());
-            }
+        if let Some(topic) = properties.bytes(Property::ResponseTopic) {
+            add(RESPONSE_TOPIC, topic.clone());
+        }
+        if let Some(data) = properties.bytes(Property::CorrelationData) {
+            let is_id = data.len() <= u8::MAX.into() && !data.contains(&0) && data.is_ascii();
+            add(
+                if is_id {
+                    CORRELATION_ID
+                } else {
+                    CORRELATION_DATA
+                },
+                data.clone(),
+            );
         }
         let content_type = match properties.bytes(Property::ContentType) {
             Some(text) if text.is_empty() || text.len() > CONTENT_TYPE_BYTES_MAX => {
@@ -112,11 +122,24 @@ fn is_plain(name: &str) -> bool {
 pub(crate) struct View<'a>(pub(crate) &'a Delivery<Bytes>);
 
 impl View<'_> {
-    /// Empty if the message has no routing key.
-    pub(crate) fn topic(&self) -> String {
+    /// One for each routing key.
+    pub(crate) fn topics(&self) -> impl Iterator<Item = String> {
         let meta = &self.0.meta;
-        let key = meta.header(ROUTING_KEY_HEADER).map(String::from_utf8_lossy);
-        topics::from_key(key.as_deref().unwrap_or(&meta.subject))
+        let keys = meta.headers.iter().filter(|it| it.0 == ROUTING_KEY_HEADER);
+        let subject = (keys.clone().next().is_none()).then_some(meta.subject.as_bytes());
+        let keys = keys.map(|(_, key)| &key[..]).chain(subject);
+        (keys.filter(|key| !key.is_empty()))
+            .map(|key| topics::from_key(&String::from_utf8_lossy(key)))
+    }
+
+    /// Whether it was published to its queue, and not through an exchange.
+    pub(crate) fn is_direct(&self) -> bool {
+        self.0.meta.header(EXCHANGE_HEADER).is_none()
+    }
+
+    /// The filter for which the leader has copied this retained message.
+    pub(crate) fn retained_for(&self) -> Option<&[u8]> {
+        (self.0.meta.header(RETAINED_FOR_HEADER)).filter(|_| self.is_direct())
     }
 
     pub(crate) fn qos(&self) -> u8 {
@@ -157,10 +180,12 @@ impl View<'_> {
         if let Some(text) = own_type.or_else(|| meta.header(CONTENT_TYPE)) {
             all.set_bytes(Property::ContentType, text);
         }
-        for (property, name) in COPIED {
-            if let Some(value) = meta.header(name) {
-                all.set_bytes(property, value);
-            }
+        if let Some(topic) = meta.header(RESPONSE_TOPIC) {
+            all.set_bytes(Property::ResponseTopic, topic);
+        }
+        if let Some(data) = (meta.header(CORRELATION_DATA)).or_else(|| meta.header(CORRELATION_ID))
+        {
+            all.set_bytes(Property::CorrelationData, data);
         }
         let exact = meta.header(USER_PROPERTIES).map(Bytes::copy_from_slice);
         match exact.and_then(Properties::parse_user) {

@@ -23,6 +23,9 @@ use crate::packet::{Code, Encoder, FixedHeader, Packet, decode};
 const READ_BYTES_MIN: usize = 512;
 const READ_BYTES_MAX: usize = 32 << 10;
 
+/// The size of an acknowledgement without properties, after its fixed header.
+const ACK_BYTES_MAX: usize = 4;
+
 /// Why a connection ends.
 pub(crate) enum End {
     /// The client sent `DISCONNECT`, with a new session expiry if it has one.
@@ -45,7 +48,7 @@ pub(crate) struct Inbound {
 }
 
 pub(crate) struct Charge {
-    _of_node: Option<Permit>,
+    _of_node: Permit,
     _of_connection: Option<OwnedSemaphorePermit>,
 }
 
@@ -90,16 +93,19 @@ impl Reader {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             let header = self.header().await?;
-            // Decoded properties and filters take more than their bytes.
-            let bytes = header.remaining + header.remaining.min(READ_BYTES_MAX);
-            let bytes = bytes + REQUEST_OVERHEAD_BYTES;
+            // Decoded filters and properties take many times their bytes.
+            let bytes = REQUEST_OVERHEAD_BYTES
+                + match header.is_publish() {
+                    true => header.remaining + header.remaining.min(READ_BYTES_MAX),
+                    false => 16 * header.remaining,
+                };
             let share = Arc::clone(&inbox).acquire_many_owned((bytes as u32).min(INBOX_BYTES));
             let charge = Charge {
                 _of_connection: share.await.ok(),
                 // Acknowledgements must not wait for memory, because they free it.
-                _of_node: match header.is_publish() || header.remaining > REQUEST_OVERHEAD_BYTES {
-                    true => Some(memory.publish_budget(bytes).acquire(bytes).await),
-                    false => None,
+                _of_node: match header.is_publish() || header.remaining > ACK_BYTES_MAX {
+                    true => memory.publish_budget(bytes).acquire(bytes).await,
+                    false => memory.publish_budget(bytes).charge(bytes),
                 },
             };
             let body = self.body(header, Some(memory)).await?;

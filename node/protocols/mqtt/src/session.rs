@@ -1,33 +1,34 @@
 //! Handles the packets of an open connection, in order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_proto::v1;
 use quorate_terms::limits::KV_VALUE_BYTES_MAX;
-use quorate_terms::mqtt::{Filter, check_topic, client_queue};
-use quorate_terms::topics::check_filter;
+use quorate_terms::mqtt::{check_topic, client_queue};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use crate::GatewayState;
 use crate::clients::Login;
 use crate::committer::{Committer, Done, Publication, Step};
-use crate::deliveries::{Deliveries, Subscription};
+use crate::deliveries::Deliveries;
 use crate::fault::{Fault, Result};
-use crate::limits::{SHARED_MAX, TOPIC_ALIASES_MAX};
+use crate::limits::TOPIC_ALIASES_MAX;
 use crate::message::Stored;
 use crate::output::Output;
-use crate::packet::{Ack, Code, Options, Packet, Property, Publish, Version};
+use crate::packet::{Ack, Code, Packet, Property, Publish, Version};
 use crate::reader::Inbound;
 use crate::stored::StoredSession;
 
 /// A session gives up the consumer of its queue if that was unused for this long.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
+
+/// How soon more retained messages are copied, if the queue has drained.
+const COPY_INTERVAL: Duration = Duration::from_millis(10);
 
 pub(crate) struct Session {
     pub(crate) gateway: Arc<GatewayState>,
@@ -38,27 +39,35 @@ pub(crate) struct Session {
     pub(crate) committer: Committer,
     pub(crate) deliveries: Deliveries,
     pub(crate) aliases: BTreeMap<u32, String>,
+    /// A change of subscriptions that waits for the earlier messages, and the packets after it.
+    pub(crate) deferred: VecDeque<Inbound>,
+    /// The filters whose retained messages are still being copied, each with its cursor.
+    pub(crate) uncopied: BTreeMap<String, String>,
 }
 
 impl Session {
     /// Returns once the inbox is closed, and all of its packets have taken effect.
     pub(crate) async fn run(&mut self, mut inbox: mpsc::UnboundedReceiver<Box<Inbound>>) -> Result {
         let mut progress = self.output.outbox.progress();
+        let mut next_copy = pin!(sleep(COPY_INTERVAL));
         let mut idle_check = pin!(sleep(IDLE_CHECK));
         loop {
             progress.mark_unchanged();
             let has_space = self.deliveries.has_space();
             tokio::select! {
                 biased;
-                done = self.committer.next() => self.answer(done?),
+                done = self.committer.next() => {
+                    self.answer(done?);
+                    self.handle_deferred().await?;
+                }
                 next = inbox.recv() => {
                     let Some(first) = next else {
-                        return self.flush().await;
+                        return self.finish().await;
                     };
-                    self.handle(*first).await?;
+                    self.accept(*first).await?;
                     // What has arrived together is committed together.
                     while let Ok(next) = inbox.try_recv() {
-                        self.handle(*next).await?;
+                        self.accept(*next).await?;
                     }
                 }
                 () = self.stored.needs_consumer.notified() => {
@@ -69,13 +78,52 @@ impl Session {
                     Box::pin(self.deliveries.detach_own_if_unused()).await;
                     idle_check.set(sleep(IDLE_CHECK));
                 }
+                () = &mut next_copy, if !self.uncopied.is_empty() => {
+                    let has_advanced = Box::pin(self.copy_retained()).await?;
+                    next_copy.set(sleep(COPY_INTERVAL * if has_advanced { 1 } else { 25 }));
+                }
                 sent = poll_fn(|cx| self.deliveries.poll_send(cx)), if has_space => sent?,
                 _ = progress.changed(), if !has_space => {}
             }
         }
     }
 
-    async fn flush(&mut self) -> Result {
+    async fn finish(&mut self) -> Result {
+        self.committer.is_closing = true;
+        while self.committer.is_busy() {
+            self.flush().await?;
+            self.handle_deferred().await?;
+        }
+        Ok(())
+    }
+
+    /// Acknowledgements never wait, because they may make the space that earlier messages need.
+    async fn accept(&mut self, inbound: Inbound) -> Result {
+        let is_ack = matches!(inbound.packet, Packet::Ack(ack, ..) if ack != Ack::Released);
+        if is_ack || self.deferred.is_empty() && !self.must_wait(&inbound) {
+            return self.handle(inbound).await;
+        }
+        self.deferred.push_back(inbound);
+        Ok(())
+    }
+
+    async fn handle_deferred(&mut self) -> Result {
+        while self.deferred.front().is_some_and(|it| !self.must_wait(it))
+            && let Some(inbound) = self.deferred.pop_front()
+        {
+            self.handle(inbound).await?;
+        }
+        Ok(())
+    }
+
+    fn must_wait(&self, inbound: &Inbound) -> bool {
+        matches!(
+            inbound.packet,
+            Packet::Subscribe { .. } | Packet::Unsubscribe(..)
+        ) && self.committer.has_messages()
+    }
+
+    pub(crate) async fn flush(&mut self) -> Result {
         while self.committer.is_busy() {
             let done = self.committer.next().await?;
             self.answer(done);
@@ -189,121 +237,15 @@ impl Session {
         }
         Ok(())
     }
-
-    async fn subscribe_all(
-        &mut self,
-        id: u16,
-        identifier: u32,
-        filters: Vec<(String, Options)>,
-    ) -> Result {
-        self.flush().await?;
-        filters
-            .iter()
-            .try_for_each(|(text, _)| check_wildcards(text))?;
-        let mut codes = Vec::new();
-        let mut reason = String::new();
-        for (filter, options) in filters {
-            codes.push(match self.subscribe(filter, options, identifier).await {
-                Ok(qos) => Code(qos),
-                Err(fault)
-                    if [Code::SERVER_BUSY, Code::SESSION_TAKEN_OVER].contains(&fault.code) =>
-                {
-                    return Err(fault);
-                }
-                Err(fault) => {
-                    self.committer.fence = self.stored.version().await?;
-                    reason = fault.text;
-                    fault.code
-                }
-            });
-        }
-        (self.output).write(|encoder, out| encoder.suback(out, id, &codes, &reason));
-        Ok(())
-    }
-
-    /// Returns the granted QoS.
-    async fn subscribe(&mut self, text: String, options: Options, identifier: u32) -> Result<u8> {
-        let filter = parse_filter(&text)?;
-        let all = &self.deliveries.subscriptions;
-        let is_new = !all.contains_key(&text);
-        let is_shared = filter.shared_queue.is_some();
-        if is_new && is_shared && all.values().filter(|it| it.is_shared).count() >= SHARED_MAX {
-            let text = format!("a session may have {SHARED_MAX} shared subscriptions");
-            return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
-        }
-        // A shared message goes to another member if this one leaves, which QoS 2 forbids.
-        let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
-        let subscription = v1::MqttSubscription {
-            filter: text.clone(),
-            options: options.0.into(),
-            identifier,
-        };
-        self.committer.fence = self.stored.subscribe(subscription.clone()).await?;
-        let mut done = self.add(subscription).await;
-        if done.is_ok() && !is_shared && options.wants_retained(is_new) {
-            done = self.stored.copy_retained(&text).await;
-        }
-        if done.is_err() && is_new {
-            self.unsubscribe(&text).await?;
-        }
-        done.map(|()| options.qos())
-    }
-
-    /// Starts to deliver for a stored subscription.
-    pub(crate) async fn add(&mut self, stored: v1::MqttSubscription) -> Result {
-        let filter = parse_filter(&stored.filter)?;
-        let subscription = Subscription {
-            topics: filter.topics.into(),
-            is_shared: filter.shared_queue.is_some(),
-            options: Options(stored.options as u8),
-            identifier: stored.identifier,
-        };
-        (self.deliveries.subscriptions).insert(stored.filter.clone(), subscription);
-        let Some(queue) = &filter.shared_queue else {
-            return Ok(());
-        };
-        let client = self.gateway.clients.get(&self.login)?;
-        (self.deliveries.attach_shared(client, &stored.filter, queue)).await
-    }
-
-    async fn unsubscribe_all(&mut self, id: u16, filters: Vec<String>) -> Result {
-        self.flush().await?;
-        filters.iter().try_for_each(|text| check_wildcards(text))?;
-        let mut codes = Vec::new();
-        for filter in filters {
-            if self.deliveries.subscriptions.contains_key(&filter) {
-                self.unsubscribe(&filter).await?;
-                codes.push(Code::SUCCESS);
-            } else {
-                codes.push(Code::NO_SUBSCRIPTION_EXISTED);
-            }
-        }
-        (self.output).write(|encoder, out| encoder.unsuback(out, id, &codes));
-        Ok(())
-    }
-
-    async fn unsubscribe(&mut self, filter: &str) -> Result {
-        self.deliveries.subscriptions.remove(filter);
-        self.deliveries.detach(filter).await;
-        self.committer.fence = self.stored.unsubscribe(filter).await?;
-        Ok(())
-    }
-}
-
-fn parse_filter(text: &str) -> Result<Filter<'_>> {
-    Filter::parse(text).map_err(|problem| Fault::new(Code::TOPIC_FILTER_INVALID, problem))
-}
-
-/// A filter that breaks MQTT's own rules ends the connection.
-fn check_wildcards(filter: &str) -> Result {
-    check_filter(filter).map_err(Fault::malformed)
 }
 
 /// Checks the topics of a message against MQTT's own rules.
 pub(crate) fn check_syntax(publish: &Publish) -> Result {
     let response_topic = publish.properties.bytes(Property::ResponseTopic);
     let has_wildcard = |topic: &[u8]| topic.iter().any(|byte| b"+#".contains(byte));
-    if publish.topic.is_empty() || response_topic.is_some_and(|topic| has_wildcard(topic)) {
+    if publish.topic.is_empty()
+        || response_topic.is_some_and(|it| it.is_empty() || has_wildcard(it))
+    {
         return Err(Fault::protocol(
             "a topic is empty, or a response topic has a wildcard",
         ));

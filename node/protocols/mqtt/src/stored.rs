@@ -3,19 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_client::Error;
 use quorate_client::mqtt::MqttHold;
-use quorate_client::{Client, Error};
 use quorate_proto::v1;
 use quorate_terms::mqtt::SESSION_PREFIX;
 use tokio::sync::Notify;
 
+use crate::clients::Pooled;
 use crate::fault::{Fault, Result};
 
 /// Keeps a leader that refuses at once from being asked in a tight loop.
 const RESUME_PAUSE: Duration = Duration::from_millis(50);
 
+/// Each attempt waits [`crate::limits::CLUSTER_TIMEOUT`] for a leader.
+const CLOSE_ATTEMPTS: u32 = 20;
+
 pub(crate) struct StoredSession {
-    pub(crate) client: Arc<Client>,
+    pub(crate) client: Arc<Pooled>,
     pub(crate) holder: v1::MqttHolder,
     /// Notified while the session's queue has messages.
     pub(crate) needs_consumer: Notify,
@@ -90,20 +94,15 @@ impl StoredSession {
         Ok(self.client.mqtt_sessions().call(request).await?.version)
     }
 
-    pub(crate) async fn copy_retained(&self, filter: &str) -> Result {
-        let mut cursor = String::new();
-        loop {
-            let request = v1::CopyRetainedRequest {
-                namespace: self.client.namespace(),
-                holder: Some(self.holder.clone()),
-                filter: filter.into(),
-                cursor,
-            };
-            cursor = self.client.mqtt_sessions().call(request).await?.cursor;
-            if cursor.is_empty() {
-                return Ok(());
-            }
-        }
+    /// Copies a page, and returns the next cursor, which is empty after the last page.
+    pub(crate) async fn copy_retained(&self, filter: &str, cursor: &str) -> Result<String> {
+        let request = v1::CopyRetainedRequest {
+            namespace: self.client.namespace(),
+            holder: Some(self.holder.clone()),
+            filter: filter.into(),
+            cursor: cursor.into(),
+        };
+        Ok(self.client.mqtt_sessions().call(request).await?.cursor)
     }
 
     /// If this fails, the leader treats the connection as lost.
@@ -114,8 +113,12 @@ impl StoredSession {
             discard_will,
             expiry_seconds,
         };
-        if let Err(error) = self.client.mqtt_sessions().call(request).await {
-            tracing::debug!(%error, "failed to record the end of an MQTT connection");
+        // Outlasts an outage, after which a normal disconnect must not count as a failure.
+        for _ in 0..if discard_will { CLOSE_ATTEMPTS } else { 1 } {
+            match self.client.mqtt_sessions().call(request.clone()).await {
+                Ok(_) | Err(Error::Refused(_)) => return,
+                Err(error) => tracing::debug!(%error, "failed to record an MQTT disconnect"),
+            }
         }
     }
 }

@@ -181,8 +181,12 @@ impl<'a> Writer<'a> {
         Self { out, version }
     }
 
-    /// Adds a header. No version can represent a NUL, so it becomes U+FFFD.
+    /// Adds a header. No version can represent a NUL, so it becomes U+FFFD. A value that is not
+    /// UTF-8 is left out.
     pub fn header(&mut self, name: &str, value: impl AsRef<[u8]>) {
+        if str::from_utf8(value.as_ref()).is_err() {
+            return;
+        }
         self.escaped(name.as_bytes(), true);
         self.out.push(b':');
         self.escaped(value.as_ref(), false);

@@ -7,6 +7,7 @@ use quorate_amqp::method;
 use quorate_amqp::wire::protocol::AMQPClass;
 use quorate_amqp::wire::table;
 use quorate_amqp::wire::types::{FieldTable, ShortString};
+use quorate_terms::topics::STOMP_QUEUE_PREFIX;
 
 use crate::Error;
 use crate::commands::Commands;
@@ -15,7 +16,6 @@ use crate::frame::Head;
 use crate::limits::TEMPORARY_EXPIRY;
 use crate::output::{AckMode, Subscriber};
 
-const QUEUE_PREFIX: &str = "stomp-subscription-";
 /// The headers that become arguments of a queue. A `SUBSCRIBE` may add Quorate's own.
 const QUEUE_ARGUMENTS: [&str; 11] = [
     "x-dead-letter-exchange",
@@ -101,15 +101,17 @@ impl Commands {
         exchange: ShortString,
         routing_key: ShortString,
     ) -> Result<ShortString, Error> {
+        // With the user in the name, a grant can cover only that user's subscriptions.
+        let prefix = format!("{STOMP_QUEUE_PREFIX}{}/", self.session.user());
         let queue = match head.get("x-queue-name") {
             Some(name) => short("x-queue-name", name)?,
             None if is_durable(head)? == Some(true) => {
                 let id = head.require("id")?.replace('%', "%25").replace(':', "%3A");
-                let name = format!("{QUEUE_PREFIX}{id}:{}", head.require("destination")?);
+                let name = format!("{prefix}{id}:{}", head.require("destination")?);
                 short("id", &name)
                     .map_err(|_| Error::invalid("id", "shorter, or have x-queue-name"))?
             }
-            None => self.session.unique_name(QUEUE_PREFIX).into(),
+            None => short("login", &self.session.unique_name(&prefix))?,
         };
         let declare = declaration(queue.clone(), head, false)?;
         self.session.call(declare, head.bytes).await;

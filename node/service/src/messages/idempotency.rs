@@ -248,10 +248,7 @@ fn check_keyed(
         TRANSACTION_PARTS_MAX - 1,
     )?;
     check_at_most("put", transaction.put.len(), TRANSACTION_PARTS_MAX - 1)?;
-    transaction
-        .put
-        .iter()
-        .try_for_each(|put| check_key(&put.key))?;
+    transaction.put.iter().try_for_each(check_key)?;
     Ok(context.permit_command(&transaction.permission_outline(context.namespace()).into())?)
 }
 

@@ -79,7 +79,8 @@ impl Service {
         let mut after = String::new();
         for _ in 0..DELETE_BATCHES_MAX {
             let limit = TRANSACTION_PARTS_MAX as u32;
-            let is_own = |entry: &KvEntry| !quorate_terms::names::is_reserved_key(&entry.key);
+            let is_own =
+                |entry: &KvEntry| quorate_terms::names::is_deleted_by_prefix(&entry.key, prefix);
             let ((entries, more), _) = self
                 .visible_keys(context, needs, prefix, &after, limit, is_own)
                 .await?;

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_machine::command::{
-    Address, AddressKind, Cancel, IDEMPOTENCY_PREFIX, Join, Op, Publish, PublishTo, Put, Record,
-    Report, Require, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
+    Address, AddressKind, Cancel, IDEMPOTENCY_PREFIX, Join, Op, Publish, PublishTo, Put, QuotaUse,
+    Record, Report, Require, SCHEDULE_PREFIX, SettleLease, TakeParked, Transact,
 };
 use quorate_machine::limits::{SETTLE_RANGES_MAX, TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_machine::read;
 use quorate_machine::reply::{Refusal, Span, Transacted};
 use quorate_machine::versions::OUTBOXES;
 use quorate_simpoint::buggify;
+use quorate_terms::mqtt::{PACKETS_PREFIX, SESSION_PREFIX};
 use tokio::time::Instant;
 
 use super::produce::pack_with;
@@ -78,7 +79,8 @@ pub struct Transaction {
 }
 
 /// Rejects a reserved key, which only the node may write.
-pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
+pub(crate) fn check_key(put: &Put) -> Result<(), Refusal> {
+    let key = &put.key;
     let problem = match key {
         _ if key.starts_with(SCHEDULE_PREFIX) => {
             format!("{key:?} is reserved for a schedule; use the schedule API to change it")
@@ -89,8 +91,8 @@ pub(crate) fn check_key(key: &str) -> Result<(), Refusal> {
         _ if key.starts_with(quorate_terms::names::KAFKA_PREFIX) => {
             format!("{key:?} is reserved for Kafka groups and transactions, and for schemas")
         }
-        _ if key.starts_with(quorate_terms::mqtt::SESSION_PREFIX) => {
-            format!("{key:?} is reserved for an MQTT session")
+        _ if key.starts_with(SESSION_PREFIX) && !put.delete => {
+            format!("{key:?} is reserved for an MQTT session, and can only be deleted")
         }
         _ => return Ok(()),
     };
@@ -212,6 +214,21 @@ impl Transaction {
         }
     }
 
+    /// The MQTT sessions whose keys it deletes. They end before the transaction, which therefore
+    /// must not be able to fail.
+    fn ended_mqtt_sessions(&self) -> Result<Vec<&str>, Refusal> {
+        let deletes = self.put.iter().filter(|put| put.delete);
+        let ended = (deletes.clone()).filter_map(|put| put.key.strip_prefix(SESSION_PREFIX));
+        let ended = Vec::from_iter(ended);
+        if ended.is_empty() || deletes.count() == self.counts().sum() {
+            return Ok(ended);
+        }
+        Err(Refusal::Invalid {
+            field: "key",
+            problem: "a transaction that deletes an MQTT session can only delete keys".into(),
+        })
+    }
+
     /// The transaction's memory use while in flight, in bytes.
     fn memory_cost(&self) -> usize {
         self.bytes + self.counts().sum() * PART_BYTES
@@ -228,8 +245,15 @@ impl Transaction {
             .filter(|it| it.kind() == AddressKind::ForceCancel);
         self.publish.len() > forced.count()
             || !self.joins.is_empty()
-            || self.put.iter().any(|put| !put.delete)
+            || self.put.iter().any(|put| !put.delete) && !self.only_records_mqtt_packets()
             || self.record.as_deref().is_some_and(grows)
+    }
+
+    /// Whether it stores nothing but a few packet ids, which an MQTT subscriber needs to drain its
+    /// queue at QoS 2.
+    fn only_records_mqtt_packets(&self) -> bool {
+        let is_record = |put: &Put| put.key.starts_with(PACKETS_PREFIX) && put.value.len() <= 4096;
+        matches!(&self.put[..], [put] if is_record(put)) && self.publish.is_empty()
     }
 
     /// How long a split may delay it.
@@ -247,6 +271,10 @@ impl Transaction {
         namespace: String,
         mut reasons: Reasons,
     ) -> Result<Transact, Refusal> {
+        let quota_use = match self.only_records_mqtt_packets() {
+            true => QuotaUse::Reserve,
+            false => QuotaUse::Normal,
+        };
         let reports = (0..).zip(&self.settle).filter_map(|(nth, (.., range))| {
             Some(Report {
                 nth,
@@ -300,7 +328,7 @@ impl Transaction {
         } = self;
         let reasons = reasons.into_list();
         Ok(Transact {
-            quota_use: 0,
+            quota_use: quota_use.into(),
             namespace,
             producer,
             epoch,
@@ -350,10 +378,7 @@ impl Service {
         transaction: Transaction,
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
-        transaction
-            .put
-            .iter()
-            .try_for_each(|put| check_key(&put.key))?;
+        transaction.put.iter().try_for_each(check_key)?;
         self.commit_with(context, transaction, arrival).await
     }
 
@@ -388,6 +413,9 @@ impl Service {
             context
                 .principal()
                 .remove_false_user_ids(context.namespace(), messages);
+        }
+        for client_id in transaction.ended_mqtt_sessions()? {
+            Box::pin(self.end_mqtt_session(context, client_id)).await?;
         }
         if transaction.removed_names().next().is_some() {
             Box::pin(self.prepare_removals(context, transaction)).await?;

@@ -22,6 +22,7 @@ use super::session::Session;
 use crate::access::{Need, Principal, Proof};
 use crate::error::CommandError;
 use crate::error::describe::Describe as _;
+use crate::error::reason::Reason;
 use crate::messages::transactions::Transaction;
 use crate::served::Served;
 use crate::served::mqtt_sessions::SessionId;
@@ -33,7 +34,8 @@ pub(super) const GRACE_MS: u64 = 10_000;
 /// may advance faster than the local timer.
 const PAUSE_MS: u64 = 1000;
 /// Leaves the rest of the row for subscriptions.
-const WILL_BYTES_MAX: usize = 32 << 10;
+pub(super) const WILL_BYTES_MAX: usize = 16 << 10;
+const WILL_RETRY_MS: u64 = 3000;
 /// How many sessions are ended at a time.
 const CONCURRENCY: usize = 64;
 
@@ -61,63 +63,79 @@ impl Will {
 impl Session {
     /// Records the end of the connection, does what is due, and sets the next deadline.
     pub(super) async fn close_and_advance(&mut self) -> Result<(), CommandError> {
+        let now_ms = self.now_ms()?;
         let was_open = self.row.connection != 0;
-        self.row.close(self.now_ms()?);
+        self.row.close(now_ms);
         let version = self.version;
         self.advance(false).await?;
         if was_open && self.version == version {
             self.save().await?;
         }
         let deadline_ms = self.row.deadline_ms().filter(|_| self.version != 0);
+        // A will that is still due has found no space.
+        let deadline_ms = deadline_ms.map(|at_ms| match at_ms <= now_ms {
+            true => now_ms + WILL_RETRY_MS,
+            false => at_ms,
+        });
         let sessions = &self.context.served()?.mqtt_sessions;
         sessions.set_deadline(&self.id(), deadline_ms);
         Ok(())
     }
 
-    /// Publishes the closed session's will and ends the session, if they are due. With
-    /// `is_awaited`, a will that cannot be stored now does not keep the client from connecting.
-    pub(super) async fn advance(&mut self, is_awaited: bool) -> Result<(), CommandError> {
+    /// Publishes the closed session's will and ends the session, if they are due. The session stays
+    /// while its will waits for space, unless its client `is_waiting` to connect.
+    pub(super) async fn advance(&mut self, is_waiting: bool) -> Result<(), CommandError> {
         let now_ms = self.now_ms()?;
         let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
-        let version = self.version;
+        let has_ended = is_due(self.row.ends_ms());
+        // The queue goes first, because the will may need its space.
+        if has_ended && (self.row.has_queue || !self.row.subscriptions.is_empty()) {
+            // If the cleanup is interrupted, the session must not look intact.
+            self.save().await?;
+            self.remove_subscriptions().await?;
+            self.row.has_queue = false;
+            self.row.subscriptions.clear();
+        }
         if is_due(self.row.will_ms())
             && let Some(will) = self.row.will.take()
-            && let Err(error) = self.publish_will(&will).await
         {
-            let is_final = match &error {
-                CommandError::Refused(Refusal::PreconditionFailed { .. }) => false,
-                CommandError::Refused(Refusal::QuotaReached { .. }) | CommandError::NoSpace(_) => {
-                    is_awaited
+            let mut published = self.publish_will(&will, Tolerance::Unroutable).await;
+            if published.as_ref().is_err_and(lacks_space) {
+                if !is_waiting {
+                    self.row.will = Some(will);
+                    return Ok(());
                 }
-                CommandError::Refused(_) | CommandError::Denied(_) => true,
-                _ => false,
-            };
-            if !is_final {
-                return Err(error);
+                self.warn("the full queues miss an MQTT will, because its client has returned");
+                published = self.publish_will(&will, Tolerance::Rejected).await;
             }
-            tracing::warn!(
-                namespace = self.context.namespace(),
-                client_id = self.client_id,
-                "discarding an MQTT will: {}",
-                error.describe().message
-            );
-            self.save().await?;
-        }
-        if is_due(self.row.ends_ms()) {
-            if self.row.has_queue || !self.row.subscriptions.is_empty() {
-                // If the cleanup is interrupted, the session must not look intact.
-                if self.version == version {
+            match published {
+                Err(error) if is_final(&error) => {
+                    self.warn(&format!(
+                        "discarding an MQTT will: {}",
+                        error.describe().message
+                    ));
                     self.save().await?;
                 }
-                self.remove_subscriptions().await?;
+                other => other?,
             }
+        }
+        if has_ended {
             self.delete().await?;
         }
         Ok(())
     }
 
+    pub(super) fn warn(&self, text: &str) {
+        let namespace = self.context.namespace();
+        tracing::warn!(namespace, client_id = self.client_id, "{text}");
+    }
+
     /// Publishes the will for its owner, and stores the row without it.
-    async fn publish_will(&mut self, will: &Will) -> Result<(), CommandError> {
+    async fn publish_will(
+        &mut self,
+        will: &Will,
+        tolerance: Tolerance,
+    ) -> Result<(), CommandError> {
         let namespace = self.context.namespace();
         let id = self.row.owner;
         let lookup = self.service.query(&self.context, [Need::Nothing], |state| {
@@ -154,12 +172,27 @@ impl Session {
             require: vec![self.fence()],
             publish: vec![(EXCHANGES.into(), vec![encoded])],
             put,
-            tolerance: Tolerance::Rejected.into(),
+            tolerance: tolerance.into(),
             ..Transaction::default()
         };
         let done = self.service.commit(&self.context, transaction).await?;
         self.version = done.versions.first().copied().unwrap_or_default();
         Ok(())
+    }
+}
+
+/// Whether the will fits once a queue, a quota or the disk has space, or a binding works again.
+fn lacks_space(error: &CommandError) -> bool {
+    let reason = error.describe().reason;
+    [Reason::QueueFull, Reason::QuotaReached, Reason::NoSpace].contains(&reason)
+}
+
+/// Whether the will was certainly not published, and the session is as it was read.
+fn is_final(error: &CommandError) -> bool {
+    match error {
+        CommandError::Refused(refusal) => !matches!(refusal, Refusal::PreconditionFailed { .. }),
+        CommandError::Denied(_) | CommandError::NoSpace(_) => true,
+        _ => false,
     }
 }
 
@@ -268,7 +301,6 @@ async fn set_deadlines_in(served: &Served, namespace: &str) -> Result<(), ReadEr
                 _ => Some(grace_ms),
             };
             let id = (namespace.into(), entry.key[SESSION_PREFIX.len()..].into());
-            // A request may have set a deadline since the page was read.
             if at_ms.is_some() {
                 served.mqtt_sessions.set_deadline(&id, at_ms);
             }

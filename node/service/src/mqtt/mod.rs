@@ -24,6 +24,7 @@ use quorate_machine::versions::JOINS;
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
 
 use crate::access::{Need, Subject};
+use crate::budgets::connections::ConnectionId;
 use crate::error::CommandError;
 use crate::{Context, Service};
 use ending::GRACE_MS;
@@ -55,6 +56,8 @@ pub struct Open {
     pub will: Option<Will>,
     /// Only replaces a lost [`Hold`], and never takes the session from another connection.
     pub resume: bool,
+    /// The gateway's connection that carries the request.
+    pub transport: Option<ConnectionId>,
 }
 
 /// A session that a connection holds.
@@ -90,10 +93,18 @@ impl Service {
             // A client that takes over its own session counts once. Quotas close no connection.
             let mut hasher = DefaultHasher::new();
             id.hash(&mut hasher);
-            let shares = match self.count_connection(context, ("mqtt", hasher.finish())) {
-                Err(_) if open.resume => Vec::new(),
-                shares => shares?,
-            };
+            // The gateway's own connection counts from now on, so that consuming cannot fail later.
+            let mut shares = Vec::new();
+            for counted in open
+                .transport
+                .into_iter()
+                .chain([("mqtt", hasher.finish())])
+            {
+                match self.count_connection(context, counted) {
+                    Err(_) if open.resume => {}
+                    more => shares.extend(more?),
+                }
+            }
             if !open.resume {
                 self.check_open(context, &open).await?;
                 let previous = served.mqtt_sessions.holder(&id);
@@ -107,11 +118,15 @@ impl Service {
             if open.resume && !is_holder {
                 return Ok(None);
             }
+            // A connection that has lost a grant ends, and its successor drops the subscription.
+            for subscription in session.row.subscriptions.iter().filter(|_| open.resume) {
+                subscriptions::permit_filter(context, connection, &subscription.filter)?;
+            }
             if !is_holder {
                 // If this request is cancelled, its write may still take effect.
                 let at_ms = session.now_ms()? + GRACE_MS;
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
-                session.take_over(connection.number, open).await?;
+                session.take_over(connection, open).await?;
             }
             let listed = self.add_gateway_connection(context, "mqtt", &connection.client_id);
             let holder = served.mqtt_sessions.hold(id.clone(), connection.number);
@@ -155,6 +170,29 @@ impl Service {
         })
     }
 
+    /// Ends a session whose key is about to be deleted, with its connection and its queues. Its
+    /// will is discarded.
+    pub(crate) async fn end_mqtt_session(
+        &self,
+        context: &Context,
+        client_id: &str,
+    ) -> Result<(), CommandError> {
+        let queue = client_queue(client_id);
+        for permission in [Permission::Consume, Permission::Manage] {
+            context.permit(Need::To(permission, Subject::Queue(&queue)))?;
+        }
+        let mut session = Session::load(self, context, client_id).await?;
+        if session.version == 0 {
+            return Ok(());
+        }
+        if let Some(holder) = context.served()?.mqtt_sessions.holder(&session.id()) {
+            holder.evicted.cancel();
+        }
+        session.row.will = None;
+        session.row.expiry_seconds = 0;
+        session.close_and_advance().await
+    }
+
     async fn check_open(&self, context: &Context, open: &Open) -> Result<(), CommandError> {
         if let Some(will) = &open.will {
             will.check(context)?;
@@ -170,7 +208,7 @@ impl Service {
 }
 
 impl Session {
-    async fn take_over(&mut self, connection: u64, open: Open) -> Result<(), CommandError> {
+    async fn take_over(&mut self, connection: &Connection, open: Open) -> Result<(), CommandError> {
         let is_new = self.version == 0;
         if is_new {
             let shard = self.service.shard(&self.context)?;
@@ -183,10 +221,12 @@ impl Session {
             self.row.close(self.now_ms()?);
             self.advance(true).await?;
         }
-        let caller = self.context.principal().caller();
+        let owner = self.context.principal().caller().map_or(0, |it| it.user);
+        self.adopt_subscriptions(connection, owner != self.row.owner)
+            .await?;
         self.row = Row {
-            connection,
-            owner: caller.map_or(0, |it| it.user),
+            connection: connection.number,
+            owner,
             expiry_seconds: open.expiry_seconds,
             closed_ms: 0,
             will: open.will,

@@ -24,10 +24,15 @@ use crate::{Context, Service};
 
 /// How many pages without a match one request reads.
 const PAGES_MAX: usize = 64;
+/// Nothing is copied to a longer queue, which the copies could make drop messages.
+const BACKLOG_MAX: u64 = 4096;
+const BACKLOG_BYTES_MAX: u64 = 16 << 20;
+/// Precedes every key of a retained message.
+const FIRST_CURSOR: &str = "$";
 
 impl Service {
     /// Copies a page of the retained messages that match a filter. Returns the cursor of the next
-    /// page, which is empty after the last.
+    /// page, which is empty after the last. It does not advance while the queue has a backlog.
     ///
     /// # Errors
     /// See [`CommandError`]. A repeated request may copy the page again.
@@ -49,6 +54,13 @@ impl Service {
             let prefix = format!("{RETAINED_PREFIX}{literal}");
             let session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
+            let queue = client_queue(&connection.client_id);
+            let stat = self.read_applied(context, |it| {
+                read::stat(it, context.namespace(), &queue, "")
+            })?;
+            if stat.length > BACKLOG_MAX || stat.bytes > BACKLOG_BYTES_MAX {
+                return Ok(cursor.max(FIRST_CURSOR.into()));
+            }
             for _ in 0..PAGES_MAX {
                 let page = self.query(context, [Need::Nothing], |state| {
                     let limit = TRANSACTION_PARTS_MAX as u32;
@@ -115,6 +127,8 @@ fn copy_of(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
         0 => 0,
         at_ms => at_ms.checked_sub(now_ms).filter(|left| *left > 0)?,
     };
+    // No message that has passed through an exchange lacks this header, so none can pose as a copy.
+    message.headers.retain(|it| it.name != EXCHANGE_HEADER);
     message.headers.push(header(RETAINED_FOR_HEADER, filter));
     let encoded = message.encode_to_vec().into();
     quorate_machine::admit(&encoded, || 0).ok().map(|_| encoded)

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_machine::command::{Condition, Put, Require, RequireVersion, Transact};
+use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
 use quorate_machine::read;
 use quorate_machine::reply::Refusal;
 use quorate_terms::mqtt::{PACKETS_PREFIX, SESSION_PREFIX, client_queue};
@@ -88,7 +88,7 @@ impl Session {
         }
     }
 
-    /// Stores the row. That works on a full disk too, so that subscribers can return and drain
+    /// Stores the row. That works at a quota and on a full disk too, so that subscribers can return and drain
     /// their queues.
     pub(super) async fn save(&mut self) -> Result<(), CommandError> {
         self.version = self.write(vec![self.put()]).await?;
@@ -110,7 +110,12 @@ impl Session {
 
     /// Returns the new version of the first key.
     async fn write(&self, put: Vec<Put>) -> Result<u64, CommandError> {
+        let quota_use = match self.version {
+            0 => QuotaUse::Normal,
+            _ => QuotaUse::Reserve,
+        };
         let command = Transact {
+            quota_use: quota_use.into(),
             namespace: self.context.namespace().into(),
             require: vec![self.fence()],
             put,

@@ -4,16 +4,18 @@
 //! the session finds everything that belongs to it.
 
 use futures::future::BoxFuture;
+use prost::Message as _;
 use quorate_machine::command::{
     Binding, CreateQueue, DeclareQueue, Label, OnFull, Order, Permission, QueueOptions,
     QueueSettings, ReadyLimit, RemoveQueue, Settings,
 };
-use quorate_machine::limits::{DEATHS_MAX, LEASE_MS_MAX};
+use quorate_machine::limits::{DEATHS_MAX, KV_VALUE_BYTES_MAX, LEASE_MS_MAX};
 use quorate_machine::read::Bindings;
 use quorate_machine::reply::Refusal;
 use quorate_terms::mqtt::{Filter, client_queue};
 use quorate_terms::topics;
 
+use super::ending::WILL_BYTES_MAX;
 use super::session::Session;
 use super::{Connection, Subscription, check_connection, invalid};
 use crate::access::{Need, Principal, Subject};
@@ -21,6 +23,8 @@ use crate::error::CommandError;
 use crate::{Context, Service};
 
 const SUBSCRIPTIONS_MAX: usize = 1024;
+/// Leaves space in the row for a will with its topic.
+const SUBSCRIPTION_BYTES_MAX: usize = KV_VALUE_BYTES_MAX - WILL_BYTES_MAX - 1024;
 /// A subscriber's queue drops its oldest waiting messages beyond these limits.
 const QUEUE_LENGTH_MAX: u64 = 100_000;
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
@@ -51,6 +55,14 @@ impl Service {
                 return Err(Refusal::LimitReached {
                     what: "subscriptions of an MQTT session",
                     limit: SUBSCRIPTIONS_MAX as u64,
+                }
+                .into());
+            }
+            let bytes = all.iter().map(|it| it.encoded_len() + 3).sum::<usize>();
+            if bytes > SUBSCRIPTION_BYTES_MAX {
+                return Err(Refusal::LimitReached {
+                    what: "bytes in the subscriptions of an MQTT session",
+                    limit: SUBSCRIPTION_BYTES_MAX as u64,
                 }
                 .into());
             }
@@ -106,8 +118,9 @@ pub(super) fn permit_filter<'a>(
     check_connection(context, connection)?;
     let filter = parse(text)?;
     let queue = queue_of(&filter, &connection.client_id);
-    for permission in [Permission::Consume, Permission::Publish] {
-        context.permit(Need::To(permission, Subject::Queue(&queue)))?;
+    context.permit(Need::To(Permission::Consume, Subject::Queue(&queue)))?;
+    if filter.shared_queue.is_none() {
+        context.permit(Need::To(Permission::Publish, Subject::Queue(&queue)))?;
     }
     context.principal().permit_exchange(
         context.namespace(),
@@ -196,20 +209,54 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the queue of one of the subscriptions is missing.
+    /// Whether the session's own queue was deleted, with the subscriptions that it served.
     pub(super) async fn has_lost_queue(&self) -> Result<bool, CommandError> {
-        let mut queues = Vec::new();
-        for subscription in &self.row.subscriptions {
-            queues.push(queue_of(&parse(&subscription.filter)?, &self.client_id));
-        }
-        queues.sort();
-        queues.dedup();
-        for queue in queues {
-            if !self.exists(&queue).await? {
-                return Ok(true);
+        let mut all = self.row.subscriptions.iter();
+        let has_own = all.any(|it| parse(&it.filter).is_ok_and(|it| it.shared_queue.is_none()));
+        Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
+    }
+
+    /// Removes the subscriptions that the caller may not have. Binds the others again if their queue
+    /// is missing, or if they belonged to another user.
+    pub(super) async fn adopt_subscriptions(
+        &mut self,
+        connection: &Connection,
+        has_new_owner: bool,
+    ) -> Result<(), CommandError> {
+        for subscription in std::mem::take(&mut self.row.subscriptions) {
+            let text = &subscription.filter;
+            let Ok(filter) = permit_filter(&self.context, connection, text) else {
+                self.warn(&format!(
+                    "removing the MQTT subscription {text:?}, which lacks a grant"
+                ));
+                self.unbind(&parse(text)?).await?;
+                continue;
+            };
+            let is_missing = match &filter.shared_queue {
+                Some(queue) => !self.is_member(queue, &filter).await?,
+                None => false,
+            };
+            if has_new_owner || is_missing {
+                self.bind(&filter).await?;
             }
+            self.row.subscriptions.push(subscription);
         }
-        Ok(false)
+        Ok(())
+    }
+
+    /// Whether the session's binding is on the first page of a shared queue's bindings.
+    async fn is_member(&self, queue: &str, filter: &Filter<'_>) -> Result<bool, CommandError> {
+        let context = self.as_node()?;
+        let found = (self
+            .service
+            .bindings(&context, Bindings::ToQueue(queue), &[]))
+        .await;
+        let binding = self.binding(filter);
+        let is_member = found
+            .as_ref()
+            .is_ok_and(|(page, _)| page.contains(&binding));
+        unless_missing(found.map(drop).map_err(Into::into))?;
+        Ok(is_member)
     }
 
     async fn exists(&self, queue: &str) -> Result<bool, CommandError> {

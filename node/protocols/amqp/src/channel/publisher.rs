@@ -131,6 +131,16 @@ impl Publisher {
     }
 
     fn confirm_batch(&mut self, batch: &[Outgoing], skipped: &Skipped) {
+        // To an encoder a return is an error, which must follow the earlier confirmations.
+        let is_returned = |at: &usize| batch[*at].message.method.mandatory;
+        let returned = (skipped.unroutable.iter().map(|at| *at as usize)).find(is_returned);
+        if let Some(at) = returned.filter(|_| self.shared.outbox.has_encoder()) {
+            let rejected = skipped
+                .rejected
+                .first()
+                .map_or(at, |it| at.min(*it as usize));
+            self.confirm(rejected as u64, true);
+        }
         send_returns(self.channel, &self.shared, batch, skipped);
         if planted(Bug::ConfirmBeforeCommit) {
             return;

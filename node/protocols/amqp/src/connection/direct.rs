@@ -151,6 +151,11 @@ pub struct Session {
 }
 
 impl Session {
+    /// The name of the user who has logged in.
+    pub fn user(&self) -> &str {
+        &self.shared.user
+    }
+
     /// A random name with this prefix.
     pub fn unique_name(&self, prefix: &str) -> String {
         self.shared.unique_name(prefix)

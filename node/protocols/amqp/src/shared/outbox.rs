@@ -61,6 +61,11 @@ impl Outbox {
         });
     }
 
+    /// Whether another protocol's encoder gets the output.
+    pub(crate) fn has_encoder(&self) -> bool {
+        self.encoder.is_some()
+    }
+
     pub(crate) fn frame_max(&self) -> u32 {
         self.tuning
             .get()

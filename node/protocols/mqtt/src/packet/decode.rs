@@ -86,7 +86,8 @@ pub fn decode_connect(body: Bytes) -> (Version, Result<Connect>) {
     let name = fields.binary().unwrap_or_default();
     let version = match (&name[..], fields.u8()) {
         (b"MQTT", Ok(5)) => Version::V5,
-        (b"MQTT", Ok(4)) | (b"MQIsdp", Ok(3)) => Version::V3,
+        (b"MQTT", Ok(4)) => Version::V3,
+        (b"MQIsdp", Ok(3)) => Version::V31,
         (b"MQTT" | b"MQIsdp", Ok(_)) => {
             let text = "the versions are 3.1, 3.1.1 and 5";
             return (
@@ -107,7 +108,7 @@ fn connect(mut fields: Fields, version: Version) -> Result<Connect> {
     if has(0)
         || will_qos == 3
         || !has_will && (will_qos != 0 || has(5))
-        || version == Version::V3 && has_password && !has_user
+        || version != Version::V5 && has_password && !has_user
     {
         return Err(Fault::malformed("the flags of CONNECT are invalid"));
     }
@@ -145,7 +146,10 @@ fn connect(mut fields: Fields, version: Version) -> Result<Connect> {
 pub fn decode(header: FixedHeader, body: Bytes, version: Version) -> Result<Packet> {
     let mut fields = Fields(body);
     let acks = [Ack::Accepted, Ack::Received, Ack::Released, Ack::Completed];
-    let packet = match header.first {
+    // MQTT 3.1 sets the DUP flag on any request that it repeats.
+    let is_repeated =
+        version == Version::V31 && !header.is_publish() && header.first & 0x0F == 0x0A;
+    let packet = match header.first & !(u8::from(is_repeated) << 3) {
         first if header.is_publish() => {
             return publish(first, fields, version).map(Packet::Publish);
         }
@@ -250,7 +254,7 @@ fn packet_id(fields: &mut Fields) -> Result<u16> {
 
 fn properties(fields: &mut Fields, version: Version, allowed: &[Property]) -> Result<Properties> {
     match version {
-        Version::V3 => Ok(Properties::default()),
+        Version::V31 | Version::V3 => Ok(Properties::default()),
         Version::V5 => Properties::read(fields, allowed),
     }
 }
@@ -261,7 +265,7 @@ fn reason(
     version: Version,
     allowed: &[Property],
 ) -> Result<(Code, Properties)> {
-    if version == Version::V3 || fields.is_empty() {
+    if version != Version::V5 || fields.is_empty() {
         return Ok((Code::SUCCESS, Properties::default()));
     }
     let code = Code(fields.u8()?);

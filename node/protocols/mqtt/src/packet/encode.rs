@@ -50,7 +50,13 @@ impl Encoder {
     }
 
     pub(crate) fn accept_connect(self, out: &mut Vec<u8>, present: bool, properties: &Properties) {
-        self.put(out, CONNACK, &[present.into(), 0], properties, &[]);
+        self.put(
+            out,
+            CONNACK,
+            &[(present && self.version != Version::V31).into(), 0],
+            properties,
+            &[],
+        );
     }
 
     /// MQTT 3 has no answer to a malformed `CONNECT`.
@@ -88,7 +94,9 @@ impl Encoder {
     pub(crate) fn ack(self, out: &mut Vec<u8>, ack: Ack, id: u16, code: Code, text: &str) {
         let [high, low] = id.to_be_bytes();
         match (self.version, code, self.if_explaining(text)) {
-            (Version::V3, ..) | (_, Code::SUCCESS, _) => out.extend([ack as u8, 2, high, low]),
+            (Version::V31 | Version::V3, ..) | (_, Code::SUCCESS, _) => {
+                out.extend([ack as u8, 2, high, low])
+            }
             (_, _, "") => out.extend([ack as u8, 3, high, low, code.0]),
             (_, _, text) => self.put_explained(out, ack as u8, &[high, low, code.0], text, &[]),
         }
@@ -96,7 +104,7 @@ impl Encoder {
 
     pub(crate) fn suback(self, out: &mut Vec<u8>, id: u16, codes: &[Code], text: &str) {
         let byte = |code: &Code| match self.version {
-            Version::V3 if code.is_error() => Code::UNSPECIFIED_ERROR.0,
+            Version::V31 | Version::V3 if code.is_error() => Code::UNSPECIFIED_ERROR.0,
             _ => code.0,
         };
         let codes = Vec::from_iter(codes.iter().map(byte));

@@ -1,6 +1,7 @@
 //! MQTT's data types: integers, binary data and strings.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use quorate_terms::topics::is_disallowed;
 
 use crate::fault::{Fault, Result};
 
@@ -44,8 +45,8 @@ impl Fields {
 
     pub(super) fn text(&mut self) -> Result<String> {
         let bytes = self.binary()?;
-        let text =
-            as_text(&bytes).ok_or_else(|| Fault::malformed("a string is not valid UTF-8"))?;
+        let text = as_text(&bytes)
+            .ok_or_else(|| Fault::malformed("a string is not UTF-8, or has a control character"))?;
         Ok(text.into())
     }
 
@@ -61,10 +62,10 @@ fn truncated() -> Fault {
     Fault::malformed("a packet is shorter than its fields")
 }
 
-/// The bytes as a string, if MQTT allows it.
+/// The bytes as a string, if every MQTT client accepts it.
 pub(super) fn as_text(bytes: &[u8]) -> Option<&str> {
-    let is_allowed = bytes.len() <= u16::MAX.into() && !bytes.contains(&0);
-    str::from_utf8(bytes).ok().filter(|_| is_allowed)
+    let text = str::from_utf8(bytes).ok()?;
+    (text.len() <= u16::MAX.into() && !text.contains(is_disallowed)).then_some(text)
 }
 
 /// A variable byte integer and its length; `None` if it is incomplete.

@@ -13,7 +13,9 @@ pub use properties::{Properties, Property};
 /// The protocol level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Version {
-    /// MQTT 3.1 and 3.1.1.
+    /// MQTT 3.1.
+    V31,
+    /// MQTT 3.1.1.
     V3,
     /// MQTT 5.
     V5,

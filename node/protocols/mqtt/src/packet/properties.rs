@@ -146,6 +146,9 @@ impl Properties {
     /// Ignores a value that the property cannot have.
     pub(crate) fn set_bytes(&mut self, property: Property, value: &[u8]) {
         let is_valid = match property.value_type() {
+            _ if property == Property::ResponseTopic => {
+                as_text(value).is_some_and(|it| !it.is_empty() && !it.contains(['+', '#']))
+            }
             Type::Text => as_text(value).is_some(),
             _ => value.len() <= u16::MAX.into(),
         };
