@@ -24,6 +24,10 @@ def send(client, topic, text, **options):
         client.publish(topic, letter.encode(), **options)
 
 
+def stats(cluster, queue):
+    return cluster.http("GET", f"queues/{queue}/subscriptions/default")["stats"]
+
+
 def queues(cluster):
     return [queue["name"] for queue in cluster.http("GET", "queues?limit=1000")["queues"]]
 
@@ -239,7 +243,7 @@ def test_deleting_its_key_ends_a_session(cluster, node, mqtt, topic):
 
 def test_an_idle_session_has_a_consumer_only_while_it_needs_one(cluster, mqtt, topic):
     def consumers():
-        return cluster.http("GET", f"queues/mqtt.client.{topic}")["stats"]["consumers"]
+        return stats(cluster, f"mqtt.client.{topic}")["consumers"]
 
     client = mqtt(topic)
     client.subscribe(topic)
@@ -318,7 +322,7 @@ def test_a_native_message_needs_a_subscribed_subject(cluster, node, mqtt, topic)
     node.cli("publish", queue, "1")
     node.cli("publish", queue, "2", "--subject", f"{topic}.down")
     assert letters(client.receive()) == "2"
-    until("a parked message", lambda: cluster.http("GET", f"queues/{queue}")["stats"]["parked"] == 1)
+    until("a parked message", lambda: stats(cluster, queue)["parked"] == 1)
     assert queue not in node.cli("export")
 
 
@@ -328,7 +332,8 @@ def test_another_protocol_cannot_send_what_breaks_a_subscriber(mqtt, client, top
     headers = {"note": "a\nb", "mqtt-response-topic": "a/#", "mqtt-retained-for": "x", "CC": [f"{topic}.a\t"]}
     client.channel.basic_publish("amq.topic", "other", b"a", pika.BasicProperties(headers=headers))
     [message] = device.receive()
-    assert (message.topic, message.retain, message.properties) == (f"{topic}/a_", False, {})
+    assert (message.topic, message.retain) == (f"{topic}/a_", False)
+    assert message.properties == {"user": [("CC", "")]}
 
 
 def test_a_message_beyond_a_limit_is_refused_in_its_turn(mqtt, topic):

@@ -32,12 +32,14 @@ def set_grants(cluster, name, *also, levels=">"):
     """Gives a user one client id and its own topics."""
     topics = grant(f"amq.topic.{name}.{levels}", "publish", "consume", resource="subject")
     grants = [topics, grant(f"mqtt.client.{name}", "publish", "consume"), *also]
-    cluster.http("PUT", f"users/{name}", {"grants": grants})
+    cluster.http("PATCH", f"users/{name}", {"grants": grants})
 
 
 def device(cluster, *also):
     """Creates a user, and returns its login."""
-    set_grants(cluster, name := unique().replace(".", "-"), *also)
+    name = unique().replace(".", "-")
+    cluster.http("PUT", f"users/{name}", {})
+    set_grants(cluster, name, *also)
     return name, cluster.http("POST", f"users/{name}/tokens", {"name": "test"})["token"]
 
 
@@ -138,5 +140,5 @@ def test_a_subscriber_returns_and_drains_its_queue_at_a_quota(cluster, node, mqt
     for letter in b"a", b"b":
         client.publish("a", letter, 2)
     client.disconnect()
-    cluster.http("PATCH", f"namespaces/{namespace}", quota)
+    cluster.http("PUT", f"namespaces/{namespace}", quota, {"If-Match": "*"})
     assert letters(mqtt("a", **options).receive(2)) == "ab"

@@ -53,6 +53,7 @@ const ROUTES: &[(&str, &str, Needs)] = &[
     ("GET /v1/exchanges", "", AnyGrant),
     ("GET /v1/exchanges/{exchange}/bindings", "", AnyGrant),
     ("GET /v1/schedules", "", AnyGrant),
+    ("GET /v1/connections", "", AnyGrant),
     ("GET /v1/kafka-groups", "", AnyGrant),
     ("POST /v1/queues/{queue}/messages", "x", Grant("publish")),
     ("POST /v1/queues/{queue}/events", EVENT, Grant("publish")),

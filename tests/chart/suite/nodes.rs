@@ -322,6 +322,8 @@ fn every_server_setting_is_in_the_values_schema_or_set_by_the_chart() {
         "http-addr",
         "no-http-api",
         "amqp-addr",
+        "mqtt-addr",
+        "stomp-addr",
         "kafka-addr",
         "advertise-kafka-addr",
         "advertise-client-addr",

@@ -22,9 +22,6 @@ Examples:
       --on-exhausted park-key
   Divide a queue by key; without --shards 1, each partition gets a shard:
     quorate queue create clicks --order key --partitions 9 --shards 1
-  Take what MQTT devices publish, in order for each device:
-    quorate queue create readings --topic 'devices/+/up' --key-level 2 \\
-      --order key
   Keep a one-week log of these subjects; older messages go even if unread:
     quorate queue create journal --retain for:7d --route 'orders.>'
 ")]

@@ -181,6 +181,7 @@ impl Service {
         for permission in [Permission::Consume, Permission::Manage] {
             context.permit(Need::To(permission, Subject::Queue(&queue)))?;
         }
+        let context = &context.in_namespace(context.stored_namespace());
         let mut session = Session::load(self, context, client_id).await?;
         if session.version == 0 {
             return Ok(());
