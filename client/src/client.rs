@@ -253,10 +253,10 @@ impl Client {
         Kv::new(self.core.calls.clone())
     }
 
-    /// For the nodes' MQTT gateway.
+    /// For the nodes' MQTT gateway. `connection` is random and not 0.
     #[doc(hidden)]
-    pub fn mqtt_sessions(&self) -> crate::mqtt::MqttSessions {
-        crate::mqtt::MqttSessions(self.core.calls.clone())
+    pub fn mqtt_session(&self, client_id: String, connection: u64) -> crate::mqtt::Session {
+        crate::mqtt::Session::new(self.core.calls.clone(), client_id, connection)
     }
 
     /// Manages cron schedules that publish recurring messages.

@@ -1,46 +1,214 @@
 //! The calls of the nodes' MQTT gateway. They are not part of the client's stable interface.
 
-use quorate_proto::unary::Unary;
+use bytes::Bytes;
 use quorate_proto::v1;
 use quorate_proto::v1::mqtt_sessions_client::MqttSessionsClient;
 use tonic::{Status, Streaming};
 
 use crate::calls::Caller;
 use crate::error::Error;
+use crate::message::{Encoder, Message};
 use crate::router::ATTEMPT_MAX;
 
-/// Calls the service `MqttSessions` on the leader of the client's namespace.
-pub struct MqttSessions(pub(crate) Caller);
+/// A topic filter that a session receives.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subscription {
+    /// The filter, with any prefix `$share/GROUP/`.
+    pub filter: String,
+    /// The options byte of MQTT 5.
+    pub options: u8,
+    /// The subscription identifier; 0 if there is none.
+    pub identifier: u32,
+}
 
-/// Keeps a connection the holder of its session until it is dropped.
-pub struct MqttHold(Streaming<v1::MqttSessionEvent>);
+/// The message that is published if a connection fails.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Will {
+    /// Its topic.
+    pub topic: String,
+    /// From [`encode`].
+    pub message: Bytes,
+    /// Whether it becomes the topic's retained message.
+    pub retain: bool,
+    /// How long the client has to come back first.
+    pub delay_seconds: u32,
+}
 
-impl MqttHold {
-    /// Waits for the next event; `None` if the stream is lost.
-    pub async fn next(&mut self) -> Option<v1::MqttSessionEvent> {
-        self.0.message().await.ok()?
+/// A session as a connection finds it.
+pub struct Opened {
+    /// Whether it existed before this connection.
+    pub present: bool,
+    /// The version of its key, which fences the connection's transactions.
+    pub version: u64,
+    /// Its subscriptions.
+    pub subscriptions: Vec<Subscription>,
+    /// The value of the key with its unfinished QoS 2 exchanges.
+    pub packets: Bytes,
+    /// The connection holds the session until this is dropped.
+    pub hold: Hold,
+}
+
+/// See [`Opened::hold`].
+pub struct Hold {
+    events: Streaming<v1::MqttSessionEvent>,
+}
+
+/// What the leader says about a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    /// Its queue has messages, or was deleted.
+    NeedsConsumer,
+    /// Another connection wants it.
+    Evicted,
+    /// The stream is lost, so the session must be resumed.
+    Interrupted,
+}
+
+impl Hold {
+    /// Waits for the next event.
+    pub async fn next(&mut self) -> Event {
+        match self.events.message().await {
+            Ok(Some(event)) if event.lost => Event::Evicted,
+            Ok(Some(_)) => Event::NeedsConsumer,
+            Ok(None) | Err(_) => Event::Interrupted,
+        }
     }
 }
 
-impl MqttSessions {
-    /// Opens or resumes a session.
+/// The stored form of a will or a retained message.
+pub fn encode(message: Message<Bytes>, content_type: &str) -> Bytes {
+    Encoder::new(content_type).encode(message.meta, message.value)
+}
+
+/// One connection's calls to its session, on the leader of the client's namespace.
+pub struct Session {
+    calls: Caller,
+    holder: v1::MqttHolder,
+}
+
+impl Session {
+    pub(crate) fn new(calls: Caller, client_id: String, connection: u64) -> Self {
+        let holder = v1::MqttHolder {
+            client_id,
+            connection,
+        };
+        Self { calls, holder }
+    }
+
+    /// The MQTT client's id.
+    pub fn client_id(&self) -> &str {
+        &self.holder.client_id
+    }
+
+    /// Takes the session from any other connection. An expiry of `u32::MAX` means forever.
     pub async fn open(
         &self,
-        request: &v1::OpenMqttSessionRequest,
-    ) -> Result<(v1::MqttSessionEvent, MqttHold), Error> {
+        clean_start: bool,
+        expiry_seconds: u32,
+        will: Option<Will>,
+    ) -> Result<Opened, Error> {
+        let request = v1::OpenMqttSessionRequest {
+            clean_start,
+            expiry_seconds,
+            will: will.map(|will| v1::MqttWill {
+                topic: will.topic,
+                message: will.message,
+                retain: will.retain,
+                delay_seconds: will.delay_seconds,
+            }),
+            ..Default::default()
+        };
+        let (event, hold) = self.hold(request).await?;
+        let subscriptions = event.subscriptions.into_iter().map(|it| Subscription {
+            filter: it.filter,
+            options: it.options as u8,
+            identifier: it.identifier,
+        });
+        Ok(Opened {
+            present: event.present,
+            version: event.version,
+            subscriptions: subscriptions.collect(),
+            packets: event.packets,
+            hold,
+        })
+    }
+
+    /// Replaces an interrupted hold; `None` if the connection has lost the session meanwhile.
+    pub async fn resume(&self) -> Result<Option<Hold>, Error> {
+        let request = v1::OpenMqttSessionRequest {
+            resume: true,
+            ..Default::default()
+        };
+        let (event, hold) = self.hold(request).await?;
+        Ok((!event.lost).then_some(hold))
+    }
+
+    async fn hold(
+        &self,
+        mut request: v1::OpenMqttSessionRequest,
+    ) -> Result<(v1::MqttSessionEvent, Hold), Error> {
+        request.namespace = self.calls.namespace();
+        request.holder = Some(self.holder.clone());
+        let request = &request;
         let attempt = |channel, _| async move {
             let mut client = MqttSessionsClient::new(channel);
-            let mut stream = client.open(request.clone()).await?.into_inner();
-            let first = stream.message().await?;
+            let mut events = client.open(request.clone()).await?.into_inner();
+            let first = events.message().await?;
             let first = first.ok_or_else(|| Status::unavailable("the stream ended early"))?;
-            Ok((first, MqttHold(stream)))
+            Ok((first, Hold { events }))
         };
-        let call = (self.0.router).call_with_link(self.0.deadline(), ATTEMPT_MAX, attempt);
+        let call = (self.calls.router).call_with_link(self.calls.deadline(), ATTEMPT_MAX, attempt);
         Ok(Box::pin(call).await.map_err(|failed| *failed.error)?.value)
     }
 
-    /// Makes one of the service's other calls.
-    pub async fn call<Q: Unary>(&self, request: Q) -> Result<Q::Answer, Error> {
-        self.0.write_with_long_timeout(request).await
+    /// Adds or replaces a subscription. Returns the new version of the session's key.
+    pub async fn subscribe(&self, subscription: &Subscription) -> Result<u64, Error> {
+        let request = v1::MqttSubscribeRequest {
+            namespace: self.calls.namespace(),
+            holder: Some(self.holder.clone()),
+            subscription: Some(v1::MqttSubscription {
+                filter: subscription.filter.clone(),
+                options: subscription.options.into(),
+                identifier: subscription.identifier,
+            }),
+        };
+        Ok(self.calls.write_with_long_timeout(request).await?.version)
+    }
+
+    /// Removes a subscription if it exists. Returns the new version of the session's key.
+    pub async fn unsubscribe(&self, filter: &str) -> Result<u64, Error> {
+        let request = v1::MqttUnsubscribeRequest {
+            namespace: self.calls.namespace(),
+            holder: Some(self.holder.clone()),
+            filter: filter.into(),
+        };
+        Ok(self.calls.write_with_long_timeout(request).await?.version)
+    }
+
+    /// Copies a page of retained messages to the session's queue. Returns the next cursor, which is
+    /// empty after the last page.
+    pub async fn copy_retained(&self, filter: &str, cursor: &str) -> Result<String, Error> {
+        let request = v1::CopyRetainedRequest {
+            namespace: self.calls.namespace(),
+            holder: Some(self.holder.clone()),
+            filter: filter.into(),
+            cursor: cursor.into(),
+        };
+        Ok(self.calls.write_with_long_timeout(request).await?.cursor)
+    }
+
+    /// Records the end of the connection, with a new expiry if one is given.
+    pub async fn close(
+        &self,
+        discard_will: bool,
+        expiry_seconds: Option<u32>,
+    ) -> Result<(), Error> {
+        let request = v1::CloseMqttSessionRequest {
+            namespace: self.calls.namespace(),
+            holder: Some(self.holder.clone()),
+            discard_will,
+            expiry_seconds,
+        };
+        self.calls.write_with_long_timeout(request).await.map(drop)
     }
 }

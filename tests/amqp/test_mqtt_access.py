@@ -28,18 +28,15 @@ def grant(pattern, *permissions, **more):
     return {"namespace": "default", "pattern": pattern, "permissions": permissions} | more
 
 
-def set_grants(cluster, name, *also, levels=">"):
-    """Gives a user one client id and its own topics."""
-    topics = grant(f"amq.topic.{name}.{levels}", "publish", "consume", resource="subject")
-    grants = [topics, grant(f"mqtt.client.{name}", "publish", "consume"), *also]
-    cluster.http("PATCH", f"users/{name}", {"grants": grants})
+def own_topics(name, levels=">"):
+    return grant(f"amq.topic.{name}.{levels}", "publish", "consume", resource="subject")
 
 
 def device(cluster, *also):
-    """Creates a user, and returns its login."""
+    """Creates a user with one client id and its own topics, and returns its login."""
     name = unique().replace(".", "-")
-    cluster.http("PUT", f"users/{name}", {})
-    set_grants(cluster, name, *also)
+    grants = [own_topics(name), grant(f"mqtt.client.{name}", "publish", "consume"), *also]
+    cluster.http("PUT", f"users/{name}", {"grants": grants})
     return name, cluster.http("POST", f"users/{name}/tokens", {"name": "test"})["token"]
 
 
@@ -90,7 +87,8 @@ def test_a_deleted_user_is_disconnected_and_has_no_will(cluster, mqtt):
 
 def test_stomp_has_the_same_grants_for_topics(cluster, node):
     name, token = device(cluster)
-    set_grants(cluster, name, grant(f"stomp-subscription-{name}/*", "manage", "consume"))
+    queues = grant(f"stomp-subscription-{name}/*", "manage", "consume")
+    cluster.http("PATCH", f"users/{name}", {"grant": [queues]})
     with closing(stomp_client.Stomp(node.stomp_port, login=name, passcode=token)) as client:
         client.subscribe(f"/topic/{name}.#")
         client.send(f"/topic/{name}.a", "a")
@@ -114,7 +112,7 @@ def test_a_subscriber_that_loses_a_grant_loses_only_that_subscription(cluster, m
     client, writer = mqtt(name, login=login, **KEPT), mqtt(login=cluster.admin)
     for topics in f"{name}/a", f"{name}/b", f"$share/g/{name}/a":
         assert client.subscribe(topics) == 1
-    set_grants(cluster, name, levels="b")
+    cluster.http("PATCH", f"users/{name}", {"grant": [own_topics(name, "b")], "revoke": [own_topics(name)]})
     assert client.ending() == NOT_AUTHORIZED
     assert [writer.publish(f"{name}/{it}", it.encode()) for it in "ab"] == [0x10, 0]
     assert letters(mqtt(name, login=login, **KEPT).receive()) == "b"

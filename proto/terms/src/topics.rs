@@ -19,8 +19,8 @@ pub const STOMP_QUEUE_PREFIX: &str = "stomp-subscription-";
 /// Stands for a level that is a literal `*`. No topic contains it, and so no level equals it.
 const LITERAL_STAR: &str = "+";
 
-/// Whether a gateway keeps this queue for a subscriber. A subscriber that loses its grant only stops
-/// receiving, whereas any other stopped binding refuses the publish.
+/// Whether a gateway keeps this queue for a subscriber. A subscriber that loses its grant only
+/// stops receiving, whereas any other stopped binding refuses the publish.
 pub fn is_subscriber_queue(name: &str) -> bool {
     [
         MQTT_CLIENT_QUEUE_PREFIX,

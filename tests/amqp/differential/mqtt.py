@@ -73,7 +73,7 @@ class Generator:
     def message(self) -> Message:
         pick = self.random.choice
         properties = {name: pick(PROPERTIES[name]) for name in self.random.sample(sorted(PROPERTIES), 2)}
-        payload = pick([b"", b"\0\xff", b"x" * 20_000, *[self.random.randbytes(4)] * 4])
+        payload = pick([b"", b"\0\xff", b"x" * 10_000, *[self.random.randbytes(4)] * 4])
         return Message(pick(TOPICS), payload, pick([0, 1, 2]), self.random.random() < 0.3, properties)
 
     def connect(self, client: int) -> Step:

@@ -313,7 +313,7 @@ fn every_server_setting_is_in_the_values_schema_or_set_by_the_chart() {
         .as_object()
         .expect("settings");
     /// The settings that the chart derives from other values.
-    const OWN: [&str; 23] = [
+    const OWN: [&str; 25] = [
         "name",
         "pod-uid",
         "data-dir",

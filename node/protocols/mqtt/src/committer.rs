@@ -304,7 +304,7 @@ impl Committer {
             };
         }
         if self.is_persistent && *exchanges != self.exchanges && !planted(Bug::PacketIdsUnstored) {
-            let key = format!("{PACKETS_PREFIX}{}", self.session.holder.client_id);
+            let key = format!("{PACKETS_PREFIX}{}", self.session.calls.client_id());
             transaction = match exchanges.encode() {
                 value if value.is_empty() => transaction.delete(&key),
                 value => transaction.put(&key, value),

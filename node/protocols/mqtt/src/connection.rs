@@ -91,7 +91,7 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
         End::Disconnected(code, expiry_seconds) => (code == Code::SUCCESS, expiry_seconds),
         End::Lost => (false, None),
         End::Failed(fault) => {
-            let client_id = &session.stored.holder.client_id;
+            let client_id = session.stored.calls.client_id();
             tracing::info!(client_id, reason = ?fault.text, "closing an MQTT connection");
             (session.output).write(|encoder, out| encoder.disconnect(out, &fault));
             session.output.outbox.close();

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_client::Reason;
-use quorate_client::mqtt::MqttHold;
+use quorate_client::mqtt::{Hold, Subscription, Will};
 use quorate_gateway::{Credentials, Memory};
-use quorate_proto::v1;
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, check_topic, is_client_id};
 use quorate_terms::names::{is_name, namespace_of_vhost};
 
@@ -27,11 +26,11 @@ use crate::stored::StoredSession;
 /// A connection that has been sent its `CONNACK`.
 pub(crate) struct Opened {
     pub(crate) session: Session,
-    pub(crate) hold: MqttHold,
+    pub(crate) hold: Hold,
     pub(crate) memory: Arc<Memory>,
     pub(crate) is_persistent: bool,
     /// Those of an earlier connection.
-    pub(crate) subscriptions: Vec<v1::MqttSubscription>,
+    pub(crate) subscriptions: Vec<Subscription>,
 }
 
 pub(crate) async fn open(
@@ -49,29 +48,24 @@ pub(crate) async fn open(
     };
     let id_bytes = Bytes::from(client_id.clone());
     let will = connect.will.as_ref().map(|it| will(it, &id_bytes));
-    let request = v1::OpenMqttSessionRequest {
-        clean_start: connect.clean_start,
-        expiry_seconds: expiry_seconds.unwrap_or_default(),
-        will: will.transpose()?,
-        ..v1::OpenMqttSessionRequest::default()
-    };
-    let is_persistent = request.expiry_seconds > 0;
+    let will = will.transpose()?;
+    let expiry_seconds = expiry_seconds.unwrap_or_default();
+    let is_persistent = expiry_seconds > 0;
     let login = login(&connect)?;
+    let client = gateway.clients.get(&login)?;
     let stored = Arc::new(StoredSession {
-        client: gateway.clients.get(&login)?,
-        holder: v1::MqttHolder {
-            client_id,
-            connection: gateway.random.next_u64().max(1),
-        },
+        calls: client.mqtt_session(client_id, gateway.random.next_u64().max(1)),
+        client,
         needs_consumer: Default::default(),
     });
-    let (event, hold) = stored
-        .open(request)
-        .await
-        .map_err(|error| match error.reason() {
-            Some(Reason::Unauthenticated) if login.credentials.is_some() => bad_credentials(),
-            _ => error.into(),
-        })?;
+    let found = stored
+        .calls
+        .open(connect.clean_start, expiry_seconds, will)
+        .await;
+    let found = found.map_err(|error| match error.reason() {
+        Some(Reason::Unauthenticated) if login.credentials.is_some() => bad_credentials(),
+        _ => error.into(),
+    })?;
     gateway.clients.keep(&stored.client);
 
     let mut properties = Properties::default();
@@ -82,12 +76,12 @@ pub(crate) async fn open(
     }
     // The client's Maximum Packet Size must not keep it from learning the outcome.
     let encoder = crate::packet::Encoder::new(version);
-    output.write(|_, out| encoder.accept_connect(out, event.present, &properties));
+    output.write(|_, out| encoder.accept_connect(out, found.present, &properties));
 
     let memory = Arc::new(Memory::new(&gateway.budgets, &login.namespace));
     let mut deliveries = Deliveries::new(output.clone(), memory.clone(), id_bytes.clone(), window);
-    deliveries.is_caught_up = !event.present;
-    let exchanges = Exchanges::decode(event.packets);
+    deliveries.is_caught_up = !found.present;
+    let exchanges = Exchanges::decode(found.packets);
     (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
     // What an earlier connection has stored must be kept up to date, until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
@@ -96,7 +90,7 @@ pub(crate) async fn open(
             stored.clone(),
             memory.clone(),
             version,
-            event.version,
+            found.version,
             is_stored,
             exchanges,
         ),
@@ -112,10 +106,10 @@ pub(crate) async fn open(
     };
     Ok(Opened {
         session,
-        hold,
+        hold: found.hold,
         memory,
         is_persistent,
-        subscriptions: event.subscriptions,
+        subscriptions: found.subscriptions,
     })
 }
 
@@ -151,10 +145,10 @@ fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Res
     }
 }
 
-fn will(will: &Publish, client_id: &Bytes) -> Result<v1::MqttWill> {
+fn will(will: &Publish, client_id: &Bytes) -> Result<Will> {
     check_syntax(will)?;
     check_topic(&will.topic, will.retain).map_err(|it| Fault::new(Code::TOPIC_NAME_INVALID, it))?;
-    Ok(v1::MqttWill {
+    Ok(Will {
         topic: will.topic.clone(),
         message: Stored::of(will, client_id).encode(),
         retain: will.retain,

@@ -4,9 +4,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
-use prost::Message as _;
 use quorate_client::{Delivery, Message, Meta};
-use quorate_proto::v1;
 use quorate_terms::limits::{CONTENT_TYPE_BYTES_MAX, HEADERS_MAX, TTL_MS_MAX};
 use quorate_terms::mqtt::RETAINED_FOR_HEADER;
 use quorate_terms::pattern::check_subject;
@@ -99,16 +97,7 @@ impl Stored {
 
     /// The form of a will or a retained message. The leader restores its topic.
     pub(crate) fn encode(&self) -> Bytes {
-        let Message { value, meta } = &self.message;
-        let headers = meta.headers.iter().cloned();
-        let message = v1::Message {
-            headers: (headers.map(|(name, value)| v1::Header { name, value })).collect(),
-            body: value.clone(),
-            content_type: self.content_type.clone(),
-            ttl_ms: meta.ttl.map_or(0, |ttl| ttl.as_millis() as u64),
-            ..v1::Message::default()
-        };
-        message.encode_to_vec().into()
+        quorate_client::mqtt::encode(self.message.clone(), &self.content_type)
     }
 }
 

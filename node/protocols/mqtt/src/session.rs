@@ -71,7 +71,7 @@ impl Session {
                     }
                 }
                 () = self.stored.needs_consumer.notified() => {
-                    let queue = client_queue(&self.stored.holder.client_id);
+                    let queue = client_queue(self.stored.calls.client_id());
                     Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await?;
                 }
                 () = &mut idle_check, if self.deliveries.consumes_own() => {

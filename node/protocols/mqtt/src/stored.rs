@@ -1,11 +1,10 @@
-//! A connection's calls to the session that the leader keeps for it.
+//! Keeps and ends a connection's hold on the session that the leader stores.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::Error;
-use quorate_client::mqtt::MqttHold;
-use quorate_proto::v1;
+use quorate_client::mqtt::{self, Event, Hold};
 use quorate_terms::mqtt::SESSION_PREFIX;
 use tokio::sync::Notify;
 
@@ -20,7 +19,7 @@ const CLOSE_ATTEMPTS: u32 = 20;
 
 pub(crate) struct StoredSession {
     pub(crate) client: Arc<Pooled>,
-    pub(crate) holder: v1::MqttHolder,
+    pub(crate) calls: mqtt::Session,
     /// Notified while the session's queue has messages.
     pub(crate) needs_consumer: Notify,
 }
@@ -28,95 +27,39 @@ pub(crate) struct StoredSession {
 impl StoredSession {
     /// The key whose version fences the connection's transactions.
     pub(crate) fn key(&self) -> String {
-        format!("{SESSION_PREFIX}{}", self.holder.client_id)
-    }
-
-    pub(crate) async fn open(
-        &self,
-        request: v1::OpenMqttSessionRequest,
-    ) -> std::result::Result<(v1::MqttSessionEvent, MqttHold), Error> {
-        let request = v1::OpenMqttSessionRequest {
-            namespace: self.client.namespace(),
-            holder: Some(self.holder.clone()),
-            ..request
-        };
-        self.client.mqtt_sessions().open(&request).await
+        format!("{SESSION_PREFIX}{}", self.calls.client_id())
     }
 
     /// Keeps the session across changes of leader, and returns why that has ended.
-    pub(crate) async fn keep(&self, hold: &mut MqttHold) -> Fault {
+    pub(crate) async fn keep(&self, hold: &mut Hold) -> Fault {
         loop {
             match hold.next().await {
-                Some(event) if event.lost => break,
-                Some(_) => {
-                    self.needs_consumer.notify_one();
-                    continue;
+                Event::NeedsConsumer => self.needs_consumer.notify_one(),
+                Event::Evicted => return Fault::taken_over(),
+                Event::Interrupted => {
+                    tokio::time::sleep(RESUME_PAUSE).await;
+                    match Box::pin(self.calls.resume()).await {
+                        Ok(Some(resumed)) => *hold = resumed,
+                        Ok(None) => return Fault::taken_over(),
+                        Err(error) => return error.into(),
+                    }
                 }
-                None => {}
-            }
-            tokio::time::sleep(RESUME_PAUSE).await;
-            let request = v1::OpenMqttSessionRequest {
-                resume: true,
-                ..v1::OpenMqttSessionRequest::default()
-            };
-            match Box::pin(self.open(request)).await {
-                Ok((event, _)) if event.lost => break,
-                Ok((_, resumed)) => *hold = resumed,
-                Err(error) => return error.into(),
             }
         }
-        Fault::taken_over()
     }
 
     /// The key's version, which a failed call may have changed.
     pub(crate) async fn version(&self) -> Result<u64> {
         // This changes nothing, but fails unless the connection still holds the session.
-        self.unsubscribe("").await
-    }
-
-    /// Returns the key's new version.
-    pub(crate) async fn subscribe(&self, subscription: v1::MqttSubscription) -> Result<u64> {
-        let request = v1::MqttSubscribeRequest {
-            namespace: self.client.namespace(),
-            holder: Some(self.holder.clone()),
-            subscription: Some(subscription),
-        };
-        Ok(self.client.mqtt_sessions().call(request).await?.version)
-    }
-
-    /// Returns the key's new version.
-    pub(crate) async fn unsubscribe(&self, filter: &str) -> Result<u64> {
-        let request = v1::MqttUnsubscribeRequest {
-            namespace: self.client.namespace(),
-            holder: Some(self.holder.clone()),
-            filter: filter.into(),
-        };
-        Ok(self.client.mqtt_sessions().call(request).await?.version)
-    }
-
-    /// Copies a page, and returns the next cursor, which is empty after the last page.
-    pub(crate) async fn copy_retained(&self, filter: &str, cursor: &str) -> Result<String> {
-        let request = v1::CopyRetainedRequest {
-            namespace: self.client.namespace(),
-            holder: Some(self.holder.clone()),
-            filter: filter.into(),
-            cursor: cursor.into(),
-        };
-        Ok(self.client.mqtt_sessions().call(request).await?.cursor)
+        Ok(self.calls.unsubscribe("").await?)
     }
 
     /// If this fails, the leader treats the connection as lost.
     pub(crate) async fn close(&self, discard_will: bool, expiry_seconds: Option<u32>) {
-        let request = v1::CloseMqttSessionRequest {
-            namespace: self.client.namespace(),
-            holder: Some(self.holder.clone()),
-            discard_will,
-            expiry_seconds,
-        };
         // Outlasts an outage, after which a normal disconnect must not count as a failure.
         for _ in 0..if discard_will { CLOSE_ATTEMPTS } else { 1 } {
-            match self.client.mqtt_sessions().call(request.clone()).await {
-                Ok(_) | Err(Error::Refused(_)) => return,
+            match self.calls.close(discard_will, expiry_seconds).await {
+                Ok(()) | Err(Error::Refused(_)) => return,
                 Err(error) => tracing::debug!(%error, "failed to record an MQTT disconnect"),
             }
         }

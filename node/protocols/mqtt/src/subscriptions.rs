@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_proto::v1;
+use quorate_client::mqtt;
 use quorate_terms::mqtt::Filter;
 use quorate_terms::topics::check_filter;
 
@@ -68,12 +68,12 @@ impl Session {
         }
         // A shared message goes to another member if this one leaves, which QoS 2 forbids.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
-        let subscription = v1::MqttSubscription {
+        let subscription = mqtt::Subscription {
             filter: text.clone(),
-            options: options.0.into(),
+            options: options.0,
             identifier,
         };
-        self.committer.fence = self.stored.subscribe(subscription.clone()).await?;
+        self.committer.fence = self.stored.calls.subscribe(&subscription).await?;
         let mut done = self.add(subscription).await;
         // A packet that repeats a filter gets one copy.
         if done.is_ok()
@@ -98,7 +98,7 @@ impl Session {
     }
 
     async fn copy_page(&mut self, filter: String, cursor: &str) -> Result<bool> {
-        let next = self.stored.copy_retained(&filter, cursor).await?;
+        let next = self.stored.calls.copy_retained(&filter, cursor).await?;
         let has_advanced = next != cursor;
         match next.is_empty() {
             true => self.uncopied.remove(&filter),
@@ -108,12 +108,12 @@ impl Session {
     }
 
     /// Starts to deliver for a stored subscription.
-    pub(crate) async fn add(&mut self, stored: v1::MqttSubscription) -> Result {
+    pub(crate) async fn add(&mut self, stored: mqtt::Subscription) -> Result {
         let filter = parse_filter(&stored.filter)?;
         let subscription = Subscription {
             topics: filter.topics.into(),
             is_shared: filter.shared_queue.is_some(),
-            options: Options(stored.options as u8),
+            options: Options(stored.options),
             identifier: stored.identifier,
         };
         (self.deliveries.subscriptions).insert(stored.filter.clone(), subscription);
@@ -144,7 +144,7 @@ impl Session {
         self.deliveries.subscriptions.remove(filter);
         self.uncopied.remove(filter);
         self.deliveries.detach(filter).await;
-        self.committer.fence = self.stored.unsubscribe(filter).await?;
+        self.committer.fence = self.stored.calls.unsubscribe(filter).await?;
         Ok(())
     }
 }

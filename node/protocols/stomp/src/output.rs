@@ -64,7 +64,7 @@ impl State {
         frame.end();
     }
 
-    /// Names the oldest frame that still lacks its receipt, which is the one at fault or follows it.
+    /// Names the oldest frame that lacks its receipt, which is the one at fault or follows it.
     fn fail(&mut self, out: &mut Vec<u8>, mut error: Error) -> ControlFlow<()> {
         error.receipt = self.pending.drain(..).find_map(|it| match it {
             Pending::Publish(_, receipt) => Some(receipt),

@@ -88,8 +88,8 @@ impl Session {
         }
     }
 
-    /// Stores the row. That works at a quota and on a full disk too, so that subscribers can return and drain
-    /// their queues.
+    /// Stores the row. That works at a quota and on a full disk too, so that subscribers can
+    /// return and drain their queues.
     pub(super) async fn save(&mut self) -> Result<(), CommandError> {
         self.version = self.write(vec![self.put()]).await?;
         Ok(())

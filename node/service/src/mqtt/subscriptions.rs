@@ -216,8 +216,8 @@ impl Session {
         Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
     }
 
-    /// Removes the subscriptions that the caller may not have. Binds the others again if their queue
-    /// is missing, or if they belonged to another user.
+    /// Removes the subscriptions that the caller may not have. Binds the others again if their
+    /// queue is missing, or if they belonged to another user.
     pub(super) async fn adopt_subscriptions(
         &mut self,
         connection: &Connection,
