@@ -19,6 +19,8 @@ pub struct Subscription {
     pub options: u8,
     /// The subscription identifier; 0 if there is none.
     pub identifier: u32,
+    /// Set by the leader if nothing may be delivered for it on this connection.
+    pub is_withheld: bool,
 }
 
 /// The message that is published if a connection fails.
@@ -123,6 +125,7 @@ impl Session {
             filter: it.filter,
             options: it.options as u8,
             identifier: it.identifier,
+            is_withheld: it.withheld,
         });
         Ok(Opened {
             present: event.present,
@@ -170,6 +173,7 @@ impl Session {
                 filter: subscription.filter.clone(),
                 options: subscription.options.into(),
                 identifier: subscription.identifier,
+                withheld: false,
             }),
         };
         Ok(self.calls.write_with_long_timeout(request).await?.version)

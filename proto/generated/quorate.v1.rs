@@ -11765,6 +11765,10 @@ pub struct MqttSubscription {
     /// The subscription identifier; 0 if there is none.
     #[prost(uint32, tag = "3")]
     pub identifier: u32,
+    /// Output only: nothing may be delivered for it, because the connection's user
+    /// lacks a grant, or its shared queue cannot be created.
+    #[prost(bool, tag = "4")]
+    pub withheld: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MqttWill {

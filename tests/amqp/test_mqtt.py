@@ -1,6 +1,7 @@
 """MQTT on one node: messages, subscriptions and sessions."""
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 
 import pika
 import pytest
@@ -163,6 +164,29 @@ def test_qos_2_exchanges_continue_on_the_next_connection(mqtt, topic):
     assert letters(reader.receive()) == "b"
 
 
+def test_the_id_of_a_qos_2_message_that_expired_in_flight_is_released(cluster, mqtt, topic):
+    reader, writer = mqtt(topic, **KEPT), mqtt()
+    reader.subscribe(topic, 2)
+    writer.publish(topic, b"-", 2, expiry=2)
+    number = reader.peek().id
+    reader.disconnect()
+    until("the expiry", lambda: stats(cluster, f"mqtt.client.{topic}")["length"] == 0)
+    reader = mqtt(topic, **KEPT)
+    send(writer, topic, "a", qos=2)
+    reader.acked(PUBREL, number)
+    assert letters(reader.receive()) == "a"
+
+
+def test_a_message_that_is_repeated_at_qos_0_has_no_dup_flag(mqtt, topic):
+    first = mqtt(topic, **KEPT)
+    first.subscribe(topic)
+    send(first, topic, "a")
+    first.peek()
+    first.subscribe(topic, 0)
+    [message] = mqtt(topic, **KEPT).receive()
+    assert (message.payload, message.qos, message.dup) == (b"a", 0, False)
+
+
 def test_receive_maximum_and_maximum_packet_size_hold(mqtt, topic):
     reader, writer = mqtt(receive_max=2, size_max=100), mqtt()
     reader.subscribe(topic)
@@ -241,6 +265,21 @@ def test_deleting_its_key_ends_a_session(cluster, node, mqtt, topic):
     assert f"mqtt.client.{topic}" not in queues(cluster)
 
 
+def test_sessions_that_begin_while_others_are_deleted_stay_whole(cluster, node, mqtt, topic):
+    def return_once(client_id, client):
+        client.ending()
+        mqtt(client_id, **KEPT).subscribe(topic)
+
+    clients = {f"{topic}-{number}": mqtt(f"{topic}-{number}", **KEPT) for number in range(20)}
+    for client in clients.values():
+        client.subscribe(topic)
+    with ThreadPoolExecutor(len(clients)) as pool:
+        returns = pool.map(return_once, clients, clients.values())
+        node.cli("kv", "delete", "--prefix", f"$mqtt/session/{topic}")
+        list(returns)
+    assert len(cluster.entries(f"$mqtt/session/{topic}")) == len(clients)
+
+
 def test_an_idle_session_has_a_consumer_only_while_it_needs_one(cluster, mqtt, topic):
     def consumers():
         return stats(cluster, f"mqtt.client.{topic}")["consumers"]
@@ -296,12 +335,23 @@ def test_a_will_waits_for_space_in_its_queue(cluster, node, mqtt, topic):
     assert node.cli("receive", topic, "--count", "2", "--body") == "a\nb\n"
 
 
-def test_retained_messages_beyond_the_queues_limit_all_arrive(mqtt, topic):
-    client, count = mqtt(), 1200
+def test_a_will_that_can_never_fit_one_queue_reaches_the_others(node, mqtt, topic):
+    node.cli("queue", "create", topic, "--topic", topic, "--max-bytes", "1KiB")
+    watcher = mqtt()
+    watcher.subscribe(topic)
+    mqtt(will=Message(topic, b"x" * 3000)).close()
+    assert len(watcher.receive()[0].payload) == 3000
+
+
+def test_retained_messages_beyond_the_queues_limit_all_arrive_across_connections(mqtt, topic):
+    client, count = mqtt(topic, **KEPT), 1200
     for number in range(1, count + 1):
         client.send(Message(f"{topic}/{number}", b"x" * 60_000, 1, True, id=number))
     client.subscribe(f"{topic}/+")
-    assert len({message.topic for message in client.receive(count)}) == count
+    client.close()
+    client, topics = mqtt(topic, **KEPT), set()
+    while len(topics) < count:
+        topics.add(client.receive()[0].topic)
 
 
 def test_a_deleted_shared_queue_costs_a_member_nothing_else(cluster, mqtt, topic):
@@ -320,7 +370,7 @@ def test_a_native_message_needs_a_subscribed_subject(cluster, node, mqtt, topic)
     client, queue = mqtt(topic), f"mqtt.client.{topic}"
     client.subscribe(f"{topic}/down")
     node.cli("publish", queue, "1")
-    node.cli("publish", queue, "2", "--subject", f"{topic}.down")
+    node.cli("publish", queue, "2", "--subject", f"{topic}.down", "--delay", "1s")
     assert letters(client.receive()) == "2"
     until("a parked message", lambda: stats(cluster, queue)["parked"] == 1)
     assert queue not in node.cli("export")

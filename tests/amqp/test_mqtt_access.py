@@ -115,7 +115,12 @@ def test_a_subscriber_that_loses_a_grant_loses_only_that_subscription(cluster, m
     cluster.http("PATCH", f"users/{name}", {"grant": [own_topics(name, "b")], "revoke": [own_topics(name)]})
     assert client.ending() == NOT_AUTHORIZED
     assert [writer.publish(f"{name}/{it}", it.encode()) for it in "ab"] == [0x10, 0]
-    assert letters(mqtt(name, login=login, **KEPT).receive()) == "b"
+    client = mqtt(name, login=login, **KEPT)
+    assert letters(client.receive()) == "b"
+    cluster.http("PATCH", f"users/{name}", {"grant": [own_topics(name)]})
+    client.ending()
+    writer.publish(f"{name}/a", b"c")
+    assert letters(mqtt(name, login=login, **KEPT).receive()) == "c"
 
 
 def test_another_user_resumes_only_the_subscriptions_that_it_may_have(cluster, mqtt):
@@ -123,7 +128,10 @@ def test_another_user_resumes_only_the_subscriptions_that_it_may_have(cluster, m
     first = mqtt(name, login=cluster.admin, **KEPT)
     first.subscribe("hidden")
     first.subscribe(f"{name}/a")
-    second, writer = mqtt(name, login=login, **KEPT), mqtt(login=cluster.admin)
+    writer = mqtt(login=cluster.admin)
+    writer.publish("hidden", b"-")
+    first.peek()
+    second = mqtt(name, login=login, **KEPT)
     writer.publish("hidden", b"-")
     writer.publish(f"{name}/a", b"a")
     assert letters(second.receive()) == "a"
@@ -140,3 +148,29 @@ def test_a_subscriber_returns_and_drains_its_queue_at_a_quota(cluster, node, mqt
     client.disconnect()
     cluster.http("PUT", f"namespaces/{namespace}", quota, {"If-Match": "*"})
     assert letters(mqtt("a", **options).receive(2)) == "ab"
+
+
+def in_namespace(cluster, **quotas):
+    cluster.http("PUT", f"namespaces/{(namespace := unique())}", quotas)
+    return f"{namespace}:", cluster.admin[1]
+
+
+def test_a_subscriber_waits_for_a_slot_in_the_consumer_quota(cluster, mqtt):
+    login = in_namespace(cluster, consumers=1)
+    first, second = mqtt(login=login), mqtt(login=login)
+    first.subscribe("a")
+    first.publish("a", b"a")
+    first.receive()
+    second.subscribe("b")
+    second.publish("b", b"b")
+    second.publish("other")
+    first.disconnect()
+    assert letters(second.receive()) == "b"
+
+
+def test_retained_messages_arrive_although_their_copies_exceed_the_quota(cluster, mqtt):
+    client, count = mqtt(login=in_namespace(cluster, bytes=400_000)), 300
+    for number in range(count):
+        assert client.publish(f"a/{number}", b"x" * 1000, retain=True) < 0x80
+    assert client.subscribe("a/#") == 1
+    assert len({message.topic for message in client.receive(count)}) == count

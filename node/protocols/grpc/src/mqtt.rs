@@ -81,6 +81,7 @@ impl MqttSessions for Api {
             filter: given.filter,
             options: given.options,
             identifier: given.identifier,
+            is_withheld: false,
         };
         let version = self
             .0
@@ -144,6 +145,7 @@ fn events(opened: Opened) -> Events {
         filter: it.filter,
         options: it.options,
         identifier: it.identifier,
+        withheld: it.is_withheld,
     });
     let first = v1::MqttSessionEvent {
         present: opened.present,

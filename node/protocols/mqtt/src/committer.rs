@@ -3,7 +3,7 @@
 //! All waiting steps go into one transaction, and only one is in flight. The client library applies
 //! it once even if the leader changes, and it fails if another connection has taken the session.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use quorate_terms::limits::{TRANSACTION_MESSAGES_MAX, TRANSACTION_PARTS_MAX};
 use quorate_terms::mqtt::{PACKETS_PREFIX, RETAINED_PREFIX};
 use quorate_terms::topics;
 
-use crate::exchanges::Exchanges;
+use crate::exchanges::{Exchanges, packet_id};
 use crate::fault::{Fault, Result};
 use crate::message::Stored;
 use crate::packet::{Code, Version};
@@ -43,12 +43,19 @@ pub(crate) enum Step {
     Received(u16, Box<Delivery<Bytes>>),
     /// `PUBCOMP`
     Complete(u16),
+    /// See [`Exchanges::unreceived`].
+    Unreceived(BTreeSet<u64>),
+    /// A filter, and the cursor of its retained messages, which is empty once they are copied.
+    Copied(Box<(String, String)>),
 }
 
 impl Step {
     /// Whether it belongs to a message for the client.
     fn is_outbound(&self) -> bool {
-        matches!(self, Self::Received(..) | Self::Complete(_))
+        !matches!(
+            self,
+            Self::Publish(_) | Self::Refuse { .. } | Self::Release(_)
+        )
     }
 }
 
@@ -64,7 +71,7 @@ pub(crate) struct Publication {
 pub(crate) struct Done {
     pub(crate) step: Step,
     pub(crate) code: Code,
-    _charge: Charge,
+    _charge: Option<Charge>,
 }
 
 /// A batch, the exchanges after it, and how its transaction ended.
@@ -90,6 +97,8 @@ pub(crate) struct Committer {
     patience: Duration,
     /// Set once the connection has ended, which leaves no time to retry.
     pub(crate) is_closing: bool,
+    /// Set if a step was given up, after which no other may be committed.
+    pub(crate) has_failed: bool,
 }
 
 impl Committer {
@@ -115,10 +124,11 @@ impl Committer {
             pause: Duration::ZERO,
             patience: BLOCKED_MAX,
             is_closing: false,
+            has_failed: false,
         }
     }
 
-    pub(crate) fn push(&mut self, step: Step, charge: Charge) {
+    pub(crate) fn push(&mut self, step: Step, charge: Option<Charge>) {
         self.unanswered += usize::from(!step.is_outbound());
         self.waiting.push_back(Done {
             step,
@@ -159,7 +169,7 @@ impl Committer {
                 self.batch_max = self.batch_max.min(TRANSACTION_MESSAGES_MAX);
                 return Ok(batch);
             };
-            self.recover(batch, &error)?;
+            (self.recover(batch, &error)).inspect_err(|_| self.has_failed = true)?;
         }
     }
 
@@ -290,10 +300,21 @@ impl Committer {
                 }
                 Step::Received(id, delivery) => {
                     exchanges.outbound.insert(*id);
+                    exchanges.unreceived.remove(&delivery.position);
                     transaction = transaction.ack(delivery);
                     has_changes = true;
                 }
-                Step::Complete(id) => drop(exchanges.outbound.remove(id)),
+                Step::Complete(id) => {
+                    exchanges.outbound.remove(id);
+                    (exchanges.unreceived).retain(|position| packet_id(*position) != *id);
+                }
+                Step::Unreceived(positions) => exchanges.unreceived.clone_from(positions),
+                Step::Copied(copy) => match (**copy).clone() {
+                    (filter, cursor) if cursor.is_empty() => {
+                        drop(exchanges.uncopied.remove(&filter))
+                    }
+                    (filter, cursor) => drop(exchanges.uncopied.insert(filter, cursor)),
+                },
             }
         }
         for (topic, stored) in retained {

@@ -98,7 +98,7 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
             (false, None)
         }
     };
-    Box::pin(session.deliveries.close()).await;
+    Box::pin(session.close()).await;
     Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
 }
 

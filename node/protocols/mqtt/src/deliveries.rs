@@ -1,6 +1,6 @@
 //! Sends a session's messages to its client, and tracks them until they are acknowledged.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -13,15 +13,13 @@ use quorate_terms::limits::CONSUMER_LABEL_BYTES_MAX;
 use quorate_terms::topics;
 
 use crate::clients::Pooled;
+use crate::exchanges::{OWN_IDS, packet_id};
 use crate::fault::{Fault, Result};
 use crate::limits::{OWN_CREDIT, SHARED_CREDIT};
 use crate::message::View;
 use crate::output::Output;
 use crate::packet::{Ack, Code, Options, Outgoing, Properties, Property, Version};
 
-/// A message of the session's queue gets its packet id from its position, so that a later
-/// connection repeats it. The ids above these are for shared subscriptions.
-const OWN_IDS: u16 = 32_768;
 /// Maximum deliveries before the connection does something else.
 const DELIVERIES_PER_TURN: usize = 256;
 /// The key of the session's own queue among the sources. No topic filter is empty.
@@ -31,6 +29,7 @@ pub(crate) struct Subscription {
     /// The filter without `$share/GROUP/`.
     pub(crate) topics: String,
     pub(crate) is_shared: bool,
+    pub(crate) is_withheld: bool,
     pub(crate) options: Options,
     pub(crate) identifier: u32,
 }
@@ -88,6 +87,8 @@ pub(crate) struct Deliveries {
     last_position: u64,
     /// Set if the session is new or was idle, so that no earlier connection has sent what follows.
     pub(crate) is_caught_up: bool,
+    /// What [`Self::unreceived`] was for the previous connection, until it is sent or released.
+    pub(crate) unreceived: BTreeSet<u64>,
 }
 
 impl Deliveries {
@@ -105,6 +106,7 @@ impl Deliveries {
             is_used: false,
             last_position: 0,
             is_caught_up: false,
+            unreceived: BTreeSet::new(),
         }
     }
 
@@ -251,6 +253,7 @@ impl Deliveries {
             // A message that arrives during a detach is leased, but not sent.
             delivery.redelivered &= !self.is_caught_up || delivery.position <= self.last_position;
             self.last_position = self.last_position.max(delivery.position);
+            self.release_missing(delivery.position);
         }
         let view = View(&delivery);
         let wanted = (view.topics()).find_map(|it| Some((self.wanted(source, &view, &it)?, it)));
@@ -269,7 +272,7 @@ impl Deliveries {
         };
         let id = match (wanted.qos, source) {
             (0, _) => 0,
-            (_, OWN) => ((delivery.position - 1) % u64::from(OWN_IDS)) as u16 + 1,
+            (_, OWN) => packet_id(delivery.position),
             _ => self.last_shared_id.checked_add(1).unwrap_or(OWN_IDS + 1),
         };
         let is_full = id != 0 && self.flights.len() >= self.window;
@@ -294,7 +297,7 @@ impl Deliveries {
             topic: &topic,
             qos: wanted.qos,
             retain: wanted.retain,
-            is_duplicate: delivery.redelivered && source == OWN,
+            is_duplicate: delivery.redelivered && source == OWN && wanted.qos > 0,
             id,
             properties: &properties,
             payload: &delivery.value,
@@ -313,6 +316,8 @@ impl Deliveries {
         }
         if source != OWN {
             self.last_shared_id = id;
+        } else if wanted.qos == 2 {
+            self.unreceived.remove(&delivery.position);
         }
         self.flights
             .insert(id, Flight::Sent(wanted.qos, Box::new(delivery)));
@@ -331,6 +336,7 @@ impl Deliveries {
                 None => source == OWN,
             };
             if !applies
+                || subscription.is_withheld
                 || !topics::matches(&subscription.topics, topic)
                 || options.no_local() && retained_for.is_none() && view.is_from(&self.client_id)
             {
@@ -343,16 +349,40 @@ impl Deliveries {
             (wanted.identifiers).extend(Some(subscription.identifier).filter(|it| *it != 0));
         }
         // An exchange that has begun is completed even after an unsubscribe.
-        let may_have_begun = view.0.redelivered
-            && source == OWN
-            && !view.is_from(&self.client_id)
-            && !topic.starts_with('$');
+        let may_have_begun = || {
+            view.0.redelivered
+                && source == OWN
+                && !view.is_from(&self.client_id)
+                && !topic.starts_with('$')
+                && !self.subscriptions.values().any(|it| it.is_withheld)
+        };
         found.or_else(|| {
-            may_have_begun.then(|| Wanted {
+            may_have_begun().then(|| Wanted {
                 qos: view.qos(),
                 ..Wanted::default()
             })
         })
+    }
+
+    /// Releases the ids of the QoS 2 messages before `position` that an earlier connection has
+    /// sent, and that have left the queue since. Otherwise the client would take a later message
+    /// with such an id for a duplicate.
+    fn release_missing(&mut self, position: u64) {
+        while let Some(missing) = self.unreceived.first().copied().filter(|it| *it < position) {
+            self.unreceived.remove(&missing);
+            if !self.flights.contains_key(&packet_id(missing)) {
+                self.release(packet_id(missing));
+            }
+        }
+    }
+
+    /// The positions of the QoS 2 messages that the client may have, and whose `PUBREC` is missing.
+    pub(crate) fn unreceived(&self) -> BTreeSet<u64> {
+        let sent = self.flights.values().filter_map(|flight| match flight {
+            Flight::Sent(2, delivery) => Some(delivery.position),
+            _ => None,
+        });
+        sent.chain(self.unreceived.iter().copied()).collect()
     }
 
     /// Handles `PUBACK`, or a `PUBREC` that refuses the message.

@@ -1,9 +1,17 @@
-//! The packet ids of a session's unfinished QoS 2 exchanges.
+//! What a session has begun with its client: QoS 2 exchanges, and copies of retained messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use prost::Message as _;
+
+/// A message of the session's queue gets its packet id from its position, so that a later
+/// connection repeats it. The ids above these are for shared subscriptions.
+pub(crate) const OWN_IDS: u16 = 32_768;
+
+pub(crate) fn packet_id(position: u64) -> u16 {
+    (position.wrapping_sub(1) % u64::from(OWN_IDS)) as u16 + 1
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Exchanges {
@@ -11,15 +19,23 @@ pub(crate) struct Exchanges {
     pub(crate) inbound: BTreeSet<u16>,
     /// The messages that the client has, and whose `PUBCOMP` is missing.
     pub(crate) outbound: BTreeSet<u16>,
+    /// The positions of the messages whose `PUBREC` was missing when a connection ended.
+    pub(crate) unreceived: BTreeSet<u64>,
+    /// The filters whose retained messages are still being copied, each with its cursor.
+    pub(crate) uncopied: BTreeMap<String, String>,
 }
 
-/// The stored form: the first and last id of each run. The protobuf tags must never change.
+/// The stored form, with the first and last id of each run. The protobuf tags must never change.
 #[derive(prost::Message)]
 struct Row {
     #[prost(uint32, repeated, tag = "1")]
     inbound: Vec<u32>,
     #[prost(uint32, repeated, tag = "2")]
     outbound: Vec<u32>,
+    #[prost(uint64, repeated, tag = "3")]
+    unreceived: Vec<u64>,
+    #[prost(btree_map = "string, string", tag = "4")]
+    uncopied: BTreeMap<String, String>,
 }
 
 impl Exchanges {
@@ -33,6 +49,8 @@ impl Exchanges {
         Self {
             inbound: ids(row.inbound),
             outbound: ids(row.outbound),
+            unreceived: row.unreceived.into_iter().collect(),
+            uncopied: row.uncopied,
         }
     }
 
@@ -50,6 +68,8 @@ impl Exchanges {
         let row = Row {
             inbound: runs(&self.inbound),
             outbound: runs(&self.outbound),
+            unreceived: self.unreceived.iter().copied().collect(),
+            uncopied: self.uncopied.clone(),
         };
         row.encode_to_vec()
     }
@@ -64,6 +84,7 @@ mod tests {
         let exchanges = Exchanges {
             inbound: (1..=u16::MAX).collect(),
             outbound: [1, 3, 4].into(),
+            ..Exchanges::default()
         };
         let stored = b"\x0A\x04\x01\xFF\xFF\x03\x12\x04\x01\x01\x03\x04";
         assert_eq!(exchanges.encode(), stored);

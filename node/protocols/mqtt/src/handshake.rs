@@ -83,6 +83,8 @@ pub(crate) async fn open(
     deliveries.is_caught_up = !found.present;
     let exchanges = Exchanges::decode(found.packets);
     (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
+    deliveries.unreceived.clone_from(&exchanges.unreceived);
+    let uncopied = exchanges.uncopied.clone();
     // What an earlier connection has stored must be kept up to date, until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
     let session = Session {
@@ -102,7 +104,7 @@ pub(crate) async fn open(
         deliveries,
         aliases: BTreeMap::new(),
         deferred: Default::default(),
-        uncopied: Default::default(),
+        uncopied,
     };
     Ok(Opened {
         session,

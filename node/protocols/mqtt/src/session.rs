@@ -72,7 +72,11 @@ impl Session {
                 }
                 () = self.stored.needs_consumer.notified() => {
                     let queue = client_queue(self.stored.calls.client_id());
-                    Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await?;
+                    match Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await {
+                        // The messages wait for a consumer's slot, and the leader asks again.
+                        Err(fault) if fault.code == Code::QUOTA_EXCEEDED => {}
+                        attached => attached?,
+                    }
                 }
                 () = &mut idle_check, if self.deliveries.consumes_own() => {
                     Box::pin(self.deliveries.detach_own_if_unused()).await;
@@ -86,6 +90,18 @@ impl Session {
                 _ = progress.changed(), if !has_space => {}
             }
         }
+    }
+
+    /// Stores which packet ids the client may still hold, and returns its messages to their queues.
+    pub(crate) async fn close(&mut self) {
+        let unreceived = self.deliveries.unreceived();
+        if !unreceived.is_empty() && !self.committer.is_busy() && !self.committer.has_failed {
+            self.committer.is_closing = true;
+            self.committer.push(Step::Unreceived(unreceived), None);
+            // This fails if the session is lost, and is only a precaution.
+            let _ = self.flush().await;
+        }
+        self.deliveries.close().await;
     }
 
     async fn finish(&mut self) -> Result {
@@ -161,7 +177,7 @@ impl Session {
             Packet::Ping | Packet::Disconnect(..) => None,
         };
         if let Some(step) = step {
-            self.committer.push(step, charge);
+            self.committer.push(step, Some(charge));
         }
         Ok(())
     }
@@ -189,6 +205,7 @@ impl Session {
                 Step::Release(id) => self.output.ack(Ack::Completed, id, code),
                 Step::Received(id, _) => self.deliveries.release(id),
                 Step::Complete(id) => self.deliveries.forget(id),
+                Step::Unreceived(_) | Step::Copied(_) => {}
             }
         }
     }

@@ -6,9 +6,10 @@ use quorate_client::mqtt;
 use quorate_terms::mqtt::Filter;
 use quorate_terms::topics::check_filter;
 
+use crate::committer::Step;
 use crate::deliveries::Subscription;
 use crate::fault::{Fault, Result};
-use crate::limits::SHARED_MAX;
+use crate::limits::{SHARED_MAX, UNCOPIED_MAX};
 use crate::packet::{Code, Options};
 use crate::session::Session;
 
@@ -66,12 +67,18 @@ impl Session {
             let text = format!("a session may have {SHARED_MAX} shared subscriptions");
             return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
         }
+        if self.uncopied.len() >= UNCOPIED_MAX {
+            let text =
+                format!("{UNCOPIED_MAX} subscriptions still wait for their retained messages");
+            return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
+        }
         // A shared message goes to another member if this one leaves, which QoS 2 forbids.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
         let subscription = mqtt::Subscription {
             filter: text.clone(),
             options: options.0,
             identifier,
+            is_withheld: false,
         };
         self.committer.fence = self.stored.calls.subscribe(&subscription).await?;
         let mut done = self.add(subscription).await;
@@ -81,7 +88,9 @@ impl Session {
             && options.wants_retained(is_new)
             && copied.insert(text.clone())
         {
-            done = self.copy_page(text.clone(), "").await.map(drop);
+            done = self.copy_page(text.clone(), String::new()).await.map(drop);
+            // The next request changes the fence.
+            self.flush().await?;
         }
         if done.is_err() && is_new {
             self.unsubscribe(&text).await?;
@@ -91,20 +100,34 @@ impl Session {
 
     /// Continues one of the unfinished copies, and returns whether it has advanced.
     pub(crate) async fn copy_retained(&mut self) -> Result<bool> {
-        match self.uncopied.pop_first() {
-            Some((filter, cursor)) => self.copy_page(filter, &cursor).await,
-            None => Ok(false),
+        let Some((filter, cursor)) = self.uncopied.first_key_value() else {
+            return Ok(false);
+        };
+        let (filter, cursor) = (filter.clone(), cursor.clone());
+        let subscription = self.deliveries.subscriptions.get(&filter);
+        if subscription.is_some_and(|it| !it.is_withheld) {
+            return self.copy_page(filter, cursor).await;
         }
+        self.set_cursor(filter, String::new());
+        Ok(true)
     }
 
-    async fn copy_page(&mut self, filter: String, cursor: &str) -> Result<bool> {
-        let next = self.stored.calls.copy_retained(&filter, cursor).await?;
+    async fn copy_page(&mut self, filter: String, cursor: String) -> Result<bool> {
+        let next = self.stored.calls.copy_retained(&filter, &cursor).await?;
         let has_advanced = next != cursor;
-        match next.is_empty() {
-            true => self.uncopied.remove(&filter),
-            false => self.uncopied.insert(filter, next),
-        };
+        self.set_cursor(filter, next);
         Ok(has_advanced)
+    }
+
+    /// Records how far a copy has got, so that the session's next connection continues it.
+    fn set_cursor(&mut self, filter: String, cursor: String) {
+        let before = match cursor.is_empty() {
+            true => self.uncopied.remove(&filter),
+            false => self.uncopied.insert(filter.clone(), cursor.clone()),
+        };
+        if before.unwrap_or_default() != cursor {
+            (self.committer).push(Step::Copied(Box::new((filter, cursor))), None);
+        }
     }
 
     /// Starts to deliver for a stored subscription.
@@ -113,11 +136,12 @@ impl Session {
         let subscription = Subscription {
             topics: filter.topics.into(),
             is_shared: filter.shared_queue.is_some(),
+            is_withheld: stored.is_withheld,
             options: Options(stored.options),
             identifier: stored.identifier,
         };
         (self.deliveries.subscriptions).insert(stored.filter.clone(), subscription);
-        let Some(queue) = &filter.shared_queue else {
+        let Some(queue) = filter.shared_queue.as_ref().filter(|_| !stored.is_withheld) else {
             return Ok(());
         };
         let client = self.gateway.clients.get(&self.login)?;
@@ -142,7 +166,8 @@ impl Session {
 
     async fn unsubscribe(&mut self, filter: &str) -> Result {
         self.deliveries.subscriptions.remove(filter);
-        self.uncopied.remove(filter);
+        self.set_cursor(filter.into(), String::new());
+        self.flush().await?;
         self.deliveries.detach(filter).await;
         self.committer.fence = self.stored.calls.unsubscribe(filter).await?;
         Ok(())

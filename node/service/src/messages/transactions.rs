@@ -1,5 +1,6 @@
 //! Transactions: check preconditions, then settle, publish and write keys atomically.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -216,16 +217,17 @@ impl Transaction {
 
     /// The MQTT sessions whose keys it deletes. They end before the transaction, which therefore
     /// must not be able to fail.
-    fn ended_mqtt_sessions(&self) -> Result<Vec<&str>, Refusal> {
+    fn ended_mqtt_sessions(&self) -> Result<BTreeSet<&str>, Refusal> {
         let deletes = self.put.iter().filter(|put| put.delete);
         let ended = (deletes.clone()).filter_map(|put| put.key.strip_prefix(SESSION_PREFIX));
-        let ended = Vec::from_iter(ended);
+        let ended = BTreeSet::from_iter(ended);
         if ended.is_empty() || deletes.count() == self.counts().sum() {
             return Ok(ended);
         }
         Err(Refusal::Invalid {
             field: "key",
-            problem: "a transaction that deletes an MQTT session can only delete keys".into(),
+            problem: "an MQTT session cannot be deleted with a condition, or with other changes"
+                .into(),
         })
     }
 
@@ -414,9 +416,6 @@ impl Service {
                 .principal()
                 .remove_false_user_ids(context.namespace(), messages);
         }
-        for client_id in transaction.ended_mqtt_sessions()? {
-            Box::pin(self.end_mqtt_session(context, client_id)).await?;
-        }
         if transaction.removed_names().next().is_some() {
             Box::pin(self.prepare_removals(context, transaction)).await?;
         }
@@ -433,6 +432,11 @@ impl Service {
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
         self.prepare(context, &mut transaction).await?;
+        // The locks keep the deletes from hitting the key of a session that begins meanwhile.
+        let mut locks = Vec::new();
+        for client_id in transaction.ended_mqtt_sessions()? {
+            locks.push(Box::pin(self.end_mqtt_session(context, client_id)).await?);
+        }
         let is_routed = transaction
             .publish
             .iter()

@@ -71,12 +71,14 @@ impl Session {
         if was_open && self.version == version {
             self.save().await?;
         }
-        let deadline_ms = self.row.deadline_ms().filter(|_| self.version != 0);
+        let mut deadline_ms = self.row.deadline_ms().filter(|_| self.version != 0);
         // A will that is still due has found no space.
-        let deadline_ms = deadline_ms.map(|at_ms| match at_ms <= now_ms {
-            true => now_ms + WILL_RETRY_MS,
-            false => at_ms,
-        });
+        if let Some(at_ms) = deadline_ms.as_mut().filter(|at_ms| **at_ms <= now_ms) {
+            if now_ms - *at_ms < WILL_RETRY_MS {
+                self.warn("an MQTT will waits for space in a queue, a quota or the disk");
+            }
+            *at_ms = now_ms + WILL_RETRY_MS;
+        }
         let sessions = &self.context.served()?.mqtt_sessions;
         sessions.set_deadline(&self.id(), deadline_ms);
         Ok(())
@@ -88,6 +90,7 @@ impl Session {
         let now_ms = self.now_ms()?;
         let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         let has_ended = is_due(self.row.ends_ms());
+        let mut is_cleared = false;
         // The queue goes first, because the will may need its space.
         if has_ended && (self.row.has_queue || !self.row.subscriptions.is_empty()) {
             // If the cleanup is interrupted, the session must not look intact.
@@ -95,17 +98,27 @@ impl Session {
             self.remove_subscriptions().await?;
             self.row.has_queue = false;
             self.row.subscriptions.clear();
+            is_cleared = true;
         }
         if is_due(self.row.will_ms())
             && let Some(will) = self.row.will.take()
         {
             let mut published = self.publish_will(&will, Tolerance::Unroutable).await;
-            if published.as_ref().is_err_and(lacks_space) {
-                if !is_waiting {
+            if let Err(error) = &published
+                && lacks_space(error)
+            {
+                if !is_waiting && !never_fits(error) {
                     self.row.will = Some(will);
-                    return Ok(());
+                    return if is_cleared {
+                        self.save().await
+                    } else {
+                        Ok(())
+                    };
                 }
-                self.warn("the full queues miss an MQTT will, because its client has returned");
+                let why = error.describe().message;
+                self.warn(&format!(
+                    "an MQTT will skips the queues that refuse it: {why}"
+                ));
                 published = self.publish_will(&will, Tolerance::Rejected).await;
             }
             match published {
@@ -181,14 +194,18 @@ impl Session {
     }
 }
 
-/// Whether the will fits once a queue, a quota or the disk has space, or a binding works again.
-fn lacks_space(error: &CommandError) -> bool {
+/// Whether a queue, a quota or the disk has no space for a message, or its binding is stopped.
+pub(super) fn lacks_space(error: &CommandError) -> bool {
     let reason = error.describe().reason;
     [Reason::QueueFull, Reason::QuotaReached, Reason::NoSpace].contains(&reason)
 }
 
-/// Whether the will was certainly not published, and the session is as it was read.
-fn is_final(error: &CommandError) -> bool {
+fn never_fits(error: &CommandError) -> bool {
+    matches!(error, CommandError::Refused(Refusal::QueueFull { more, limit, .. }) if more > limit)
+}
+
+/// Whether the command certainly had no effect, and the session is as it was read.
+pub(super) fn is_final(error: &CommandError) -> bool {
     match error {
         CommandError::Refused(refusal) => !matches!(refusal, Refusal::PreconditionFailed { .. }),
         CommandError::Denied(_) | CommandError::NoSpace(_) => true,

@@ -97,7 +97,8 @@ async fn await_messages(
         let watch = known.and_then(|queue| shard.hub.watch_queue(namespace, queue));
         let changed = watch.as_ref().map(|watch| watch.changed());
         let found = read::readiness(&shard.state().read(), namespace, &name, "");
-        match (found.map(|it| (it.queue, it.stat.length)), changed) {
+        let found = found.map(|it| (it.queue, it.stat.ready + it.stat.leased));
+        match (found, changed) {
             (Ok((queue, 1..)), _) => {
                 *known = Some(queue);
                 return;

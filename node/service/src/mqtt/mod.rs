@@ -22,6 +22,7 @@ use quorate_machine::command::Permission;
 use quorate_machine::reply::Refusal;
 use quorate_machine::versions::JOINS;
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, client_queue, is_client_id};
+use tokio::sync::OwnedMutexGuard;
 
 use crate::access::{Need, Subject};
 use crate::budgets::connections::ConnectionId;
@@ -115,12 +116,9 @@ impl Service {
             }
             let mut session = Session::load(self, context, &connection.client_id).await?;
             let is_holder = session.row.connection == connection.number;
-            if open.resume && !is_holder {
+            // After a change, the client must connect again to find what it now has.
+            if open.resume && !(is_holder && session.is_unchanged(connection).await?) {
                 return Ok(None);
-            }
-            // A connection that has lost a grant ends, and its successor drops the subscription.
-            for subscription in session.row.subscriptions.iter().filter(|_| open.resume) {
-                subscriptions::permit_filter(context, connection, &subscription.filter)?;
             }
             if !is_holder {
                 // If this request is cancelled, its write may still take effect.
@@ -171,12 +169,12 @@ impl Service {
     }
 
     /// Ends a session whose key is about to be deleted, with its connection and its queues. Its
-    /// will is discarded.
+    /// will is discarded. No new session can begin until the result is dropped.
     pub(crate) async fn end_mqtt_session(
         &self,
         context: &Context,
         client_id: &str,
-    ) -> Result<(), CommandError> {
+    ) -> Result<OwnedMutexGuard<()>, CommandError> {
         let queue = client_queue(client_id);
         for permission in [Permission::Consume, Permission::Manage] {
             context.permit(Need::To(permission, Subject::Queue(&queue)))?;
@@ -184,14 +182,15 @@ impl Service {
         let context = &context.in_namespace(context.stored_namespace());
         let mut session = Session::load(self, context, client_id).await?;
         if session.version == 0 {
-            return Ok(());
+            return Ok(session.lock);
         }
         if let Some(holder) = context.served()?.mqtt_sessions.holder(&session.id()) {
             holder.evicted.cancel();
         }
         session.row.will = None;
         session.row.expiry_seconds = 0;
-        session.close_and_advance().await
+        session.close_and_advance().await?;
+        Ok(session.lock)
     }
 
     async fn check_open(&self, context: &Context, open: &Open) -> Result<(), CommandError> {

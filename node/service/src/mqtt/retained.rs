@@ -15,6 +15,7 @@ use quorate_terms::routing::{EXCHANGE_HEADER, ROUTING_KEY_HEADER};
 use quorate_terms::topics;
 
 use super::Connection;
+use super::ending::lacks_space;
 use super::session::{Session, require_version};
 use super::subscriptions::permit_filter;
 use crate::access::Need;
@@ -32,7 +33,7 @@ const FIRST_CURSOR: &str = "$";
 
 impl Service {
     /// Copies a page of the retained messages that match a filter. Returns the cursor of the next
-    /// page, which is empty after the last. It does not advance while the queue has a backlog.
+    /// page, which is empty after the last. It does not advance while the copies would not fit.
     ///
     /// # Errors
     /// See [`CommandError`]. A repeated request may copy the page again.
@@ -61,21 +62,25 @@ impl Service {
             if stat.length > BACKLOG_MAX || stat.bytes > BACKLOG_BYTES_MAX {
                 return Ok(cursor.max(FIRST_CURSOR.into()));
             }
+            let mut limit = TRANSACTION_PARTS_MAX as u32;
             for _ in 0..PAGES_MAX {
                 let page = self.query(context, [Need::Nothing], |state| {
-                    let limit = TRANSACTION_PARTS_MAX as u32;
                     read::kv_keys(state, context.namespace(), &prefix, &cursor, limit)
                 });
                 let ((mut found, more), _) = page.await?;
                 let last = found.last().filter(|_| more);
-                cursor = last.map(|it| it.key.clone()).unwrap_or_default();
+                let next = last.map(|it| it.key.clone()).unwrap_or_default();
                 found.retain(|entry| topics::matches(topics, topic_of(entry)));
-                if !found.is_empty() || !more {
-                    session.copy(found, filter).await?;
-                    break;
+                let count = found.len() as u32;
+                match session.copy(found, filter).await {
+                    Ok(()) if count == 0 && more => cursor = next,
+                    Ok(()) => return Ok(next),
+                    Err(error) if lacks_space(&error) && count > 1 => limit = count.div_ceil(8),
+                    Err(error) if lacks_space(&error) => break,
+                    Err(error) => return Err(error),
                 }
             }
-            Ok(cursor)
+            Ok(cursor.max(FIRST_CURSOR.into()))
         })
     }
 }

@@ -17,6 +17,9 @@ pub struct Subscription {
     /// The subscription identifier; 0 if there is none.
     #[prost(uint32, tag = "3")]
     pub identifier: u32,
+    /// Nothing may be delivered for it on the current connection.
+    #[prost(bool, tag = "4")]
+    pub is_withheld: bool,
 }
 
 /// The message that is published if a connection fails.

@@ -24,7 +24,7 @@ pub(super) struct Session {
     pub(super) version: u64,
     /// The value of the key that the gateway keeps for QoS 2.
     pub(super) packets: Bytes,
-    _lock: OwnedMutexGuard<()>,
+    pub(super) lock: OwnedMutexGuard<()>,
 }
 
 impl Session {
@@ -51,7 +51,7 @@ impl Session {
             row: Row::decode(value).map_err(|e| CommandError::Internal(e.to_string()))?,
             version: row.map_or(0, |it| it.version),
             packets: packets.map(|it| it.value.clone()).unwrap_or_default(),
-            _lock: lock,
+            lock,
         })
     }
 

@@ -15,11 +15,12 @@ use quorate_machine::reply::Refusal;
 use quorate_terms::mqtt::{Filter, client_queue};
 use quorate_terms::topics;
 
-use super::ending::WILL_BYTES_MAX;
+use super::ending::{WILL_BYTES_MAX, is_final};
 use super::session::Session;
 use super::{Connection, Subscription, check_connection, invalid};
 use crate::access::{Need, Principal, Subject};
 use crate::error::CommandError;
+use crate::error::describe::Describe as _;
 use crate::{Context, Service};
 
 const SUBSCRIPTIONS_MAX: usize = 1024;
@@ -58,7 +59,7 @@ impl Service {
                 }
                 .into());
             }
-            let bytes = all.iter().map(|it| it.encoded_len() + 3).sum::<usize>();
+            let bytes = all.iter().map(|it| it.encoded_len() + 5).sum::<usize>();
             if bytes > SUBSCRIPTION_BYTES_MAX {
                 return Err(Refusal::LimitReached {
                     what: "bytes in the subscriptions of an MQTT session",
@@ -216,32 +217,57 @@ impl Session {
         Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
     }
 
-    /// Removes the subscriptions that the caller may not have. Binds the others again if their
-    /// queue is missing, or if they belonged to another user.
+    /// Withholds the subscriptions that the caller may not have. Binds the others again if their
+    /// shared queue is missing, or if they belonged to another user.
     pub(super) async fn adopt_subscriptions(
         &mut self,
         connection: &Connection,
         has_new_owner: bool,
     ) -> Result<(), CommandError> {
-        for subscription in std::mem::take(&mut self.row.subscriptions) {
+        let mut all = std::mem::take(&mut self.row.subscriptions);
+        for subscription in &mut all {
             let text = &subscription.filter;
-            let Ok(filter) = permit_filter(&self.context, connection, text) else {
-                self.warn(&format!(
-                    "removing the MQTT subscription {text:?}, which lacks a grant"
-                ));
-                self.unbind(&parse(text)?).await?;
-                continue;
+            let needs_binding = has_new_owner || subscription.is_withheld;
+            let adopt = async {
+                let filter = permit_filter(&self.context, connection, text)?;
+                let is_missing = match &filter.shared_queue {
+                    Some(queue) => !self.is_member(queue, &filter).await?,
+                    None => false,
+                };
+                match needs_binding || is_missing {
+                    true => self.bind(&filter).await,
+                    false => Ok(()),
+                }
             };
-            let is_missing = match &filter.shared_queue {
-                Some(queue) => !self.is_member(queue, &filter).await?,
-                None => false,
+            subscription.is_withheld = match adopt.await {
+                Ok(()) => false,
+                Err(error) if is_final(&error) => {
+                    let why = error.describe().message;
+                    self.warn(&format!(
+                        "withholding the MQTT subscription {text:?}: {why}"
+                    ));
+                    true
+                }
+                Err(error) => return Err(error),
             };
-            if has_new_owner || is_missing {
-                self.bind(&filter).await?;
-            }
-            self.row.subscriptions.push(subscription);
         }
+        self.row.subscriptions = all;
         Ok(())
+    }
+
+    /// Whether the subscriptions are still as the connection has found them.
+    ///
+    /// # Errors
+    /// The caller has lost a grant for one of them.
+    pub(super) async fn is_unchanged(&self, connection: &Connection) -> Result<bool, CommandError> {
+        for subscription in &self.row.subscriptions {
+            match permit_filter(&self.context, connection, &subscription.filter) {
+                Ok(_) if subscription.is_withheld => return Ok(false),
+                Err(error) if !subscription.is_withheld => return Err(error),
+                _ => {}
+            }
+        }
+        Ok(!self.has_lost_queue().await?)
     }
 
     /// Whether the session's binding is on the first page of a shared queue's bindings.
