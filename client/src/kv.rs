@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::try_join_all;
 use quorate_proto::v1;
 use quorate_terms::limits::TRANSACTION_PARTS_MAX;
+use quorate_terms::mqtt::SESSION_PREFIX;
 use quorate_terms::names::is_deleted_by_prefix;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
@@ -15,6 +17,8 @@ use crate::error::Error;
 /// Maximum wait of one long poll, below the attempt timeout for a hung node. Longer waits poll
 /// again.
 pub(crate) const WAIT_MAX: Duration = Duration::from_millis(700);
+/// How many MQTT sessions are deleted concurrently.
+const SESSIONS_AT_ONCE: usize = 32;
 
 /// The namespace's key-value store, which holds small values written by
 /// [transactions](crate::Transaction). Reads are linearizable.
@@ -161,25 +165,32 @@ impl Kv {
             let (mut entries, more) = self.list(prefix, &after).await?;
             after = entries.last().map_or(after, |last| last.key.clone());
             entries.retain(|entry| is_deleted_by_prefix(&entry.key, prefix));
-            let batches = entries.chunks(TRANSACTION_PARTS_MAX).map(|batch| {
-                let delete = |one: &KvEntry| v1::Put {
-                    key: one.key.clone(),
-                    delete: true,
-                    ..Default::default()
-                };
-                let namespace = self.calls.namespace();
-                let put = batch.iter().map(delete).collect();
-                self.calls.write(v1::TransactRequest {
-                    namespace,
-                    put,
-                    ..Default::default()
-                })
-            });
-            futures::future::try_join_all(batches).await?;
             deleted += entries.len() as u64;
+            let (sessions, plain): (Vec<_>, Vec<_>) =
+                (entries.into_iter()).partition(|entry| entry.key.starts_with(SESSION_PREFIX));
+            let batches = plain.chunks(TRANSACTION_PARTS_MAX);
+            try_join_all(batches.map(|batch| self.calls.write(self.deletion(batch)))).await?;
+            // An MQTT session takes several commits to end, and a retry would end its successor.
+            for some in sessions.chunks(SESSIONS_AT_ONCE) {
+                let each = some.chunks(1).map(|one| self.deletion(one));
+                try_join_all(each.map(|it| self.calls.write_with_long_timeout(it))).await?;
+            }
             if !more {
                 return Ok(deleted);
             }
+        }
+    }
+
+    fn deletion(&self, entries: &[KvEntry]) -> v1::TransactRequest {
+        let delete = |entry: &KvEntry| v1::Put {
+            key: entry.key.clone(),
+            delete: true,
+            ..Default::default()
+        };
+        v1::TransactRequest {
+            namespace: self.calls.namespace(),
+            put: entries.iter().map(delete).collect(),
+            ..Default::default()
         }
     }
 

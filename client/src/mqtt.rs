@@ -21,6 +21,19 @@ pub struct Subscription {
     pub identifier: u32,
     /// Set by the leader if nothing may be delivered for it on this connection.
     pub is_withheld: bool,
+    /// Whether it still needs retained messages, or asks for them.
+    pub needs_retained: bool,
+}
+
+/// The outcome of [`Session::copy_retained`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Copied {
+    /// No page is left.
+    All,
+    /// More pages follow.
+    Page,
+    /// The next page has to wait for space.
+    Nothing,
 }
 
 /// The message that is published if a connection fails.
@@ -126,6 +139,7 @@ impl Session {
             options: it.options as u8,
             identifier: it.identifier,
             is_withheld: it.withheld,
+            needs_retained: it.needs_retained,
         });
         Ok(Opened {
             present: event.present,
@@ -164,8 +178,9 @@ impl Session {
         Ok(Box::pin(call).await.map_err(|failed| *failed.error)?.value)
     }
 
-    /// Adds or replaces a subscription. Returns the new version of the session's key.
-    pub async fn subscribe(&self, subscription: &Subscription) -> Result<u64, Error> {
+    /// Adds or replaces a subscription, and updates its `needs_retained`. Returns the new version
+    /// of the session's key.
+    pub async fn subscribe(&self, subscription: &mut Subscription) -> Result<u64, Error> {
         let request = v1::MqttSubscribeRequest {
             namespace: self.calls.namespace(),
             holder: Some(self.holder.clone()),
@@ -174,9 +189,12 @@ impl Session {
                 options: subscription.options.into(),
                 identifier: subscription.identifier,
                 withheld: false,
+                needs_retained: subscription.needs_retained,
             }),
         };
-        Ok(self.calls.write_with_long_timeout(request).await?.version)
+        let response = self.calls.write_with_long_timeout(request).await?;
+        subscription.needs_retained = response.needs_retained;
+        Ok(response.version)
     }
 
     /// Removes a subscription if it exists. Returns the new version of the session's key.
@@ -189,16 +207,19 @@ impl Session {
         Ok(self.calls.write_with_long_timeout(request).await?.version)
     }
 
-    /// Copies a page of retained messages to the session's queue. Returns the next cursor, which is
-    /// empty after the last page.
-    pub async fn copy_retained(&self, filter: &str, cursor: &str) -> Result<String, Error> {
+    /// Copies the next page of a subscription's retained messages to the session's queue.
+    pub async fn copy_retained(&self, filter: &str) -> Result<Copied, Error> {
         let request = v1::CopyRetainedRequest {
             namespace: self.calls.namespace(),
             holder: Some(self.holder.clone()),
             filter: filter.into(),
-            cursor: cursor.into(),
         };
-        Ok(self.calls.write_with_long_timeout(request).await?.cursor)
+        let response = self.calls.write_with_long_timeout(request).await?;
+        Ok(match (response.done, response.blocked) {
+            (true, _) => Copied::All,
+            (false, false) => Copied::Page,
+            (false, true) => Copied::Nothing,
+        })
     }
 
     /// Records the end of the connection, with a new expiry if one is given.

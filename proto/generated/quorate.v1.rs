@@ -11769,6 +11769,9 @@ pub struct MqttSubscription {
     /// lacks a grant, or its shared queue cannot be created.
     #[prost(bool, tag = "4")]
     pub withheld: bool,
+    /// It still needs retained messages. In a request: it asks for them.
+    #[prost(bool, tag = "5")]
+    pub needs_retained: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MqttWill {
@@ -11850,6 +11853,9 @@ pub struct MqttSubscribeResponse {
     /// See `MqttSessionEvent.version`.
     #[prost(uint64, tag = "1")]
     pub version: u64,
+    /// See `MqttSubscription.needs_retained`.
+    #[prost(bool, tag = "2")]
+    pub needs_retained: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MqttUnsubscribeRequest {
@@ -11874,15 +11880,15 @@ pub struct CopyRetainedRequest {
     pub holder: ::core::option::Option<MqttHolder>,
     #[prost(string, tag = "3")]
     pub filter: ::prost::alloc::string::String,
-    /// From the previous response; empty at first.
-    #[prost(string, tag = "4")]
-    pub cursor: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CopyRetainedResponse {
-    /// Empty after the last page.
-    #[prost(string, tag = "1")]
-    pub cursor: ::prost::alloc::string::String,
+    /// No page is left.
+    #[prost(bool, tag = "1")]
+    pub done: bool,
+    /// The next page has to wait for space.
+    #[prost(bool, tag = "2")]
+    pub blocked: bool,
 }
 /// Generated client implementations.
 pub mod mqtt_sessions_client {
@@ -12081,8 +12087,8 @@ pub mod mqtt_sessions_client {
                 .insert(GrpcMethod::new("quorate.v1.MqttSessions", "Unsubscribe"));
             self.inner.unary(req, path, codec).await
         }
-        /// Copies a page of the retained messages that match a subscription to the
-        /// session's queue.
+        /// Copies the next page of a subscription's retained messages to the session's
+        /// queue. Each page is copied once, even if the request is repeated.
         pub async fn copy_retained(
             &mut self,
             request: impl tonic::IntoRequest<super::CopyRetainedRequest>,
@@ -12160,8 +12166,8 @@ pub mod mqtt_sessions_server {
             tonic::Response<super::MqttUnsubscribeResponse>,
             tonic::Status,
         >;
-        /// Copies a page of the retained messages that match a subscription to the
-        /// session's queue.
+        /// Copies the next page of a subscription's retained messages to the session's
+        /// queue. Each page is copied once, even if the request is repeated.
         async fn copy_retained(
             &self,
             request: tonic::Request<super::CopyRetainedRequest>,

@@ -177,6 +177,32 @@ def test_the_id_of_a_qos_2_message_that_expired_in_flight_is_released(cluster, m
     assert letters(reader.receive()) == "a"
 
 
+def test_the_release_of_an_expired_message_is_repeated_until_it_is_completed(cluster, mqtt, topic):
+    reader, writer = mqtt(topic, **KEPT), mqtt()
+    reader.subscribe(topic, 2)
+    writer.publish(topic, b"-", 2, expiry=2)
+    number = reader.peek().id
+    assert cluster.entries(f"$mqtt/packets/{topic}"), "a crash of the node would forget the id"
+    reader.disconnect()
+    until("the expiry", lambda: stats(cluster, f"mqtt.client.{topic}")["length"] == 0)
+    send(writer, topic, "a", qos=2)
+    for _ in range(2):
+        reader = mqtt(topic, **KEPT)
+        reader.acked(PUBREL, number)
+        reader.disconnect()
+
+
+def test_a_message_in_flight_keeps_qos_2_after_its_subscription_changes(mqtt, topic):
+    reader = mqtt(topic, **KEPT)
+    reader.subscribe(topic, 2)
+    send(mqtt(), topic, "a", qos=2)
+    number = reader.peek().id
+    reader.subscribe(topic, 1)
+    reader.disconnect()
+    [message] = mqtt(topic, **KEPT).receive()
+    assert (message.id, message.qos) == (number, 2)
+
+
 def test_a_message_that_is_repeated_at_qos_0_has_no_dup_flag(mqtt, topic):
     first = mqtt(topic, **KEPT)
     first.subscribe(topic)
@@ -268,7 +294,8 @@ def test_deleting_its_key_ends_a_session(cluster, node, mqtt, topic):
 def test_sessions_that_begin_while_others_are_deleted_stay_whole(cluster, node, mqtt, topic):
     def return_once(client_id, client):
         client.ending()
-        mqtt(client_id, **KEPT).subscribe(topic)
+        (client := mqtt(client_id, **KEPT)).subscribe(topic)
+        return client
 
     clients = {f"{topic}-{number}": mqtt(f"{topic}-{number}", **KEPT) for number in range(20)}
     for client in clients.values():
@@ -276,8 +303,9 @@ def test_sessions_that_begin_while_others_are_deleted_stay_whole(cluster, node, 
     with ThreadPoolExecutor(len(clients)) as pool:
         returns = pool.map(return_once, clients, clients.values())
         node.cli("kv", "delete", "--prefix", f"$mqtt/session/{topic}")
-        list(returns)
-    assert len(cluster.entries(f"$mqtt/session/{topic}")) == len(clients)
+        returned = list(returns)
+    send(mqtt(), topic, "a")
+    assert [letters(client.receive()) for client in returned] == ["a"] * len(clients)
 
 
 def test_an_idle_session_has_a_consumer_only_while_it_needs_one(cluster, mqtt, topic):
@@ -300,6 +328,15 @@ def test_a_session_whose_queue_was_deleted_starts_afresh(cluster, mqtt, topic):
     cluster.http("DELETE", f"queues/mqtt.client.{topic}")
     assert client.ending() >= 0x80
     assert not mqtt(topic, **KEPT).present
+
+
+def test_a_message_from_another_exchange_is_parked_if_no_filter_matches(cluster, mqtt, client, topic):
+    mqtt(topic).subscribe(topic)
+    queue = f"mqtt.client.{topic}"
+    channel = client.channel
+    channel.queue_bind(queue, "amq.direct", f"{topic}-other")
+    channel.basic_publish("amq.direct", f"{topic}-other", b"a")
+    until("a parked message", lambda: stats(cluster, queue)["parked"] == 1)
 
 
 def test_a_full_queue_refuses_mqtt_5_and_delays_mqtt_3(node, mqtt, topic):
@@ -349,9 +386,22 @@ def test_retained_messages_beyond_the_queues_limit_all_arrive_across_connections
         client.send(Message(f"{topic}/{number}", b"x" * 60_000, 1, True, id=number))
     client.subscribe(f"{topic}/+")
     client.close()
-    client, topics = mqtt(topic, **KEPT), set()
-    while len(topics) < count:
-        topics.add(client.receive()[0].topic)
+    assert len({message.topic for message in mqtt(topic, **KEPT).receive(count)}) == count
+
+
+def test_a_message_that_is_retained_during_a_copy_arrives_once(mqtt, topic):
+    client, writer = mqtt(topic, **KEPT), mqtt()
+    client.subscribe(topic)
+    client.disconnect()
+    # This backlog delays the copy.
+    for _ in range(17):
+        writer.publish(topic, b"x" * 2**20)
+    writer.publish(f"{topic}/z", b"z", retain=True)
+    client = mqtt(topic, receive_max=1, **KEPT)
+    filters = [f"{topic}-{number}" for number in range(110)] + [f"{topic}/+"]
+    assert set(client.request(SUBSCRIBE, {}, b"".join(binary(it) + b"\2" for it in filters))) == {2}
+    writer.publish(f"{topic}/a", b"a", 2, retain=True)
+    assert letters(client.receive(19)[17:]) == "az"
 
 
 def test_a_deleted_shared_queue_costs_a_member_nothing_else(cluster, mqtt, topic):

@@ -4,12 +4,13 @@ from contextlib import closing
 
 import pytest
 from conformance.harness.cluster import HttpError
+from conformance.harness.common import until
 
 from harness import stomp as stomp_client
 from harness.broker import running
 from harness.client import unique
 from harness.mqtt import RefusedError, letters
-from harness.mqtt_packets import Message
+from harness.mqtt_packets import SUBSCRIBE, Message, binary
 
 NOT_AUTHORIZED = 0x87
 KEPT = {"clean": False, "session_expiry": 3600}
@@ -67,7 +68,7 @@ def test_a_grant_for_keys_reaches_neither_retained_messages_nor_sessions(cluster
     own = {"Authorization": f"Bearer {token}"}
     assert cluster.entries("$mqtt/")
     assert cluster.http("GET", "kv?prefix=$mqtt/", headers=own)["entries"] == []
-    for key in "$mqtt/retained/secret/a", "$mqtt/packets/admin":
+    for key in "$mqtt/retained/secret/a", "$mqtt/packets/admin", "$mqtt/copies/admin":
         with pytest.raises(HttpError, match="403"):
             cluster.http("POST", "transact", {"put": [{"key": key, "value": "1"}]}, own)
     assert cluster.http("GET", "connections", headers=own)["total"] == 0
@@ -132,9 +133,22 @@ def test_another_user_resumes_only_the_subscriptions_that_it_may_have(cluster, m
     writer.publish("hidden", b"-")
     first.peek()
     second = mqtt(name, login=login, **KEPT)
-    writer.publish("hidden", b"-")
+    assert writer.publish("hidden", b"-") == 0x10
     writer.publish(f"{name}/a", b"a")
     assert letters(second.receive()) == "a"
+
+
+def test_the_waiting_messages_of_a_withheld_subscription_are_parked(cluster, mqtt):
+    name, _ = login = device(cluster)
+    client = mqtt(name, login=login, **KEPT)
+    client.subscribe(f"{name}/a", 2)
+    client.publish(f"{name}/a", b"a", 2)
+    client.disconnect()
+    cluster.http("PATCH", f"users/{name}", {"revoke": [own_topics(name)]})
+    client, path = mqtt(name, login=login, **KEPT), f"queues/mqtt.client.{name}/subscriptions/default"
+    until("a parked message", lambda: cluster.http("GET", path)["stats"]["parked"] == 1)
+    client.ping()
+    assert not client.inbox
 
 
 @pytest.mark.parametrize("quota", [{"bytes": 1}, {"keys": 1}])
@@ -166,6 +180,59 @@ def test_a_subscriber_waits_for_a_slot_in_the_consumer_quota(cluster, mqtt):
     second.publish("other")
     first.disconnect()
     assert letters(second.receive()) == "b"
+
+
+def test_a_member_of_a_group_returns_at_the_consumer_quota(cluster, mqtt):
+    login = in_namespace(cluster, consumers=1)
+    member, other = mqtt("a", login=login, **KEPT), mqtt(login=login)
+    member.subscribe("$share/g/a")
+    member.disconnect()
+    other.subscribe("$share/g/b")
+    member = mqtt("a", login=login, **KEPT)
+    for _ in range(20):
+        member.publish("a", b"a")
+    other.disconnect()
+    assert letters(member.receive(20)) == "a" * 20
+
+
+def test_a_subscribe_does_not_hide_that_the_queue_was_deleted(cluster, mqtt):
+    login = in_namespace(cluster, consumers=1)
+    mqtt(login=login).subscribe("$share/g/other")
+    client = mqtt("a", login=login, **KEPT)
+    client.subscribe("a")
+    client.publish("a")
+    cluster.http("DELETE", f"queues/mqtt.client.a?namespace={login[0][:-1]}")
+    with pytest.raises(ConnectionError):
+        client.subscribe("b")
+    assert not mqtt("a", login=login, **KEPT).present
+
+
+def test_many_copies_begin_at_a_byte_quota(cluster, mqtt):
+    login = in_namespace(cluster)
+    client, topics = mqtt("a", login=login, **KEPT), [f"{'a' * 70}/{number}" for number in range(80)]
+    for topic in topics:
+        client.publish(topic, b"x", retain=True)
+    client.subscribe("other")
+    path = f"namespaces/{login[0][:-1]}"
+    cluster.http("PUT", path, {"bytes": 1}, {"If-Match": "*"})
+    codes = client.request(SUBSCRIBE, {}, b"".join(binary(topic) + b"\1" for topic in topics))
+    cluster.http("PUT", path, {"bytes": 0}, {"If-Match": "*"})
+    granted = {topic for topic, code in zip(topics, codes, strict=True) if code == 1}
+    assert {message.topic for message in client.receive(len(granted))} == granted
+    assert all(client.publish(topic) == 0x10 for topic in topics if topic not in granted)
+
+
+def test_copies_leave_space_for_publishers_and_for_each_other(cluster, mqtt):
+    login = in_namespace(cluster, bytes=200_000)
+    writer, reader = mqtt(login=login), mqtt(login=login)
+    for number in range(90):
+        writer.publish(f"b/{number}", b"x" * 1000, retain=True)
+    writer.publish("a", b"x" * 55_000, retain=True)
+    reader.subscribe("live")
+    reader.subscribe("a")
+    reader.subscribe("b/+")
+    assert writer.publish("live", b"x" * 2000) == 0
+    assert len({message.topic for message in reader.receive(91)}) == 91
 
 
 def test_retained_messages_arrive_although_their_copies_exceed_the_quota(cluster, mqtt):

@@ -11,6 +11,10 @@ pub const KEY_PREFIX: &str = "$mqtt/";
 pub const SESSION_PREFIX: &str = "$mqtt/session/";
 /// Followed by a client id: the key of the session's unfinished QoS 2 exchanges.
 pub const PACKETS_PREFIX: &str = "$mqtt/packets/";
+/// Followed by a client id: how far the session's retained messages have been copied to its queue.
+pub const COPIES_PREFIX: &str = "$mqtt/copies/";
+/// The prefixes of all keys that belong to a session.
+pub const CLIENT_PREFIXES: [&str; 3] = [SESSION_PREFIX, PACKETS_PREFIX, COPIES_PREFIX];
 /// Followed by a topic: the key of its retained message.
 pub const RETAINED_PREFIX: &str = "$mqtt/retained/";
 /// The header of a retained message's copy that names the subscription it is for.

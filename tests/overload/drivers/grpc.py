@@ -3,7 +3,7 @@
 import os
 import struct
 import uuid
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 
 from google.protobuf.message import Message as Protobuf
 
@@ -126,8 +126,14 @@ class Grpc(Driver):
 
         self.hold(poll())
 
-    async def route(self, exchange: str, headers: Mapping[str, str], body: bytes, count: int) -> None:
-        pairs = {"quorate-exchange": exchange, **headers}.items()
+    async def route(
+        self, exchange: str, headers: Mapping[str, str], body: bytes, count: int, keys: Sequence[str] = ()
+    ) -> None:
+        pairs = [
+            ("quorate-exchange", exchange),
+            *headers.items(),
+            *(("quorate-routing-key", it) for it in keys),
+        ]
         message = Message(body=body, headers=[Header(name=name, value=text.encode()) for name, text in pairs])
         batch = PublishTo(queue="$exchanges", messages=[message] * count)
         await self.call("Transactions/Transact", TransactRequest(namespace=self.namespace, publish=[batch]))

@@ -8,7 +8,7 @@ from conformance.harness.common import PATIENCE
 
 from drivers.base import Driver
 from drivers.grpc import Grpc
-from drivers.mqtt import SHARED
+from drivers.mqtt import SHARED, topic
 from quorate.v1.topology_pb2 import EXCHANGE_KIND_FANOUT, EXCHANGE_KIND_HEADERS, Binding, HeaderRule
 
 from . import topology
@@ -103,7 +103,7 @@ async def fill_backlog(scene: Scene, queues: list[str]) -> None:
     await topology.declare(scene, "all", EXCHANGE_KIND_FANOUT, [Binding(target=queue) for queue in queues])
     async with scene.visit(Grpc) as client:
         for _ in range(32):
-            await client.route("all", {}, body(1_000_000), 1)
+            await client.route("all", {}, body(1_000_000), 1, [topic(queue) for queue in queues])
             scene.confirmed.update(queues)
 
 

@@ -4,7 +4,7 @@ use futures::stream::{self, BoxStream, StreamExt as _};
 use quorate_proto::v1;
 use quorate_proto::v1::mqtt_sessions_server::MqttSessions;
 use quorate_service::error::QueryError;
-use quorate_service::mqtt::{Connection, HoldEvent, Open, Opened, Subscription, Will};
+use quorate_service::mqtt::{Connection, Copied, HoldEvent, Open, Opened, Subscription, Will};
 use tonic::{Request, Response, Status};
 
 use super::Api;
@@ -83,12 +83,16 @@ impl MqttSessions for Api {
             identifier: given.identifier,
             is_withheld: false,
         };
-        let version = self
+        let connection = connection_in(request.holder);
+        let (version, needs_retained) = self
             .0
-            .mqtt_subscribe(&context, &connection_in(request.holder), subscription)
+            .mqtt_subscribe(&context, &connection, subscription, given.needs_retained)
             .await
             .map_err(Failure::from)?;
-        Ok(Response::new(v1::MqttSubscribeResponse { version }))
+        Ok(Response::new(v1::MqttSubscribeResponse {
+            version,
+            needs_retained,
+        }))
     }
 
     async fn unsubscribe(
@@ -114,12 +118,15 @@ impl MqttSessions for Api {
         let request = request.into_inner();
         let context = self.admit(&caller, request.namespace).await?;
         let connection = connection_in(request.holder);
-        let cursor = self
+        let copied = self
             .0
-            .copy_retained(&context, &connection, &request.filter, request.cursor)
+            .copy_retained(&context, &connection, &request.filter)
             .await
             .map_err(Failure::from)?;
-        Ok(Response::new(v1::CopyRetainedResponse { cursor }))
+        Ok(Response::new(v1::CopyRetainedResponse {
+            done: copied == Copied::All,
+            blocked: copied == Copied::Nothing,
+        }))
     }
 }
 
@@ -142,6 +149,7 @@ fn lost() -> v1::MqttSessionEvent {
 fn events(opened: Opened) -> Events {
     let subscriptions = opened.subscriptions.into_iter();
     let subscriptions = subscriptions.map(|it| v1::MqttSubscription {
+        needs_retained: opened.needs_retained.contains(&it.filter),
         filter: it.filter,
         options: it.options,
         identifier: it.identifier,

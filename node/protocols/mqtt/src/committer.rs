@@ -45,8 +45,8 @@ pub(crate) enum Step {
     Complete(u16),
     /// See [`Exchanges::unreceived`].
     Unreceived(BTreeSet<u64>),
-    /// A filter, and the cursor of its retained messages, which is empty once they are copied.
-    Copied(Box<(String, String)>),
+    /// Adds a position to those, before its message is sent.
+    Sending(u64),
 }
 
 impl Step {
@@ -309,12 +309,7 @@ impl Committer {
                     (exchanges.unreceived).retain(|position| packet_id(*position) != *id);
                 }
                 Step::Unreceived(positions) => exchanges.unreceived.clone_from(positions),
-                Step::Copied(copy) => match (**copy).clone() {
-                    (filter, cursor) if cursor.is_empty() => {
-                        drop(exchanges.uncopied.remove(&filter))
-                    }
-                    (filter, cursor) => drop(exchanges.uncopied.insert(filter, cursor)),
-                },
+                Step::Sending(position) => drop(exchanges.unreceived.insert(*position)),
             }
         }
         for (topic, stored) in retained {

@@ -108,7 +108,6 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
         session,
         hold,
         memory,
-        subscriptions,
         ..
     } = opened;
     let output = session.output.clone();
@@ -118,12 +117,7 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
         reason = "each packet holds a share of `INBOX_BYTES`"
     )]
     let (sender, inbox) = mpsc::unbounded_channel();
-    let mut working = pin!(async {
-        for subscription in std::mem::take(subscriptions) {
-            Box::pin(session.add(subscription)).await?;
-        }
-        session.run(inbox).await
-    });
+    let mut working = pin!(session.run(inbox));
     let interrupted = async {
         let fault = gateway
             .stopping

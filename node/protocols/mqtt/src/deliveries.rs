@@ -87,8 +87,12 @@ pub(crate) struct Deliveries {
     last_position: u64,
     /// Set if the session is new or was idle, so that no earlier connection has sent what follows.
     pub(crate) is_caught_up: bool,
-    /// What [`Self::unreceived`] was for the previous connection, until it is sent or released.
+    /// The stored positions of QoS 2 messages, until they are sent or their ids are free again.
     pub(crate) unreceived: BTreeSet<u64>,
+    /// The position of the blocked message, while that is being added to them.
+    storing: Option<u64>,
+    /// Whether this connection has begun with a withheld subscription.
+    pub(crate) has_withheld: bool,
 }
 
 impl Deliveries {
@@ -107,6 +111,8 @@ impl Deliveries {
             last_position: 0,
             is_caught_up: false,
             unreceived: BTreeSet::new(),
+            storing: None,
+            has_withheld: false,
         }
     }
 
@@ -203,8 +209,10 @@ impl Deliveries {
         self.output.outbox.backlog() < OUTBOX_BYTES
     }
 
-    /// Sends the messages that are ready. Returns once it has handled any.
-    pub(crate) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result> {
+    /// Sends the messages that are ready. Returns once it has handled any, or with a position that
+    /// must be stored and then passed to [`Self::allow`].
+    pub(crate) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<u64>>> {
+        let was_storing = self.storing;
         let mut count = 0;
         while count < DELIVERIES_PER_TURN && (count == 0 || self.has_space()) {
             let next = match self.blocked.take() {
@@ -220,11 +228,16 @@ impl Deliveries {
             }
             count += 1;
         }
-        if count == 0 {
-            Poll::Pending
-        } else {
-            Poll::Ready(Ok(()))
+        match self.storing.filter(|_| self.storing != was_storing) {
+            None if count == 0 => Poll::Pending,
+            position => Poll::Ready(Ok(position)),
         }
+    }
+
+    /// Lets the message at a stored position be sent.
+    pub(crate) fn allow(&mut self, position: u64) {
+        self.storing = None;
+        self.unreceived.insert(position);
     }
 
     fn poll_sources(&mut self, cx: &mut Context<'_>) -> Result<Option<(String, Delivery<Bytes>)>> {
@@ -261,7 +274,11 @@ impl Deliveries {
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
         let (wanted, topic) = match wanted {
             Some(found) if may_send(&found.0) => found,
-            None if view.is_direct() && view.retained_for().is_none() => {
+            None if source == OWN && self.is_withheld(&view) => {
+                delivery.settle_later(Outcome::park("its subscription is withheld"));
+                return None;
+            }
+            None if source != OWN || !view.is_from_subscription() => {
                 delivery.settle_later(Outcome::park("no subscription matches its subject"));
                 return None;
             }
@@ -285,6 +302,14 @@ impl Deliveries {
             Some(_) => return Some(delivery),
             None if is_full => return Some(delivery),
             None => {}
+        }
+        // If it expires after this node has crashed, the next connection must release its id.
+        if wanted.qos == 2
+            && delivery.meta.ttl.is_some()
+            && !self.unreceived.contains(&delivery.position)
+        {
+            self.storing = Some(delivery.position);
+            return Some(delivery);
         }
         let mut properties = match self.output.encoder.version {
             Version::V31 | Version::V3 => Properties::default(),
@@ -354,24 +379,36 @@ impl Deliveries {
                 && source == OWN
                 && !view.is_from(&self.client_id)
                 && !topic.starts_with('$')
-                && !self.subscriptions.values().any(|it| it.is_withheld)
+                && !self.has_withheld
         };
-        found.or_else(|| {
+        let mut wanted = found.or_else(|| {
             may_have_begun().then(|| Wanted {
                 qos: view.qos(),
                 ..Wanted::default()
             })
-        })
+        })?;
+        // It also keeps its QoS after the subscription has changed.
+        if source == OWN && self.unreceived.contains(&view.0.position) {
+            wanted.qos = 2;
+        }
+        Some(wanted)
+    }
+
+    /// Whether a withheld subscription matches the message.
+    fn is_withheld(&self, view: &View<'_>) -> bool {
+        let mut withheld =
+            (self.subscriptions.values()).filter(|it| it.is_withheld && !it.is_shared);
+        withheld.any(|it| (view.topics()).any(|topic| topics::matches(&it.topics, &topic)))
     }
 
     /// Releases the ids of the QoS 2 messages before `position` that an earlier connection has
     /// sent, and that have left the queue since. Otherwise the client would take a later message
     /// with such an id for a duplicate.
     fn release_missing(&mut self, position: u64) {
-        while let Some(missing) = self.unreceived.first().copied().filter(|it| *it < position) {
-            self.unreceived.remove(&missing);
-            if !self.flights.contains_key(&packet_id(missing)) {
-                self.release(packet_id(missing));
+        let missing = self.unreceived.range(..position).copied().map(packet_id);
+        for id in Vec::from_iter(missing) {
+            if !self.flights.contains_key(&id) {
+                self.release(id);
             }
         }
     }
@@ -440,5 +477,6 @@ impl Deliveries {
     /// Frees the id of a message whose `PUBCOMP` is committed.
     pub(crate) fn forget(&mut self, id: u16) {
         self.flights.remove(&id);
+        (self.unreceived).retain(|position| packet_id(*position) != id);
     }
 }

@@ -1,6 +1,6 @@
-//! What a session has begun with its client: QoS 2 exchanges, and copies of retained messages.
+//! The QoS 2 exchanges that a session has begun with its client.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -19,10 +19,9 @@ pub(crate) struct Exchanges {
     pub(crate) inbound: BTreeSet<u16>,
     /// The messages that the client has, and whose `PUBCOMP` is missing.
     pub(crate) outbound: BTreeSet<u16>,
-    /// The positions of the messages whose `PUBREC` was missing when a connection ended.
+    /// The positions of messages that the client may have, and whose `PUBREC` is missing. They are
+    /// stored when a connection ends, and before a message that can expire is sent.
     pub(crate) unreceived: BTreeSet<u64>,
-    /// The filters whose retained messages are still being copied, each with its cursor.
-    pub(crate) uncopied: BTreeMap<String, String>,
 }
 
 /// The stored form, with the first and last id of each run. The protobuf tags must never change.
@@ -34,8 +33,6 @@ struct Row {
     outbound: Vec<u32>,
     #[prost(uint64, repeated, tag = "3")]
     unreceived: Vec<u64>,
-    #[prost(btree_map = "string, string", tag = "4")]
-    uncopied: BTreeMap<String, String>,
 }
 
 impl Exchanges {
@@ -50,7 +47,6 @@ impl Exchanges {
             inbound: ids(row.inbound),
             outbound: ids(row.outbound),
             unreceived: row.unreceived.into_iter().collect(),
-            uncopied: row.uncopied,
         }
     }
 
@@ -69,7 +65,6 @@ impl Exchanges {
             inbound: runs(&self.inbound),
             outbound: runs(&self.outbound),
             unreceived: self.unreceived.iter().copied().collect(),
-            uncopied: self.uncopied.clone(),
         };
         row.encode_to_vec()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_client::Reason;
-use quorate_client::mqtt::{Hold, Subscription, Will};
+use quorate_client::mqtt::{Hold, Will};
 use quorate_gateway::{Credentials, Memory};
 use quorate_terms::mqtt::{CLIENT_ID_BYTES_MAX, check_topic, is_client_id};
 use quorate_terms::names::{is_name, namespace_of_vhost};
@@ -29,8 +29,6 @@ pub(crate) struct Opened {
     pub(crate) hold: Hold,
     pub(crate) memory: Arc<Memory>,
     pub(crate) is_persistent: bool,
-    /// Those of an earlier connection.
-    pub(crate) subscriptions: Vec<Subscription>,
 }
 
 pub(crate) async fn open(
@@ -84,10 +82,9 @@ pub(crate) async fn open(
     let exchanges = Exchanges::decode(found.packets);
     (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
     deliveries.unreceived.clone_from(&exchanges.unreceived);
-    let uncopied = exchanges.uncopied.clone();
     // What an earlier connection has stored must be kept up to date, until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
-    let session = Session {
+    let mut session = Session {
         committer: Committer::new(
             stored.clone(),
             memory.clone(),
@@ -104,14 +101,17 @@ pub(crate) async fn open(
         deliveries,
         aliases: BTreeMap::new(),
         deferred: Default::default(),
-        uncopied,
+        uncopied: Default::default(),
+        has_unattached: false,
     };
+    for subscription in found.subscriptions {
+        session.add(subscription)?;
+    }
     Ok(Opened {
         session,
         hold: found.hold,
         memory,
         is_persistent,
-        subscriptions: found.subscriptions,
     })
 }
 

@@ -16,8 +16,6 @@ pub const ITEMS_MAX: usize = 1024;
 pub const TOPIC_ALIASES_MAX: u16 = 32;
 /// Maximum shared subscriptions of a session. Each uses a stream.
 pub const SHARED_MAX: usize = 64;
-/// Maximum subscriptions whose retained messages are still being copied. Their cursors share a key.
-pub const UNCOPIED_MAX: usize = 100;
 /// How many messages are prefetched from the session's queue.
 pub const OWN_CREDIT: u32 = 256;
 /// How many are prefetched from a shared queue, and so withheld from the group's other members.

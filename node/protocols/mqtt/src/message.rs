@@ -121,14 +121,16 @@ impl View<'_> {
             .map(|key| topics::from_key(&String::from_utf8_lossy(key)))
     }
 
-    /// Whether it was published to its queue, and not through an exchange.
-    pub(crate) fn is_direct(&self) -> bool {
-        self.0.meta.header(EXCHANGE_HEADER).is_none()
+    /// Whether a subscription has brought it, and not a direct publish or another exchange.
+    pub(crate) fn is_from_subscription(&self) -> bool {
+        let exchange = self.0.meta.header(EXCHANGE_HEADER);
+        exchange == Some(topics::EXCHANGE.as_bytes()) || self.retained_for().is_some()
     }
 
     /// The filter for which the leader has copied this retained message.
     pub(crate) fn retained_for(&self) -> Option<&[u8]> {
-        (self.0.meta.header(RETAINED_FOR_HEADER)).filter(|_| self.is_direct())
+        let meta = &self.0.meta;
+        (meta.header(RETAINED_FOR_HEADER)).filter(|_| meta.header(EXCHANGE_HEADER).is_none())
     }
 
     pub(crate) fn qos(&self) -> u8 {

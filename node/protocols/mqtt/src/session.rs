@@ -29,6 +29,8 @@ const IDLE_CHECK: Duration = Duration::from_secs(10);
 
 /// How soon more retained messages are copied, if the queue has drained.
 const COPY_INTERVAL: Duration = Duration::from_millis(10);
+/// How often a shared subscription asks for a consumer while that quota is reached.
+const ATTACH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Session {
     pub(crate) gateway: Arc<GatewayState>,
@@ -41,8 +43,10 @@ pub(crate) struct Session {
     pub(crate) aliases: BTreeMap<u32, String>,
     /// A change of subscriptions that waits for the earlier messages, and the packets after it.
     pub(crate) deferred: VecDeque<Inbound>,
-    /// The filters whose retained messages are still being copied, each with its cursor.
-    pub(crate) uncopied: BTreeMap<String, String>,
+    /// The filters whose retained messages are still being copied. The next turn is the first's.
+    pub(crate) uncopied: VecDeque<String>,
+    /// Whether a shared subscription may lack its consumer.
+    pub(crate) has_unattached: bool,
 }
 
 impl Session {
@@ -51,6 +55,7 @@ impl Session {
         let mut progress = self.output.outbox.progress();
         let mut next_copy = pin!(sleep(COPY_INTERVAL));
         let mut idle_check = pin!(sleep(IDLE_CHECK));
+        let mut next_attach = pin!(sleep(Duration::ZERO));
         loop {
             progress.mark_unchanged();
             let has_space = self.deliveries.has_space();
@@ -78,6 +83,10 @@ impl Session {
                         attached => attached?,
                     }
                 }
+                () = &mut next_attach, if self.has_unattached => {
+                    Box::pin(self.attach_all_shared()).await?;
+                    next_attach.set(sleep(ATTACH_INTERVAL));
+                }
                 () = &mut idle_check, if self.deliveries.consumes_own() => {
                     Box::pin(self.deliveries.detach_own_if_unused()).await;
                     idle_check.set(sleep(IDLE_CHECK));
@@ -86,7 +95,12 @@ impl Session {
                     let has_advanced = Box::pin(self.copy_retained()).await?;
                     next_copy.set(sleep(COPY_INTERVAL * if has_advanced { 1 } else { 25 }));
                 }
-                sent = poll_fn(|cx| self.deliveries.poll_send(cx)), if has_space => sent?,
+                sent = poll_fn(|cx| self.deliveries.poll_send(cx)), if has_space => {
+                    if let Some(position) = sent? {
+                        self.committer.push(Step::Unreceived(self.deliveries.unreceived()), None);
+                        self.committer.push(Step::Sending(position), None);
+                    }
+                }
                 _ = progress.changed(), if !has_space => {}
             }
         }
@@ -205,7 +219,8 @@ impl Session {
                 Step::Release(id) => self.output.ack(Ack::Completed, id, code),
                 Step::Received(id, _) => self.deliveries.release(id),
                 Step::Complete(id) => self.deliveries.forget(id),
-                Step::Unreceived(_) | Step::Copied(_) => {}
+                Step::Sending(position) => self.deliveries.allow(position),
+                Step::Unreceived(_) => {}
             }
         }
     }

@@ -2,14 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use quorate_client::mqtt;
+use quorate_client::mqtt::{self, Copied};
 use quorate_terms::mqtt::Filter;
 use quorate_terms::topics::check_filter;
 
-use crate::committer::Step;
 use crate::deliveries::Subscription;
 use crate::fault::{Fault, Result};
-use crate::limits::{SHARED_MAX, UNCOPIED_MAX};
+use crate::limits::SHARED_MAX;
 use crate::packet::{Code, Options};
 use crate::session::Session;
 
@@ -34,11 +33,7 @@ impl Session {
                     .await
                 {
                     Ok(qos) => Code(qos),
-                    Err(fault)
-                        if [Code::SERVER_BUSY, Code::SESSION_TAKEN_OVER].contains(&fault.code) =>
-                    {
-                        return Err(fault);
-                    }
+                    Err(fault) if ends_connection(&fault) => return Err(fault),
                     Err(fault) => {
                         self.committer.fence = self.stored.version().await?;
                         reason = fault.text;
@@ -67,11 +62,6 @@ impl Session {
             let text = format!("a session may have {SHARED_MAX} shared subscriptions");
             return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
         }
-        if self.uncopied.len() >= UNCOPIED_MAX {
-            let text =
-                format!("{UNCOPIED_MAX} subscriptions still wait for their retained messages");
-            return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
-        }
         // A shared message goes to another member if this one leaves, which QoS 2 forbids.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
         let subscription = mqtt::Subscription {
@@ -79,59 +69,42 @@ impl Session {
             options: options.0,
             identifier,
             is_withheld: false,
+            // A packet that repeats a filter gets one copy.
+            needs_retained: options.wants_retained(is_new) && copied.insert(text.clone()),
         };
-        self.committer.fence = self.stored.calls.subscribe(&subscription).await?;
-        let mut done = self.add(subscription).await;
-        // A packet that repeats a filter gets one copy.
-        if done.is_ok()
-            && !is_shared
-            && options.wants_retained(is_new)
-            && copied.insert(text.clone())
-        {
-            done = self.copy_page(text.clone(), String::new()).await.map(drop);
-            // The next request changes the fence.
-            self.flush().await?;
-        }
-        if done.is_err() && is_new {
+        let done = self.store_and_start(subscription).await;
+        if is_new && done.as_ref().is_err_and(|fault| !ends_connection(fault)) {
             self.unsubscribe(&text).await?;
         }
         done.map(|()| options.qos())
     }
 
-    /// Continues one of the unfinished copies, and returns whether it has advanced.
+    async fn store_and_start(&mut self, mut subscription: mqtt::Subscription) -> Result {
+        self.committer.fence = self.stored.calls.subscribe(&mut subscription).await?;
+        let filter = subscription.filter.clone();
+        // The first page precedes what is published after the `SUBACK`.
+        if subscription.needs_retained {
+            let copied = self.stored.calls.copy_retained(&filter).await?;
+            subscription.needs_retained = copied != Copied::All;
+        }
+        self.add(subscription)?;
+        self.attach_shared(&filter).await
+    }
+
+    /// Continues the unfinished copies in turn, and returns whether this one has advanced.
     pub(crate) async fn copy_retained(&mut self) -> Result<bool> {
-        let Some((filter, cursor)) = self.uncopied.first_key_value() else {
+        let Some(filter) = self.uncopied.pop_front() else {
             return Ok(false);
         };
-        let (filter, cursor) = (filter.clone(), cursor.clone());
-        let subscription = self.deliveries.subscriptions.get(&filter);
-        if subscription.is_some_and(|it| !it.is_withheld) {
-            return self.copy_page(filter, cursor).await;
+        let copied = self.stored.calls.copy_retained(&filter).await?;
+        if copied != Copied::All {
+            self.uncopied.push_back(filter);
         }
-        self.set_cursor(filter, String::new());
-        Ok(true)
-    }
-
-    async fn copy_page(&mut self, filter: String, cursor: String) -> Result<bool> {
-        let next = self.stored.calls.copy_retained(&filter, &cursor).await?;
-        let has_advanced = next != cursor;
-        self.set_cursor(filter, next);
-        Ok(has_advanced)
-    }
-
-    /// Records how far a copy has got, so that the session's next connection continues it.
-    fn set_cursor(&mut self, filter: String, cursor: String) {
-        let before = match cursor.is_empty() {
-            true => self.uncopied.remove(&filter),
-            false => self.uncopied.insert(filter.clone(), cursor.clone()),
-        };
-        if before.unwrap_or_default() != cursor {
-            (self.committer).push(Step::Copied(Box::new((filter, cursor))), None);
-        }
+        Ok(copied != Copied::Nothing)
     }
 
     /// Starts to deliver for a stored subscription.
-    pub(crate) async fn add(&mut self, stored: mqtt::Subscription) -> Result {
+    pub(crate) fn add(&mut self, stored: mqtt::Subscription) -> Result {
         let filter = parse_filter(&stored.filter)?;
         let subscription = Subscription {
             topics: filter.topics.into(),
@@ -140,12 +113,36 @@ impl Session {
             options: Options(stored.options),
             identifier: stored.identifier,
         };
-        (self.deliveries.subscriptions).insert(stored.filter.clone(), subscription);
-        let Some(queue) = filter.shared_queue.as_ref().filter(|_| !stored.is_withheld) else {
+        self.has_unattached |= subscription.is_shared;
+        self.deliveries.has_withheld |= stored.is_withheld;
+        self.uncopied.retain(|known| *known != stored.filter);
+        if stored.needs_retained && !stored.is_withheld {
+            self.uncopied.push_back(stored.filter.clone());
+        }
+        (self.deliveries.subscriptions).insert(stored.filter, subscription);
+        Ok(())
+    }
+
+    /// Consumes the queues of the shared subscriptions, as far as the consumer quota allows.
+    pub(crate) async fn attach_all_shared(&mut self) -> Result {
+        let all = self.deliveries.subscriptions.iter();
+        let shared = all.filter(|(_, it)| it.is_shared && !it.is_withheld);
+        for filter in Vec::from_iter(shared.map(|(filter, _)| filter.clone())) {
+            match self.attach_shared(&filter).await {
+                Err(fault) if fault.code == Code::QUOTA_EXCEEDED => return Ok(()),
+                attached => attached?,
+            }
+        }
+        self.has_unattached = false;
+        Ok(())
+    }
+
+    async fn attach_shared(&mut self, filter: &str) -> Result {
+        let Some(queue) = parse_filter(filter)?.shared_queue else {
             return Ok(());
         };
         let client = self.gateway.clients.get(&self.login)?;
-        (self.deliveries.attach_shared(client, &stored.filter, queue)).await
+        self.deliveries.attach_shared(client, filter, &queue).await
     }
 
     pub(crate) async fn unsubscribe_all(&mut self, id: u16, filters: Vec<String>) -> Result {
@@ -166,12 +163,15 @@ impl Session {
 
     async fn unsubscribe(&mut self, filter: &str) -> Result {
         self.deliveries.subscriptions.remove(filter);
-        self.set_cursor(filter.into(), String::new());
-        self.flush().await?;
+        self.uncopied.retain(|known| known != filter);
         self.deliveries.detach(filter).await;
         self.committer.fence = self.stored.calls.unsubscribe(filter).await?;
         Ok(())
     }
+}
+
+fn ends_connection(fault: &Fault) -> bool {
+    [Code::SERVER_BUSY, Code::SESSION_TAKEN_OVER].contains(&fault.code)
 }
 
 fn parse_filter(text: &str) -> Result<Filter<'_>> {

@@ -350,8 +350,8 @@ impl Identified {
                     .any(|subject| self.is_permitted(namespace, Need::To(permission, subject)))
             }
             Need::To(_, Subject::Key(key))
-                if let Some(client_id) = (key.strip_prefix(mqtt::SESSION_PREFIX))
-                    .or_else(|| key.strip_prefix(mqtt::PACKETS_PREFIX)) =>
+                if let Some(client_id) =
+                    (mqtt::CLIENT_PREFIXES.iter()).find_map(|prefix| key.strip_prefix(prefix)) =>
             {
                 let queue = mqtt::client_queue(client_id);
                 self.is_permitted(

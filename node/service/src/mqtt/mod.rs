@@ -13,6 +13,7 @@ mod row;
 mod session;
 mod subscriptions;
 
+use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::time::Duration;
 
@@ -30,6 +31,7 @@ use crate::error::CommandError;
 use crate::{Context, Service};
 use ending::GRACE_MS;
 pub use hold::{Hold, HoldEvent};
+pub use retained::Copied;
 use row::Row;
 pub use row::{Subscription, Will};
 use session::Session;
@@ -69,6 +71,8 @@ pub struct Opened {
     pub version: u64,
     /// Its subscriptions.
     pub subscriptions: Vec<Subscription>,
+    /// The filters whose retained messages are still being copied.
+    pub needs_retained: BTreeSet<String>,
     /// The gateway's record of its unfinished QoS 2 exchanges.
     pub packets: Bytes,
     /// The connection counts as alive until this is dropped.
@@ -132,6 +136,7 @@ impl Service {
                 present: session.row.was_present,
                 version: session.version,
                 subscriptions: std::mem::take(&mut session.row.subscriptions),
+                needs_retained: session.copies.cursors.keys().cloned().collect(),
                 packets: std::mem::take(&mut session.packets),
                 hold: Hold::new(self, context, id, holder, (shares, listed)),
             }))
@@ -215,7 +220,7 @@ impl Session {
             self.service.check_disk_space(shard)?;
         } else {
             // A session whose queue was deleted has lost its subscriptions.
-            if open.clean_start || self.has_lost_queue().await? {
+            if open.clean_start || self.has_lost_queue("").await? {
                 self.row.expiry_seconds = 0;
             }
             self.row.close(self.now_ms()?);

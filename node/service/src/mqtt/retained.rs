@@ -16,6 +16,7 @@ use quorate_terms::topics;
 
 use super::Connection;
 use super::ending::lacks_space;
+use super::row::Cursor;
 use super::session::{Session, require_version};
 use super::subscriptions::permit_filter;
 use crate::access::Need;
@@ -25,94 +26,213 @@ use crate::{Context, Service};
 
 /// How many pages without a match one request reads.
 const PAGES_MAX: usize = 64;
+/// Leaves one of a transaction's conditions for the cursor.
+const PAGE_KEYS: u32 = TRANSACTION_PARTS_MAX as u32 - 1;
 /// Nothing is copied to a longer queue, which the copies could make drop messages.
 const BACKLOG_MAX: u64 = 4096;
 const BACKLOG_BYTES_MAX: u64 = 16 << 20;
-/// Precedes every key of a retained message.
-const FIRST_CURSOR: &str = "$";
+/// The most unfinished copies of a session. Their cursors share a key.
+const COPIES_MAX: usize = 100;
+
+/// The outcome of [`Service::copy_retained`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Copied {
+    /// No page is left.
+    All,
+    /// More pages follow.
+    Page,
+    /// The next page has to wait for space.
+    Nothing,
+}
+
+/// The matching messages among some keys.
+struct Page {
+    entries: Vec<KvEntry>,
+    /// The key after which the next page begins.
+    next: Option<String>,
+}
+
+impl Page {
+    /// Keeps only the first `count` messages, which must be at least one.
+    fn truncate(&mut self, count: usize) {
+        if count < self.entries.len() {
+            self.entries.truncate(count);
+            self.next = self.entries.last().map(|it| it.key.clone());
+        }
+    }
+}
 
 impl Service {
-    /// Copies a page of the retained messages that match a filter. Returns the cursor of the next
-    /// page, which is empty after the last. It does not advance while the copies would not fit.
+    /// Copies the next page of a subscription's retained messages, and stores its cursor in the
+    /// same transaction.
     ///
     /// # Errors
-    /// See [`CommandError`]. A repeated request may copy the page again.
+    /// See [`CommandError`]. The request may be repeated.
     pub fn copy_retained<'a>(
         &'a self,
         context: &'a Context,
         connection: &'a Connection,
         filter: &'a str,
-        mut cursor: String,
-    ) -> BoxFuture<'a, Result<String, CommandError>> {
+    ) -> BoxFuture<'a, Result<Copied, CommandError>> {
         Box::pin(async move {
-            let topics = permit_filter(context, connection, filter)?.topics;
-            // `a/#` also matches `a`.
-            let literal = topics.split(['+', '#']).next().unwrap_or_default();
-            let literal = literal.strip_suffix('/').unwrap_or(literal);
-            if literal.len() > RETAINED_TOPIC_BYTES_MAX {
-                return Ok(String::new());
-            }
-            let prefix = format!("{RETAINED_PREFIX}{literal}");
-            let session = Session::load(self, context, &connection.client_id).await?;
+            permit_filter(context, connection, filter)?;
+            let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
-            let queue = client_queue(&connection.client_id);
-            let stat = self.read_applied(context, |it| {
-                read::stat(it, context.namespace(), &queue, "")
-            })?;
-            if stat.length > BACKLOG_MAX || stat.bytes > BACKLOG_BYTES_MAX {
-                return Ok(cursor.max(FIRST_CURSOR.into()));
+            let Some(cursor) = session.copies.cursors.get(filter) else {
+                return Ok(Copied::All);
+            };
+            let mut page = session.next_page(filter, cursor).await?;
+            if !page.entries.is_empty() {
+                match session.count_that_fits(&page.entries)? {
+                    0 => return Ok(Copied::Nothing),
+                    count => page.truncate(count),
+                }
             }
-            let mut limit = TRANSACTION_PARTS_MAX as u32;
-            for _ in 0..PAGES_MAX {
-                let page = self.query(context, [Need::Nothing], |state| {
-                    read::kv_keys(state, context.namespace(), &prefix, &cursor, limit)
-                });
-                let ((mut found, more), _) = page.await?;
-                let last = found.last().filter(|_| more);
-                let next = last.map(|it| it.key.clone()).unwrap_or_default();
-                found.retain(|entry| topics::matches(topics, topic_of(entry)));
-                let count = found.len() as u32;
-                match session.copy(found, filter).await {
-                    Ok(()) if count == 0 && more => cursor = next,
-                    Ok(()) => return Ok(next),
-                    Err(error) if lacks_space(&error) && count > 1 => limit = count.div_ceil(8),
-                    Err(error) if lacks_space(&error) => break,
+            loop {
+                let count = page.entries.len();
+                match session.copy(&mut page, filter).await {
+                    Ok(()) if page.next.is_none() => return Ok(Copied::All),
+                    Ok(()) => return Ok(Copied::Page),
+                    Err(error) if lacks_space(&error) && count > 1 => {
+                        page.truncate(count.div_ceil(8));
+                    }
+                    Err(error) if lacks_space(&error) => return Ok(Copied::Nothing),
+                    // An earlier attempt has moved the cursor meanwhile.
+                    Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) => {
+                        return Ok(Copied::Page);
+                    }
                     Err(error) => return Err(error),
                 }
             }
-            Ok(cursor.max(FIRST_CURSOR.into()))
         })
     }
 }
 
 impl Session {
+    /// Refuses a subscription that would need one cursor too many.
+    pub(super) async fn check_copy_limit(&self, filter: &str) -> Result<(), CommandError> {
+        let cursors = &self.copies.cursors;
+        if cursors.len() < COPIES_MAX
+            || cursors.contains_key(filter)
+            || !self.may_have_retained(filter).await?
+        {
+            return Ok(());
+        }
+        Err(Refusal::LimitReached {
+            what: "MQTT subscriptions that wait for their retained messages",
+            limit: COPIES_MAX as u64,
+        }
+        .into())
+    }
+
+    /// Stores the first cursor of a subscription that has just been bound, if it needs one.
+    pub(super) async fn begin_copy(&mut self, filter: &str) -> Result<(), CommandError> {
+        if self.may_have_retained(filter).await? {
+            (self.copies.cursors).insert(filter.into(), Cursor::default());
+            self.save_copies().await?;
+        }
+        Ok(())
+    }
+
+    async fn may_have_retained(&self, filter: &str) -> Result<bool, CommandError> {
+        let page = self.read_page(filter, "").await?;
+        Ok(!page.entries.is_empty() || page.next.is_some())
+    }
+
+    /// Skips pages without a match.
+    async fn next_page(&self, filter: &str, cursor: &Cursor) -> Result<Page, CommandError> {
+        let mut page = Page {
+            entries: Vec::new(),
+            next: Some(cursor.after.clone()),
+        };
+        for _ in 0..PAGES_MAX {
+            let Some(after) = page.next.as_ref().filter(|_| page.entries.is_empty()) else {
+                break;
+            };
+            page = self.read_page(filter, after).await?;
+            (page.entries).retain(|it| it.version <= cursor.newest_version);
+        }
+        Ok(page)
+    }
+
+    async fn read_page(&self, filter: &str, after: &str) -> Result<Page, CommandError> {
+        // `a/#` also matches `a`.
+        let literal = filter.split(['+', '#']).next().unwrap_or_default();
+        let literal = literal.strip_suffix('/').unwrap_or(literal);
+        let literal = &literal[..literal.floor_char_boundary(RETAINED_TOPIC_BYTES_MAX)];
+        let prefix = format!("{RETAINED_PREFIX}{literal}");
+        let page = self.service.query(&self.context, [Need::Nothing], |state| {
+            read::kv_keys(state, self.context.namespace(), &prefix, after, PAGE_KEYS)
+        });
+        let ((mut entries, more), _) = page.await?;
+        let next = entries.last().filter(|_| more).map(|it| it.key.clone());
+        entries.retain(|entry| topics::matches(filter, topic_of(entry)));
+        Ok(Page { entries, next })
+    }
+
+    /// How many of the messages the session's queue may take now. It gets at most half of what the
+    /// byte quota leaves, so that a client that does not read leaves space for the publishers.
+    fn count_that_fits(&self, entries: &[KvEntry]) -> Result<usize, CommandError> {
+        let namespace = self.context.namespace();
+        let queue = client_queue(&self.client_id);
+        let (stat, usage) = self.service.read_applied(&self.context, |state| {
+            let stat = read::stat(state, namespace, &queue, "")?;
+            Ok((stat, read::namespace(state, namespace)?))
+        })?;
+        let backlog = stat.length.saturating_sub(stat.parked);
+        if backlog > BACKLOG_MAX {
+            return Ok(0);
+        }
+        let limit = match usage.quotas.bytes {
+            0 => BACKLOG_BYTES_MAX,
+            quota => BACKLOG_BYTES_MAX.min((quota.saturating_sub(usage.bytes) + stat.bytes) / 2),
+        };
+        let mut bytes = stat.bytes;
+        let fits = |entry: &&KvEntry| {
+            bytes += entry.value.len() as u64;
+            bytes <= limit
+        };
+        let count = entries.iter().take_while(fits).count();
+        Ok(count.max(usize::from(backlog == 0)))
+    }
+
     /// A message that is replaced meanwhile is left out. The subscription's binding delivers its
     /// successor, which the older message must not follow.
-    async fn copy(&self, mut entries: Vec<KvEntry>, filter: &str) -> Result<(), CommandError> {
-        let namespace = self.context.namespace();
+    async fn copy(&mut self, page: &mut Page, filter: &str) -> Result<(), CommandError> {
+        let mut copies = self.copies.clone();
+        match (&page.next, copies.cursors.get_mut(filter)) {
+            (Some(next), Some(cursor)) => cursor.after.clone_from(next),
+            _ => drop(copies.cursors.remove(filter)),
+        }
+        let entries = &mut page.entries;
         loop {
             let now_ms = self.now_ms()?;
-            let copies = entries.iter().filter_map(|it| copy_of(it, filter, now_ms));
-            let copies = Vec::from_iter(copies);
-            if copies.is_empty() {
-                return Ok(());
+            let messages = entries.iter().filter_map(|it| copy_of(it, filter, now_ms));
+            let messages = Vec::from_iter(messages);
+            if messages.is_empty() {
+                self.copies = copies;
+                return self.save_copies().await;
             }
+            let (put, fence) = self.put_copies(&copies);
             let unchanged = |it: &KvEntry| require_version(it.key.clone(), it.version);
             let transaction = Transaction {
-                bytes: copies.iter().map(Bytes::len).sum(),
-                require: entries.iter().map(unchanged).collect(),
-                publish: vec![(client_queue(&self.client_id), copies)],
+                bytes: messages.iter().map(Bytes::len).sum::<usize>() + put.value.len(),
+                require: entries.iter().map(unchanged).chain([fence]).collect(),
+                publish: vec![(client_queue(&self.client_id), messages)],
+                put: vec![put],
                 ..Transaction::default()
             };
             match Box::pin(self.service.commit(&self.context, transaction)).await {
-                Err(CommandError::Refused(Refusal::PreconditionFailed { nth, .. })) => {
+                Err(CommandError::Refused(Refusal::PreconditionFailed { nth, .. }))
+                    if (nth as usize) < entries.len() =>
+                {
                     entries.remove(nth as usize);
                 }
                 done => return done.map(drop),
             }
             let keys = Vec::from_iter(entries.iter().map(|it| it.key.clone()));
             let current = self.service.query(&self.context, [Need::Nothing], |state| {
-                read::kv(state, namespace, &keys)
+                read::kv(state, self.context.namespace(), &keys)
             });
             let (current, _) = current.await?;
             entries.retain(|old| current.iter().any(|it| it.version == old.version));

@@ -1,5 +1,7 @@
 //! The stored form of an MQTT session. The protobuf tags must never change.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 /// An expiry that never comes.
@@ -37,6 +39,25 @@ pub struct Will {
     /// How long the client has to come back first.
     #[prost(uint32, tag = "4")]
     pub delay_seconds: u32,
+}
+
+/// The subscriptions whose retained messages are still being copied. They have a key of their own,
+/// because a write to the row would fail the connection's transaction in flight.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Copies {
+    /// By filter.
+    #[prost(btree_map = "string, message", tag = "1")]
+    pub(super) cursors: BTreeMap<String, Cursor>,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Cursor {
+    /// The last key that was read.
+    #[prost(string, tag = "1")]
+    pub(super) after: String,
+    /// A message with a higher version came through the binding. 0 means the version of this key.
+    #[prost(uint64, tag = "2")]
+    pub(super) newest_version: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_machine::command::{Condition, Put, QuotaUse, Require, RequireVersion, Transact};
-use quorate_machine::read;
+use quorate_machine::read::{self, KvEntry};
 use quorate_machine::reply::Refusal;
-use quorate_terms::mqtt::{PACKETS_PREFIX, SESSION_PREFIX, client_queue};
+use quorate_terms::mqtt::{CLIENT_PREFIXES, COPIES_PREFIX, SESSION_PREFIX, client_queue};
 use tokio::sync::OwnedMutexGuard;
 
-use super::row::Row;
+use super::row::{Copies, Row};
 use crate::access::Need;
 use crate::error::CommandError;
 use crate::served::mqtt_sessions::SessionId;
@@ -24,6 +24,9 @@ pub(super) struct Session {
     pub(super) version: u64,
     /// The value of the key that the gateway keeps for QoS 2.
     pub(super) packets: Bytes,
+    pub(super) copies: Copies,
+    /// The version of their key.
+    copies_version: u64,
     pub(super) lock: OwnedMutexGuard<()>,
 }
 
@@ -36,21 +39,28 @@ impl Session {
         let namespace = context.namespace();
         let sessions = &context.served()?.mqtt_sessions;
         let lock = sessions.lock(namespace, &client_queue(client_id)).await;
-        let keys = [SESSION_PREFIX, PACKETS_PREFIX].map(|prefix| format!("{prefix}{client_id}"));
+        let keys = CLIENT_PREFIXES.map(|prefix| format!("{prefix}{client_id}"));
         let (found, _) = service
             .query(context, [Need::Nothing], |state| {
                 read::kv(state, namespace, &keys)
             })
             .await?;
-        let [row, packets] = keys.map(|key| found.iter().find(|entry| entry.key == key));
-        let value = row.map(|it| it.value.clone()).unwrap_or_default();
+        let [row, packets, copies] = keys.map(|key| found.iter().find(|entry| entry.key == key));
+        let value = |entry: Option<&KvEntry>| entry.map(|it| it.value.clone()).unwrap_or_default();
+        let copies_version = copies.map_or(0, |it| it.version);
+        let mut copies = Copies::decode(value(copies)).unwrap_or_default();
+        for cursor in (copies.cursors.values_mut()).filter(|it| it.newest_version == 0) {
+            cursor.newest_version = copies_version;
+        }
         Ok(Self {
             service: service.clone(),
             context: context.preauthorized(false),
             client_id: client_id.into(),
-            row: Row::decode(value).map_err(|e| CommandError::Internal(e.to_string()))?,
+            row: Row::decode(value(row)).map_err(|e| CommandError::Internal(e.to_string()))?,
             version: row.map_or(0, |it| it.version),
-            packets: packets.map(|it| it.value.clone()).unwrap_or_default(),
+            packets: value(packets),
+            copies,
+            copies_version,
             lock,
         })
     }
@@ -95,6 +105,24 @@ impl Session {
         Ok(())
     }
 
+    /// The write that stores `copies`, and its condition.
+    pub(super) fn put_copies(&self, copies: &Copies) -> (Put, Require) {
+        let key = format!("{COPIES_PREFIX}{}", self.client_id);
+        let put = Put {
+            key: key.clone(),
+            value: copies.encode_to_vec().into(),
+            delete: copies.cursors.is_empty(),
+            ..Put::default()
+        };
+        (put, require_version(key, self.copies_version))
+    }
+
+    /// Stores the cursors, like [`Self::save`].
+    pub(super) async fn save_copies(&mut self) -> Result<(), CommandError> {
+        self.copies_version = self.write(vec![self.put_copies(&self.copies).0]).await?;
+        Ok(())
+    }
+
     /// Deletes the session's keys.
     pub(super) async fn delete(&mut self) -> Result<(), CommandError> {
         let delete = |prefix| Put {
@@ -102,9 +130,9 @@ impl Session {
             delete: true,
             ..Put::default()
         };
-        self.write([SESSION_PREFIX, PACKETS_PREFIX].map(delete).into())
-            .await?;
+        self.write(CLIENT_PREFIXES.map(delete).into()).await?;
         (self.row, self.version, self.packets) = Default::default();
+        (self.copies, self.copies_version) = Default::default();
         Ok(())
     }
 

@@ -31,7 +31,8 @@ const QUEUE_LENGTH_MAX: u64 = 100_000;
 const QUEUE_BYTES_MAX: u64 = 64 << 20;
 
 impl Service {
-    /// Adds or replaces a subscription. Returns the new version of the session's key.
+    /// Adds or replaces a subscription. Returns the new version of the session's key, and whether
+    /// the subscription needs [retained messages](Self::copy_retained).
     ///
     /// # Errors
     /// See [`CommandError`]. The request may be repeated. The version may have changed even so.
@@ -40,12 +41,21 @@ impl Service {
         context: &'a Context,
         connection: &'a Connection,
         subscription: Subscription,
-    ) -> BoxFuture<'a, Result<u64, CommandError>> {
+        wants_retained: bool,
+    ) -> BoxFuture<'a, Result<(u64, bool), CommandError>> {
         Box::pin(async move {
             let text = subscription.filter.clone();
             let filter = permit_filter(context, connection, &text)?;
             let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
+            // A new queue would hide that the other subscriptions have lost their bindings.
+            if session.has_lost_queue(&text).await? {
+                return Err(invalid("holder", "the session's queue was deleted").into());
+            }
+            let wants_retained = wants_retained && filter.shared_queue.is_none();
+            if wants_retained {
+                session.check_copy_limit(&text).await?;
+            }
             let before = session.row.clone();
             let all = &mut session.row.subscriptions;
             match all.iter_mut().find(|known| known.filter == text) {
@@ -81,7 +91,10 @@ impl Service {
             if let Some(holder) = context.served()?.mqtt_sessions.holder(&session.id()) {
                 holder.subscribed.notify_one();
             }
-            Ok(session.version)
+            if wants_retained {
+                session.begin_copy(&text).await?;
+            }
+            Ok((session.version, session.copies.cursors.contains_key(&text)))
         })
     }
 
@@ -99,6 +112,9 @@ impl Service {
             check_connection(context, connection)?;
             let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
+            if session.copies.cursors.remove(filter).is_some() {
+                session.save_copies().await?;
+            }
             let all = &session.row.subscriptions;
             if let Some(at) = all.iter().position(|known| known.filter == filter) {
                 session.unbind(&parse(filter)?).await?;
@@ -210,9 +226,10 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the session's own queue was deleted, with the subscriptions that it served.
-    pub(super) async fn has_lost_queue(&self) -> Result<bool, CommandError> {
-        let mut all = self.row.subscriptions.iter();
+    /// Whether the session's own queue was deleted, with the subscriptions that it served. The
+    /// `unfinished` one does not count, because its request may have been interrupted.
+    pub(super) async fn has_lost_queue(&self, unfinished: &str) -> Result<bool, CommandError> {
+        let mut all = (self.row.subscriptions.iter()).filter(|it| it.filter != unfinished);
         let has_own = all.any(|it| parse(&it.filter).is_ok_and(|it| it.shared_queue.is_none()));
         Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
     }
@@ -246,6 +263,10 @@ impl Session {
                     self.warn(&format!(
                         "withholding the MQTT subscription {text:?}: {why}"
                     ));
+                    // Otherwise it would keep routing with the grants of its former owner.
+                    if has_new_owner {
+                        self.unbind(&parse(text)?).await?;
+                    }
                     true
                 }
                 Err(error) => return Err(error),
@@ -262,12 +283,16 @@ impl Session {
     pub(super) async fn is_unchanged(&self, connection: &Connection) -> Result<bool, CommandError> {
         for subscription in &self.row.subscriptions {
             match permit_filter(&self.context, connection, &subscription.filter) {
-                Ok(_) if subscription.is_withheld => return Ok(false),
+                // A quota may still be the reason.
+                Ok(filter) if subscription.is_withheld => match self.bind(&filter).await {
+                    Err(error) if is_final(&error) => {}
+                    _ => return Ok(false),
+                },
                 Err(error) if !subscription.is_withheld => return Err(error),
                 _ => {}
             }
         }
-        Ok(!self.has_lost_queue().await?)
+        Ok(!self.has_lost_queue("").await?)
     }
 
     /// Whether the session's binding is on the first page of a shared queue's bindings.
