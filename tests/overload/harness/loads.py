@@ -102,6 +102,7 @@ async def fill_backlog(scene: Scene, queues: list[str]) -> None:
     await scene.create(queues)
     await topology.declare(scene, "all", EXCHANGE_KIND_FANOUT, [Binding(target=queue) for queue in queues])
     async with scene.visit(Grpc) as client:
+        assert isinstance(client, Grpc)
         for _ in range(32):
             await client.route("all", {}, body(1_000_000), 1, [topic(queue) for queue in queues])
             scene.confirmed.update(queues)
