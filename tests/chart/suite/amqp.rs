@@ -25,7 +25,12 @@ fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
         ("amqp", "amqp://guest:guest", 5672),
         ("production", "amqps://USER:PASSWORD", 5671),
     ] {
-        let release = example(name).set(&["amqp.enabled=true"]);
+        let only_amqp = [
+            "amqp.enabled=true",
+            "mqtt.enabled=false",
+            "stomp.enabled=false",
+        ];
+        let release = example(name).set(&only_amqp);
         let objects = release.objects();
         assert_eq!(
             settings(&objects)["amqp-addr"].as_str(),
@@ -53,6 +58,27 @@ fn amqp_port_is_5672_without_tls_and_5671_with_tls() {
         let notes = release.notes().expect("notes");
         let url = format!("{login}@rel-quorate.default.svc.cluster.local:{port}/");
         assert!(notes.contains(&url), "{notes}");
+    }
+}
+
+#[test]
+fn mqtt_and_stomp_have_their_usual_ports_without_and_with_tls() {
+    for (name, ports) in [("amqp", [1883, 61613]), ("production", [8883, 61614])] {
+        let release = example(name).set(&["mqtt.enabled=true", "stomp.enabled=true"]);
+        let objects = release.objects();
+        let allowed = only(&objects, "NetworkPolicy").list("/spec/ingress/0/ports");
+        for (protocol, port) in ["mqtt", "stomp"].into_iter().zip(ports) {
+            assert_eq!(
+                settings(&objects)[&format!("{protocol}-addr")].as_str(),
+                Some(&*format!("0.0.0.0:{port}"))
+            );
+            for service in ["rel-quorate", "rel-quorate-headless"] {
+                let ports = find(&objects, "Service", service).list("/spec/ports");
+                let serves = |one: &Value| one["port"] == port && one["targetPort"] == protocol;
+                assert!(ports.iter().any(serves), "{ports:?}");
+            }
+            assert!(allowed.contains(&json!({ "port": protocol })));
+        }
     }
 }
 
