@@ -432,11 +432,7 @@ impl Service {
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
         self.prepare(context, &mut transaction).await?;
-        // The locks keep the deletes from hitting the key of a session that begins meanwhile.
-        let mut locks = Vec::new();
-        for client_id in transaction.ended_mqtt_sessions()? {
-            locks.push(Box::pin(self.end_mqtt_session(context, client_id)).await?);
-        }
+        let _locks = (self.end_mqtt_sessions(context, transaction.ended_mqtt_sessions()?)).await?;
         let is_routed = transaction
             .publish
             .iter()

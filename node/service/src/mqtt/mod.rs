@@ -173,9 +173,22 @@ impl Service {
         })
     }
 
-    /// Ends a session whose key is about to be deleted, with its connection and its queues. Its
-    /// will is discarded. No new session can begin until the result is dropped.
-    pub(crate) async fn end_mqtt_session(
+    /// Ends the sessions whose keys are about to be deleted. No new session can get such a key
+    /// until the result is dropped.
+    pub(crate) async fn end_mqtt_sessions(
+        &self,
+        context: &Context,
+        client_ids: BTreeSet<&str>,
+    ) -> Result<Vec<OwnedMutexGuard<()>>, CommandError> {
+        let mut locks = Vec::new();
+        for client_id in client_ids {
+            locks.push(Box::pin(self.end_mqtt_session(context, client_id)).await?);
+        }
+        Ok(locks)
+    }
+
+    /// Ends a session with its connection and its queues, and discards its will.
+    async fn end_mqtt_session(
         &self,
         context: &Context,
         client_id: &str,
