@@ -214,7 +214,8 @@ impl Actor {
                     break;
                 },
                 () = &mut watch => break,
-                () = &mut idle => {
+                // Once the watch runs, a consumer without messages has nothing to check.
+                () = &mut idle, if watch.is_terminated() || self.shared.has_prefetched() => {
                     let is_silent = read_at.elapsed() >= SILENCE;
                     if is_silent && watch.is_terminated() {
                         watch = self.watch_leader(&stream);

@@ -325,6 +325,10 @@ impl SessionBuffer {
             .map_or(Duration::ZERO, |lease_clock| lease_clock.age())
     }
 
+    pub(super) fn has_prefetched(&self) -> bool {
+        !self.state.lock().ready.is_empty()
+    }
+
     /// Wakes the application if a timeout alone may have unblocked a message.
     pub(super) fn wake_if_overdue(&self) {
         if self.state.lock().is_overdue() {
