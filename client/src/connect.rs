@@ -152,6 +152,12 @@ impl Address {
     pub(crate) fn as_str(&self) -> &str {
         &self.0
     }
+
+    pub(crate) fn is_loopback(&self) -> bool {
+        let host = self.0.rsplit_once(':').map_or("", |(host, _)| host);
+        let ip = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+        host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback())
+    }
 }
 
 impl fmt::Display for Address {
@@ -235,6 +241,16 @@ mod tests {
         ] {
             assert_eq!(Address::parse(text).unwrap().as_str(), address);
         }
+    }
+
+    #[test]
+    fn recognises_loopback_addresses() {
+        let is_loopback = |text| Address::parse(text).unwrap().is_loopback();
+        assert_eq!(
+            ["localhost", "127.0.0.2:1", "[::1]"].map(is_loopback),
+            [true; 3]
+        );
+        assert_eq!(["n1", "10.0.0.1:1", "[::2]"].map(is_loopback), [false; 3]);
     }
 
     #[test]

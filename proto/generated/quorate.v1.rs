@@ -205,7 +205,7 @@ pub struct ProducerSession {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PublishRequest {
-    #[prost(oneof = "publish_request::Request", tags = "1, 2")]
+    #[prost(oneof = "publish_request::Request", tags = "1, 2, 3")]
     pub request: ::core::option::Option<publish_request::Request>,
 }
 /// Nested message and enum types in `PublishRequest`.
@@ -216,6 +216,10 @@ pub mod publish_request {
         Open(super::OpenProducer),
         #[prost(message, tag = "2")]
         Batch(super::PublishBatch),
+        /// Only if ProducerOpened accepts it. An encoded PublishBatch of at most
+        /// 1 MiB: its length as four little-endian bytes, then an LZ4 block.
+        #[prost(bytes, tag = "3")]
+        CompressedBatch(::prost::bytes::Bytes),
     }
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -296,6 +300,9 @@ pub struct ProducerOpened {
     /// Partitions of OpenProducer.queue; 0 if it has none or does not exist.
     #[prost(uint32, tag = "4")]
     pub partitions: u32,
+    /// Whether the stream accepts PublishRequest.compressed_batch.
+    #[prost(bool, tag = "5")]
+    pub accepts_compressed: bool,
 }
 /// Publisher confirm: the messages are on disk on a majority of nodes.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -6,6 +6,7 @@
 #![allow(missing_docs, clippy::too_many_lines)]
 
 pub mod codec;
+pub mod compressed;
 mod erased;
 pub mod unary;
 

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, Fuse, FusedFuture as _, FutureExt as _};
 use quorate_proto::v1;
-use quorate_proto::v1::publish_request::Request;
 use quorate_proto::v1::publish_response::Response;
 use quorate_simpoint::{Bug, buggify, planted};
 use tokio::sync::{mpsc, oneshot};
@@ -15,6 +14,7 @@ use tokio::time::{Instant, MissedTickBehavior, Sleep};
 use tonic::{Status, Streaming};
 
 use super::close::{self, Answer, Closing};
+use super::compressor::Compressor;
 use super::ledger::{Item, Ledger};
 use super::shared::SessionWindow;
 use super::stream::{Opener, Stream};
@@ -156,6 +156,8 @@ impl Actor {
     /// Sends batches and processes responses until the stream ends.
     async fn drive(&mut self, mut stream: Stream) -> End {
         self.rewind(stream.opened.last_seq);
+        let compress = (self.ledger.limits.compress).unwrap_or(!stream.leader.is_local);
+        let mut compressor = Compressor::new(compress && stream.opened.accepts_compressed);
         let mut draining = false;
         let mut silence = Silence::new();
         let mut tick = tokio::time::interval(TICK);
@@ -200,7 +202,7 @@ impl Actor {
                     };
                     used = Instant::now();
                     if let Some(batch) = self.ledger.next(&self.queue) {
-                        permit.send(v1::PublishRequest { request: Some(Request::Batch(batch)) });
+                        permit.send(v1::PublishRequest { request: Some(compressor.request(batch)) });
                     }
                 }
                 moved = &mut probe => {

@@ -87,7 +87,7 @@ pub(super) struct Ledger {
     /// stored even without a receipt. Later ones are not, and the new epoch fences any still in
     /// flight.
     stored: u64,
-    limits: BatchLimits,
+    pub(super) limits: BatchLimits,
     /// The size of `waiting` in bytes, and how many of its first messages a flush waits for.
     waiting_bytes: usize,
     hurried: usize,
@@ -105,6 +105,8 @@ pub(super) struct BatchLimits {
     /// The in-flight window, in messages and bytes. Once it is full no more can arrive, so
     /// lingering is pointless.
     pub(super) window: (usize, usize),
+    /// `None` compresses unless the leader is on this machine.
+    pub(super) compress: Option<bool>,
 }
 
 impl Ledger {
@@ -139,6 +141,7 @@ impl Ledger {
             bytes,
             linger,
             window,
+            ..
         } = self.limits;
         if linger.is_zero() || self.hurried > 0 || self.sent < self.batches.len() {
             return None;

@@ -12,6 +12,7 @@ fn limits(messages: usize, bytes: usize) -> BatchLimits {
         bytes,
         linger: Duration::ZERO,
         window: (usize::MAX, usize::MAX),
+        compress: None,
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod actor;
 mod close;
+mod compressor;
 mod keyless;
 mod ledger;
 mod raise;
@@ -69,6 +70,7 @@ pub struct ProducerBuilder<T, C> {
     batch_messages: usize,
     batch_bytes: usize,
     linger: Duration,
+    compress: Option<bool>,
     ends_with_refusal: bool,
     of: PhantomData<fn() -> T>,
 }
@@ -86,6 +88,7 @@ impl<T, C> ProducerBuilder<T, C> {
             batch_messages: 256,
             batch_bytes: 256 * 1024,
             linger: Duration::ZERO,
+            compress: None,
             ends_with_refusal: false,
             of: PhantomData,
         }
@@ -149,6 +152,14 @@ impl<T, C> ProducerBuilder<T, C> {
         self
     }
 
+    /// Sets whether batches of 4 KiB to 1 MiB travel compressed with LZ4, if they shrink and the
+    /// node accepts that. By default they do, unless the node has a loopback address.
+    #[must_use]
+    pub fn compress(mut self, compress: bool) -> Self {
+        self.compress = Some(compress);
+        self
+    }
+
     /// Stops the producer at the first rejected message: all later messages fail with
     /// [`Error::Behind`] and are not stored. By default, only the rejected messages fail and later
     /// ones are stored.
@@ -203,6 +214,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             messages: self.batch_messages,
             bytes: self.batch_bytes,
             linger: self.linger,
+            compress: self.compress,
             window: (self.window as usize, window_bytes as usize),
         };
         let queue = self.queue.as_str().into();

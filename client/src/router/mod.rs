@@ -101,6 +101,8 @@ pub(crate) struct LeaderResponse<T> {
 #[derive(Clone)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
+    /// Whether the connection stays on this machine.
+    pub(crate) is_local: bool,
     address: Address,
     channel_made: Instant,
     /// The real leader, if `address` only forwards to it.
@@ -539,6 +541,7 @@ impl ShardRouter {
             .filter(|_| behind.is_none());
         Leader {
             lane: self.lane,
+            is_local: address.is_loopback() || self.connector.is_in_process(),
             address,
             channel_made,
             behind,

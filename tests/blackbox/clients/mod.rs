@@ -2,6 +2,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod commit_stream;
+pub(crate) mod compression;
 pub(crate) mod exchanges;
 pub(crate) mod order;
 pub(crate) mod partitioned_consumer;

@@ -223,7 +223,7 @@ impl State {
             producer: session.id,
             epoch: session.epoch,
             last_seq,
-            partitions: 0,
+            ..Default::default()
         })
     }
 

@@ -131,6 +131,7 @@ pub fn opened_out(opened: ProducerOpened, partitions: u32) -> v1::ProducerOpened
         last_seq,
         producer,
         partitions,
+        accepts_compressed: false,
     }
 }
 

@@ -3,6 +3,7 @@
 
 mod cluster;
 mod commit;
+mod compressed;
 mod consumer;
 mod convert;
 mod credentials;

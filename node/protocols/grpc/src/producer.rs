@@ -13,6 +13,7 @@ use quorate_proto::v1::publish_response::Response as Res;
 use quorate_service::messages::produce::{Answer, Batch};
 use tonic::{Request, Response, Status, Streaming};
 
+use super::compressed::decompressed;
 use super::credentials::{connection, credentials};
 use super::status::Failure;
 use super::{Api, convert, request_stream, requests};
@@ -36,20 +37,21 @@ impl Producer for Api {
         let context = self.admit(&caller, open.namespace.clone()).await?;
         let queue = open.queue.clone();
         let share = self.count_connection(&context, connection)?;
+        let stream = decompressed(stream, self.0.request_budgets(), context.owner());
         let batches = requests(stream, |request: v1::PublishRequest| {
             match request.request {
                 Some(Req::Batch(batch)) => Ok(batch_in(batch)),
-                Some(Req::Open(_)) | None => {
+                Some(Req::Open(_) | Req::CompressedBatch(_)) | None => {
                     Err(Failure::invalid("only `batch` requests may follow `open`"))
                 }
             }
         });
         let produced = self.0.produce(&context, open_in(open), batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;
-        let opened = Ok(Res::Opened(convert::opened_out(
-            opened,
-            self.0.partitions_hint(&context, &queue),
-        )));
+        let opened = Ok(Res::Opened(v1::ProducerOpened {
+            accepts_compressed: true,
+            ..convert::opened_out(opened, self.0.partitions_hint(&context, &queue))
+        }));
         let service = self.0.clone();
         let answers = answers.map(move |answer| match answer {
             Ok(answer) => Ok(answer_out(answer, || {

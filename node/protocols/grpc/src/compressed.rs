@@ -1,0 +1,55 @@
+//! Decompresses the batches of a publish stream.
+
+use std::sync::Arc;
+
+use futures::{StreamExt as _, TryStreamExt as _};
+use quorate_budget::node::RequestBudgets;
+use quorate_budget::{Permit, Share};
+use quorate_proto::compressed;
+use quorate_proto::v1::PublishRequest;
+use quorate_proto::v1::publish_request::Request;
+use tonic::Status;
+
+use super::request_stream::Requests;
+
+struct Decompressor {
+    requests: Requests<PublishRequest>,
+    memory: Share,
+    threads: Share,
+    /// Covers the last batch until the next is read, by when admission control has charged it.
+    held: Option<Permit>,
+}
+
+/// Replaces each compressed batch by its content, within the owner's share of the budgets.
+pub(super) fn decompressed(
+    requests: Requests<PublishRequest>,
+    budgets: &RequestBudgets,
+    owner: &str,
+) -> Requests<PublishRequest> {
+    let owner = Arc::<str>::from(owner);
+    let decompressor = Decompressor {
+        requests,
+        memory: budgets.requests.share(owner.clone()),
+        threads: budgets.threads.share(owner),
+        held: None,
+    };
+    let next = |mut it: Decompressor| async move { Ok(it.next().await?.map(|next| (next, it))) };
+    futures::stream::try_unfold(decompressor, next).boxed()
+}
+
+impl Decompressor {
+    async fn next(&mut self) -> Result<Option<PublishRequest>, Status> {
+        self.held = None;
+        let mut next = self.requests.try_next().await?;
+        if let Some(request) = next.as_mut().and_then(|it| it.request.as_mut())
+            && let Request::CompressedBatch(bytes) = request
+        {
+            self.held = Some(self.memory.acquire(compressed::plain_bytes(bytes)?).await);
+            // A few bytes can take long to decompress.
+            let _thread = self.threads.acquire(1).await;
+            *request = Request::Batch(compressed::decompress(bytes)?);
+            tokio::task::yield_now().await;
+        }
+        Ok(next)
+    }
+}
