@@ -418,7 +418,8 @@ def publish(options: argparse.Namespace, body: str, setting: str) -> tuple[float
         before = cluster.link_bytes()
         shape = f"--producers 3 --window 256 --body {body} --compression {setting}"
         report = cluster.rows(f"bench publish {shape} --warmup 0s --seconds {options.seconds}")[-1]
-        received = min(b[1] - a[1] for a, b in zip(before, cluster.link_bytes(), strict=True))
+        # Two of the three nodes are followers.
+        received = median(b[1] - a[1] for a, b in zip(before, cluster.link_bytes(), strict=True))
     if not report["verified"]:
         raise RunError("what is stored is not what was sent")
     record(options, {**report, "body": body, "compression": setting, "follower_bytes": received})
