@@ -29,7 +29,8 @@ pub(super) fn decompressed(
     let owner = Arc::<str>::from(owner);
     let decompressor = Decompressor {
         requests,
-        memory: budgets.requests.share(owner.clone()),
+        // A batch may wait for a rate limit, which must not delay the owner's other requests.
+        memory: budgets.read_ahead.share(owner.clone()),
         threads: budgets.threads.share(owner),
         held: None,
     };
