@@ -7,6 +7,7 @@ import pika
 import pytest
 from conformance.harness.common import until
 
+from harness.broker import running
 from harness.client import unique
 from harness.mqtt import RefusedError, letters
 from harness.mqtt_packets import PUBACK, PUBCOMP, PUBREC, PUBREL, SUBSCRIBE, Message, binary, packet
@@ -182,7 +183,6 @@ def test_the_release_of_an_expired_message_is_repeated_until_it_is_completed(clu
     reader.subscribe(topic, 2)
     writer.publish(topic, b"-", 2, expiry=2)
     number = reader.peek().id
-    assert cluster.entries(f"$mqtt/packets/{topic}"), "a crash of the node would forget the id"
     reader.disconnect()
     until("the expiry", lambda: stats(cluster, f"mqtt.client.{topic}")["length"] == 0)
     send(writer, topic, "a", qos=2)
@@ -190,6 +190,44 @@ def test_the_release_of_an_expired_message_is_repeated_until_it_is_completed(clu
         reader = mqtt(topic, **KEPT)
         reader.acked(PUBREL, number)
         reader.disconnect()
+
+
+def test_the_ids_of_purged_qos_2_messages_are_released_after_a_crash(mqtt):
+    with running(1) as cluster:
+        node = cluster.nodes[0]
+        reader = mqtt("reader", node, **KEPT)
+        reader.subscribe("t", 2)
+        send(mqtt(via=node), "t", "xyz", qos=2)
+        numbers = [reader.peek().id for _ in range(3)]
+        node.kill()
+        cluster.heal()
+
+        def is_purged():
+            node.cli("queue", "purge", "mqtt.client.reader", "--yes")
+            return stats(cluster, "mqtt.client.reader")["length"] == 0
+
+        until("the leases end", is_purged)
+        reader = mqtt("reader", node, **KEPT)
+        send(mqtt(via=node), "t", "a", qos=2)
+        for number in numbers:
+            reader.acked(PUBREL, number)
+        assert letters(reader.receive()) == "a"
+
+
+def test_waiting_qos_2_messages_share_the_commit_of_their_ids(cluster, mqtt, topic):
+    def version():
+        return cluster.http("GET", "kv?prefix=$mqtt/packets/" + topic)["entries"][0]["version"]
+
+    reader = mqtt(topic, **KEPT)
+    reader.subscribe(topic, 2)
+    reader.disconnect()
+    send(mqtt(), topic, "a" * 100, qos=2)
+    reader = mqtt(topic, **KEPT)
+    reader.peek()
+    first = int(version())
+    for _ in range(99):
+        reader.peek()
+    assert int(version()) - first < 20
 
 
 def test_a_message_in_flight_keeps_qos_2_after_its_subscription_changes(mqtt, topic):

@@ -1,6 +1,6 @@
 //! Sends a session's messages to its client, and tracks them until they are acknowledged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -59,6 +59,30 @@ impl Flight {
     }
 }
 
+/// The position of a QoS 2 message is stored before the message is sent. If it leaves the queue
+/// after a crash of this node, the next connection can then release its packet id.
+enum WriteAhead {
+    /// The first blocked message needs a commit.
+    Needed,
+    Committing(BTreeSet<u64>),
+    /// The positions that may be sent.
+    Done(BTreeSet<u64>),
+}
+
+impl WriteAhead {
+    /// Whether the message may be sent now. If not, a commit is requested.
+    fn take(&mut self, position: u64) -> bool {
+        let Self::Done(stored) = self else {
+            return false;
+        };
+        let is_stored = stored.remove(&position);
+        if !is_stored {
+            *self = Self::Needed;
+        }
+        is_stored
+    }
+}
+
 /// How the subscriptions that match a message want it.
 #[derive(Default)]
 struct Wanted {
@@ -78,8 +102,8 @@ pub(crate) struct Deliveries {
     /// By the filter of a shared subscription, or [`OWN`]. The next turn is the first's.
     sources: Vec<(String, Source)>,
     flights: BTreeMap<u16, Flight>,
-    /// A message and its source, while it waits for a packet id.
-    blocked: Option<(String, Box<Delivery<Bytes>>)>,
+    /// Messages and their sources. The first waits for a packet id, or for that to be stored.
+    blocked: VecDeque<(String, Delivery<Bytes>)>,
     last_shared_id: u16,
     /// Whether the session's queue has had messages since the last check.
     is_used: bool,
@@ -87,10 +111,12 @@ pub(crate) struct Deliveries {
     last_position: u64,
     /// Set if the session is new or was idle, so that no earlier connection has sent what follows.
     pub(crate) is_caught_up: bool,
-    /// The stored positions of QoS 2 messages, until they are sent or their ids are free again.
+    /// The positions of the QoS 2 messages that earlier connections may have sent, until they are
+    /// sent again or their ids are free.
     pub(crate) unreceived: BTreeSet<u64>,
-    /// The position of the blocked message, while that is being added to them.
-    storing: Option<u64>,
+    /// Whether the session's exchanges are stored.
+    pub(crate) is_stored: bool,
+    write_ahead: WriteAhead,
     /// Whether this connection has begun with a withheld subscription.
     pub(crate) has_withheld: bool,
 }
@@ -105,13 +131,14 @@ impl Deliveries {
             subscriptions: BTreeMap::new(),
             sources: Vec::new(),
             flights: BTreeMap::new(),
-            blocked: None,
+            blocked: VecDeque::new(),
             last_shared_id: u16::MAX,
             is_used: false,
             last_position: 0,
             is_caught_up: false,
             unreceived: BTreeSet::new(),
-            storing: None,
+            is_stored: false,
+            write_ahead: WriteAhead::Done(BTreeSet::new()),
             has_withheld: false,
         }
     }
@@ -136,7 +163,8 @@ impl Deliveries {
 
     /// Stops consuming the session's queue, unless that was used since the last call.
     pub(crate) async fn detach_own_if_unused(&mut self) {
-        let is_waiting = self.blocked.is_some() || self.flights.range(..=OWN_IDS).next().is_some();
+        let is_waiting =
+            !self.blocked.is_empty() || self.flights.range(..=OWN_IDS).next().is_some();
         if !std::mem::take(&mut self.is_used) && !is_waiting && self.has_space() {
             self.is_caught_up = true;
             self.detach(OWN).await;
@@ -188,8 +216,11 @@ impl Deliveries {
         let Some(at) = self.sources.iter().position(|(key, _)| key == filter) else {
             return;
         };
-        if let Some((_, delivery)) = self.blocked.take_if(|(key, _)| key == filter) {
-            delivery.leave();
+        for (source, delivery) in std::mem::take(&mut self.blocked) {
+            match source == filter {
+                true => delivery.leave(),
+                false => self.blocked.push_back((source, delivery)),
+            }
         }
         drop(self.sources.remove(at).1.consumer.detach().await);
     }
@@ -197,8 +228,8 @@ impl Deliveries {
     /// Returns the unacknowledged messages to their queues.
     pub(crate) async fn close(&mut self) {
         let sent = std::mem::take(&mut self.flights).into_values();
-        let sent = sent.filter_map(Flight::into_delivery);
-        let blocked = self.blocked.take().map(|(_, delivery)| delivery);
+        let sent = sent.filter_map(|flight| flight.into_delivery().map(|it| *it));
+        let blocked = self.blocked.drain(..).map(|(_, delivery)| delivery);
         sent.chain(blocked).for_each(|delivery| delivery.leave());
         // If a detach fails, the consumer's session times out.
         let detaches = self.sources.drain(..).map(|(_, it)| it.consumer.detach());
@@ -209,35 +240,65 @@ impl Deliveries {
         self.output.outbox.backlog() < OUTBOX_BYTES
     }
 
-    /// Sends the messages that are ready. Returns once it has handled any, or with a position that
-    /// must be stored and then passed to [`Self::allow`].
-    pub(crate) fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<u64>>> {
-        let was_storing = self.storing;
+    /// Sends the messages that are ready. Returns once it has handled any, or with the positions
+    /// that must be stored before [`Self::allow`] is called.
+    pub(crate) fn poll_send(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Option<BTreeSet<u64>>>> {
         let mut count = 0;
         while count < DELIVERIES_PER_TURN && (count == 0 || self.has_space()) {
-            let next = match self.blocked.take() {
-                Some((source, delivery)) => Some((source, *delivery)),
+            let next = match self.blocked.pop_front() {
+                Some(blocked) => Some(blocked),
                 None => self.poll_sources(cx)?,
             };
             let Some((source, delivery)) = next else {
+                self.blocked.shrink_to_fit();
                 break;
             };
             if let Some(delivery) = self.send(&source, delivery) {
-                self.blocked = Some((source, Box::new(delivery)));
+                self.blocked.push_front((source, delivery));
                 break;
             }
             count += 1;
         }
-        match self.storing.filter(|_| self.storing != was_storing) {
-            None if count == 0 => Poll::Pending,
-            position => Poll::Ready(Ok(position)),
+        match self.write_ahead {
+            WriteAhead::Needed => Poll::Ready(self.begin_write_ahead(cx).map(Some)),
+            _ if count == 0 => Poll::Pending,
+            _ => Poll::Ready(Ok(None)),
         }
     }
 
-    /// Lets the message at a stored position be sent.
-    pub(crate) fn allow(&mut self, position: u64) {
-        self.storing = None;
-        self.unreceived.insert(position);
+    /// Collects the messages that can be sent next, so that one commit covers them all. Returns
+    /// the new [`crate::exchanges::Exchanges::unreceived`].
+    fn begin_write_ahead(&mut self, cx: &mut Context<'_>) -> Result<BTreeSet<u64>> {
+        let count_max = DELIVERIES_PER_TURN.min(self.window.saturating_sub(self.flights.len()));
+        while self.blocked.len() < count_max
+            && let Some(next) = self.poll_sources(cx)?
+        {
+            self.blocked.push_back(next);
+        }
+        let needs_commit = |(source, delivery): &&(String, Delivery<Bytes>)| {
+            let wanted = self.first_wanted(source, &View(delivery));
+            wanted.is_some_and(|(it, _)| it.qos == 2)
+                && !self.flights.contains_key(&packet_id(delivery.position))
+        };
+        let next = self.blocked.iter().filter(needs_commit);
+        let next = BTreeSet::from_iter(next.map(|(_, delivery)| delivery.position));
+        let sent = self.flights.values().filter_map(|flight| match flight {
+            Flight::Sent(2, delivery) => Some(&delivery.position),
+            _ => None,
+        });
+        let all = sent.chain(&self.unreceived).chain(&next).copied().collect();
+        self.write_ahead = WriteAhead::Committing(next);
+        Ok(all)
+    }
+
+    /// Lets the messages be sent whose positions have been stored.
+    pub(crate) fn allow(&mut self) {
+        if let WriteAhead::Committing(positions) = &mut self.write_ahead {
+            self.write_ahead = WriteAhead::Done(std::mem::take(positions));
+        }
     }
 
     fn poll_sources(&mut self, cx: &mut Context<'_>) -> Result<Option<(String, Delivery<Bytes>)>> {
@@ -269,7 +330,7 @@ impl Deliveries {
             self.release_missing(delivery.position);
         }
         let view = View(&delivery);
-        let wanted = (view.topics()).find_map(|it| Some((self.wanted(source, &view, &it)?, it)));
+        let wanted = self.first_wanted(source, &view);
         // A message that may have been sent at QoS 0 is repeated only if it was published at QoS 1.
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
         let (wanted, topic) = match wanted {
@@ -303,12 +364,11 @@ impl Deliveries {
             None if is_full => return Some(delivery),
             None => {}
         }
-        // If it expires after this node has crashed, the next connection must release its id.
         if wanted.qos == 2
-            && delivery.meta.ttl.is_some()
+            && self.is_stored
             && !self.unreceived.contains(&delivery.position)
+            && !self.write_ahead.take(delivery.position)
         {
-            self.storing = Some(delivery.position);
             return Some(delivery);
         }
         let mut properties = match self.output.encoder.version {
@@ -347,6 +407,11 @@ impl Deliveries {
         self.flights
             .insert(id, Flight::Sent(wanted.qos, Box::new(delivery)));
         None
+    }
+
+    /// The first of the message's topics that a subscription wants.
+    fn first_wanted(&self, source: &str, view: &View<'_>) -> Option<(Wanted, String)> {
+        (view.topics()).find_map(|topic| Some((self.wanted(source, view, &topic)?, topic)))
     }
 
     /// `None` if no subscription wants the message.
@@ -411,15 +476,6 @@ impl Deliveries {
                 self.release(id);
             }
         }
-    }
-
-    /// The positions of the QoS 2 messages that the client may have, and whose `PUBREC` is missing.
-    pub(crate) fn unreceived(&self) -> BTreeSet<u64> {
-        let sent = self.flights.values().filter_map(|flight| match flight {
-            Flight::Sent(2, delivery) => Some(delivery.position),
-            _ => None,
-        });
-        sent.chain(self.unreceived.iter().copied()).collect()
     }
 
     /// Handles `PUBACK`, or a `PUBREC` that refuses the message.

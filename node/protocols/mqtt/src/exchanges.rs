@@ -20,7 +20,7 @@ pub(crate) struct Exchanges {
     /// The messages that the client has, and whose `PUBCOMP` is missing.
     pub(crate) outbound: BTreeSet<u16>,
     /// The positions of messages that the client may have, and whose `PUBREC` is missing. They are
-    /// stored when a connection ends, and before a message that can expire is sent.
+    /// stored before the messages are sent.
     pub(crate) unreceived: BTreeSet<u64>,
 }
 

@@ -96,26 +96,13 @@ impl Session {
                     next_copy.set(sleep(COPY_INTERVAL * if has_advanced { 1 } else { 25 }));
                 }
                 sent = poll_fn(|cx| self.deliveries.poll_send(cx)), if has_space => {
-                    if let Some(position) = sent? {
-                        self.committer.push(Step::Unreceived(self.deliveries.unreceived()), None);
-                        self.committer.push(Step::Sending(position), None);
+                    if let Some(positions) = sent? {
+                        self.committer.push(Step::Sending(positions), None);
                     }
                 }
                 _ = progress.changed(), if !has_space => {}
             }
         }
-    }
-
-    /// Stores which packet ids the client may still hold, and returns its messages to their queues.
-    pub(crate) async fn close(&mut self) {
-        let unreceived = self.deliveries.unreceived();
-        if !unreceived.is_empty() && !self.committer.is_busy() && !self.committer.has_failed {
-            self.committer.is_closing = true;
-            self.committer.push(Step::Unreceived(unreceived), None);
-            // This fails if the session is lost, and is only a precaution.
-            let _ = self.flush().await;
-        }
-        self.deliveries.close().await;
     }
 
     async fn finish(&mut self) -> Result {
@@ -219,8 +206,7 @@ impl Session {
                 Step::Release(id) => self.output.ack(Ack::Completed, id, code),
                 Step::Received(id, _) => self.deliveries.release(id),
                 Step::Complete(id) => self.deliveries.forget(id),
-                Step::Sending(position) => self.deliveries.allow(position),
-                Step::Unreceived(_) => {}
+                Step::Sending(_) => self.deliveries.allow(),
             }
         }
     }
