@@ -9,7 +9,7 @@ use quorate_proto::v1;
 use crate::calls::Caller;
 use crate::error::Error;
 use crate::partitioned::Counts;
-use crate::session::Session;
+use crate::session::{ArrivalCutoff, Session};
 use crate::trace::Tracer;
 
 /// The state behind every handle of a client. Cheap to clone.
@@ -70,6 +70,7 @@ impl Core {
     pub(crate) async fn transact(
         &self,
         request: &v1::TransactRequest,
+        cutoff: Option<&ArrivalCutoff>,
     ) -> Result<v1::TransactResponse, Error> {
         let namespace = &self.calls.namespace;
         // An out-of-range partition also counts as bound; the server reports the error.
@@ -85,7 +86,7 @@ impl Core {
         bound
             .as_deref()
             .unwrap_or(&self.shared.unbound)
-            .transact(&self.calls, request)
+            .transact(&self.calls, request, cutoff)
             .await
     }
 }

@@ -1,7 +1,8 @@
 """Unchanged AMQP programs on a natively created queue with four partitions."""
 
 import json
-from contextlib import closing
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from string import ascii_lowercase
 
 import pytest
@@ -10,6 +11,7 @@ from pika.exceptions import UnroutableError
 
 from harness.broker import running
 from harness.client import Client, bodies, refused, unique, x
+from harness.wire import Wire, publish
 
 LEASE_HEADERS = x(quorate_lease_headers=True)
 
@@ -171,11 +173,25 @@ def test_a_policy_that_a_partitioned_queue_refuses_applies_to_others(node, clien
     assert [client.ready(name) for name in names] == [2, 2, 1, 1]
 
 
-def test_get_and_consume_go_on_while_a_partition_is_down():
+@pytest.fixture(scope="module")
+def survivor():
+    """A node of a cluster whose queue `q` takes the topics `q/+`, and has lost partition 1."""
     # Shard 0 has five voters, and survives the loss of two replicas of the other shard.
     with running(5) as cluster:
         cli = cluster.nodes[0].cli
-        cli("queue", "create", "q", "--partitions", "2", "--timeout", "60s")
+        cli(
+            "queue",
+            "create",
+            "q",
+            "--partitions",
+            "2",
+            "--topic",
+            "q/+",
+            "--key-level",
+            "2",
+            "--timeout",
+            "60s",
+        )
         cli("cluster", "rebalance", "--pause")
         for letter in "ab":
             cli("publish", "q", letter, "--partition", "0")
@@ -183,7 +199,32 @@ def test_get_and_consume_go_on_while_a_partition_is_down():
         survivor, *lost = (node for node in cluster.nodes if node.name in hosts)
         for node in lost:
             node.kill()
-        with closing(Client(survivor.port)) as client:
-            assert client.next("q").body == "a"
-            assert bodies(client.wait(client.consume("q"))) == "b"
-            survivor.kill()
+        yield survivor
+
+
+def test_get_and_consume_go_on_while_a_partition_is_down(survivor):
+    with closing(Client(survivor.port)) as client:
+        assert client.next("q").body == "a"
+        assert bodies(client.wait(client.consume("q"))) == "b"
+
+
+def test_mqtt_is_confirmed_while_a_partition_is_down(survivor, mqtt):
+    client = mqtt(via=survivor)
+    client.subscribe("other")
+    # Waiting 30 s for each arrival would exceed the test's deadline.
+    for key in ascii_lowercase:
+        assert client.publish(f"q/{key}", b"-") == 0
+    client.publish("other", b"c")
+    assert client.peek().payload == b"c"
+
+
+def test_channels_that_wait_for_a_partition_give_way_to_other_publishers(survivor):
+    keys = (publish(f"q.{key}", bytes(60_000), exchange="amq.topic") for key in ascii_lowercase)
+    flood = b"".join(keys) * 6
+    with ExitStack() as stack, ThreadPoolExecutor(10) as threads:
+        wires = [stack.enter_context(closing(Wire(survivor.port))).open() for _ in range(10)]
+        # Together they exceed the memory for publishes, so this returns only if they give way.
+        list(threads.map(lambda wire: wire.send(flood + flood), wires))
+        client = stack.enter_context(closing(Client(survivor.port)))
+        client.publish(name := client.queue(), "a")
+        assert client.next(name).body == "a"

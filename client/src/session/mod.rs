@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, OptionFuture, Shared};
 use parking_lot::Mutex;
 use quorate_proto::v1;
 use quorate_simpoint::{Bug, planted};
@@ -88,6 +89,9 @@ impl Drop for Number<'_> {
     }
 }
 
+/// Ends the wait of a committed transaction for a partition that is down or full.
+pub(crate) type ArrivalCutoff = Shared<BoxFuture<'static, ()>>;
+
 /// What is known of a transaction's attempts.
 #[derive(Default)]
 struct Attempts {
@@ -116,6 +120,7 @@ impl Session {
         &self,
         calls: &Caller,
         request: &v1::TransactRequest,
+        cutoff: Option<&ArrivalCutoff>,
     ) -> Result<v1::TransactResponse, Error> {
         let deadline = calls.deadline();
         let number = match tokio::time::timeout_at(deadline, self.next_number()).await {
@@ -152,6 +157,7 @@ impl Session {
         transaction.attempts.lock().in_transit = true;
         let arrived = tokio::select! {
             biased;
+            Some(()) = OptionFuture::from(cutoff.cloned()) => Err(None),
             result = Box::pin(self.call(calls, &transaction, deadline, ATTEMPT_RELAYED)) => result.map_err(Some),
             () = self.wait_until_blocking(number.seq) => Err(None),
         };

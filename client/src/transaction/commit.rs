@@ -103,7 +103,11 @@ impl Transaction {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {
                 return without_session().await;
             }
-            match self.core.transact(parts).await {
+            match self
+                .core
+                .transact(parts, self.arrival_cutoff.as_ref())
+                .await
+            {
                 Err(error) if only_removes && error.reason() == Some(&Reason::PermissionDenied) => {
                     without_session().await
                 }

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use quorate_proto::v1;
 use quorate_proto::v1::require::Condition;
 use quorate_terms::failure;
@@ -27,6 +28,7 @@ use crate::kv::KvEntry;
 use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
+use crate::session::ArrivalCutoff;
 pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS, results};
 pub(crate) use job::JobLease;
 use placement::Leases;
@@ -77,6 +79,7 @@ pub struct Transaction {
     pub(crate) jobs: Vec<JobLease>,
     /// Signals whose target run's partition must be looked up before the commit.
     unlocated: Vec<workflow::Unlocated>,
+    arrival_cutoff: Option<ArrivalCutoff>,
 }
 
 impl Drop for Transaction {
@@ -184,6 +187,7 @@ impl Transaction {
             forgotten: None,
             jobs: Vec::new(),
             unlocated: Vec::new(),
+            arrival_cutoff: None,
         }
     }
 
@@ -567,6 +571,16 @@ impl Transaction {
     /// transactions in the same partition cannot overtake them, but producers can.
     pub fn without_waiting_for_arrival(mut self) -> Self {
         self.parts.set_arrival(v1::Arrival::Skip);
+        self
+    }
+
+    /// For the nodes' gateways: waits for a partition that is down or full only until `cutoff`.
+    #[doc(hidden)]
+    pub fn wait_for_blocked_arrival(
+        mut self,
+        cutoff: impl Future<Output = ()> + Send + 'static,
+    ) -> Self {
+        self.arrival_cutoff = Some(cutoff.boxed().shared());
         self
     }
 

@@ -43,10 +43,8 @@ pub(crate) enum Step {
     Received(u16, Box<Delivery<Bytes>>),
     /// `PUBCOMP`
     Complete(u16),
-    /// See [`Exchanges::unreceived`].
-    Unreceived(BTreeSet<u64>),
-    /// Adds a position to those, before its message is sent.
-    Sending(u64),
+    /// Replaces [`Exchanges::unreceived`], before more messages are sent.
+    Sending(BTreeSet<u64>),
 }
 
 impl Step {
@@ -97,8 +95,6 @@ pub(crate) struct Committer {
     patience: Duration,
     /// Set once the connection has ended, which leaves no time to retry.
     pub(crate) is_closing: bool,
-    /// Set if a step was given up, after which no other may be committed.
-    pub(crate) has_failed: bool,
 }
 
 impl Committer {
@@ -124,7 +120,6 @@ impl Committer {
             pause: Duration::ZERO,
             patience: BLOCKED_MAX,
             is_closing: false,
-            has_failed: false,
         }
     }
 
@@ -169,7 +164,7 @@ impl Committer {
                 self.batch_max = self.batch_max.min(TRANSACTION_MESSAGES_MAX);
                 return Ok(batch);
             };
-            (self.recover(batch, &error)).inspect_err(|_| self.has_failed = true)?;
+            self.recover(batch, &error)?;
         }
     }
 
@@ -228,6 +223,8 @@ impl Committer {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
+            // Acknowledgements go in order, so one partition that is down would block all topics.
+            let transaction = transaction.wait_for_blocked_arrival(std::future::ready(()));
             let outcome = transaction.commit_skipping(Tolerance::Unroutable).await;
             let outcome = outcome.map(|(_, skipped)| {
                 let unroutable = skipped.unroutable.iter();
@@ -308,8 +305,7 @@ impl Committer {
                     exchanges.outbound.remove(id);
                     (exchanges.unreceived).retain(|position| packet_id(*position) != *id);
                 }
-                Step::Unreceived(positions) => exchanges.unreceived.clone_from(positions),
-                Step::Sending(position) => drop(exchanges.unreceived.insert(*position)),
+                Step::Sending(positions) => exchanges.unreceived.clone_from(positions),
             }
         }
         for (topic, stored) in retained {

@@ -211,6 +211,10 @@ pub(super) async fn commit(
             transaction =
                 transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
         }
+        // The channel's waiting messages hold memory, which publishers of other queues may need.
+        let memory = Arc::clone(&shared.memory);
+        let contended = async move { memory.wait_until_contended().await };
+        let transaction = transaction.wait_for_blocked_arrival(contended);
         match transaction.commit_skipping(tolerance).await {
             Ok((_, skipped)) => return Ok(skipped),
             Err(Error::Refused(refusal))
