@@ -3,14 +3,16 @@
 import socket
 import ssl
 from contextlib import closing, contextmanager, suppress
+from itertools import cycle
+from random import Random
 
 import pytest
 from conformance.harness.common import PATIENCE
 
 from harness.broker import running_with_tls
-from harness.mqtt_packets import Fields, encode_connect
+from harness.mqtt_packets import CONNACK, Message, encode_connect, publish_head
 
-TEXT, BINARY, CLOSE, PING = 0x81, 0x82, 0x88, 0x89
+FINAL, TEXT, BINARY, CLOSE, PING = 0x80, 0x81, 0x82, 0x88, 0x89
 UPGRADE = (
     "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n"
     "Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
@@ -18,8 +20,9 @@ UPGRADE = (
 
 
 def frame(kind, data):
-    """The mask is zero."""
-    return bytes([kind, 0x80 | len(data)]) + bytes(4) + data
+    mask = b"mask"
+    length = bytes([0x80 | len(data)]) if len(data) < 126 else b"\xff" + len(data).to_bytes(8, "big")
+    return bytes([kind]) + length + mask + bytes(byte ^ key for byte, key in zip(data, cycle(mask)))
 
 
 @contextmanager
@@ -49,16 +52,35 @@ def test_a_foreign_origin_is_refused(node):
         assert status == 403
 
 
-@pytest.mark.parametrize(
-    ("data", "code"), [(frame(TEXT, b"a"), 1003), (b"\x82\xff" + (2**21).to_bytes(8, "big") + bytes(4), 1009)]
-)
-def test_mqtt_announces_its_limit_and_says_why_it_closes(node, data, code):
+def test_mqtt_says_why_it_refuses_text(node):
     with upgraded(link := connect(node.mqtt_port)) as (_, answers):
-        link.sendall(frame(BINARY, encode_connect("")))
-        assert Fields(answers.read(answers.read(2)[1])[4:]).properties(5)["size_max"] == 2**20
-        link.sendall(data)
+        link.sendall(frame(TEXT, b"a"))
         head = answers.read(4)
-        assert (head[0], int.from_bytes(head[2:], "big")) == (CLOSE, code)
+        assert (head[0], int.from_bytes(head[2:], "big")) == (CLOSE, 1003)
+
+
+def test_the_start_of_a_frame_is_passed_on_before_its_end_arrives(node):
+    message = Message("nobody", bytes(100_000), 1, id=1)
+    with upgraded(link := connect(node.mqtt_port)) as (_, answers):
+        link.sendall(frame(BINARY, encode_connect("") + publish_head(5, message) + message.payload)[:10_000])
+        assert answers.read(answers.read(2)[1])[0] >> 4 == CONNACK
+
+
+def test_a_large_message_arrives_whole_in_fragments_with_a_ping_between_them(node, mqtt):
+    reader = mqtt()
+    reader.subscribe("fragments")
+    message = Message("fragments", Random(1).randbytes(2 << 20), 0)
+    data = encode_connect("") + publish_head(5, message) + message.payload
+    with upgraded(link := connect(node.mqtt_port)):
+        link.sendall(frame(BINARY - FINAL, data[:5001]) + frame(PING, b"p") + frame(0, b""))
+        link.sendall(frame(FINAL, data[5001:]))
+        assert reader.peek().payload == message.payload
+
+
+def test_a_continuation_without_a_beginning_closes_the_connection(node):
+    with upgraded(link := connect(node.mqtt_port)) as (_, answers):
+        link.sendall(frame(FINAL, encode_connect("")))
+        assert answers.read(1) in (b"", bytes([CLOSE]))
 
 
 def test_unread_pongs_are_not_kept(node):

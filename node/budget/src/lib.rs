@@ -4,6 +4,7 @@
 //! budget, and each further owner three quarters of the rest. An owner that holds nothing may take
 //! whatever is free. Requests of one owner wait in order, and never behind those of another.
 
+mod growth;
 pub mod node;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -31,6 +32,8 @@ pub struct Share {
 pub struct Permit {
     share: Share,
     bytes: usize,
+    /// One of the budget's overdrafts, which covers the rest of a message.
+    overdraft: Option<Box<Permit>>,
 }
 
 #[derive(Default)]
@@ -40,6 +43,8 @@ struct State {
     held: BTreeMap<Arc<str>, usize>,
     waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
     last_waiter: u64,
+    /// Counts messages, not bytes. See [`Permit::grow`].
+    overdrafts: Option<Budget>,
 }
 
 struct Waiter {
@@ -99,6 +104,7 @@ impl State {
         Permit {
             share: share.clone(),
             bytes,
+            overdraft: None,
         }
     }
 
@@ -190,6 +196,9 @@ impl Drop for Place<'_> {
 
 impl Drop for Permit {
     fn drop(&mut self) {
+        if self.bytes == 0 {
+            return;
+        }
         let mut state = self.share.budget.0.lock();
         state.used -= self.bytes;
         match state.held.get_mut(&self.share.owner) {

@@ -149,17 +149,14 @@ impl Gateways {
             let gateway = quorate_mqtt::Gateway::new(mqtt, random.clone(), builder(node));
             let gateway = Arc::clone(all.mqtt.insert(gateway.into()));
             let rules = rules(&["mqtt", "mqttv3.1"], true);
-            let serve = move |io| {
-                let (io, limit) = websocket::detect(io, rules.clone());
-                gateway.serve(Box::new(io), limit);
-            };
+            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
             all.accepting.spawn(accept(listener, "MQTT", serve));
         }
         if let Some(GatewayPort { listener, node }) = node.take_stomp_port() {
             let gateway = quorate_stomp::Gateway::new(config, random, builder(node));
             let gateway = Arc::clone(all.stomp.insert(gateway.into()));
             let rules = rules(&["v12.stomp", "v11.stomp", "v10.stomp"], false);
-            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone()).0));
+            let serve = move |io| gateway.serve(Box::new(websocket::detect(io, rules.clone())));
             all.accepting.spawn(accept(listener, "STOMP", serve));
         }
         all

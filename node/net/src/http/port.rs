@@ -91,9 +91,4 @@ impl Port {
             .forward(request.map(tonic::body::Body::new), shard, None)
             .await
     }
-
-    /// Reserves memory for a request body. `None` if none became free in time.
-    pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<quorate_budget::Permit> {
-        self.half_read.reserve(owner, bytes).await
-    }
 }

@@ -96,13 +96,19 @@ impl HalfRead {
         }))
     }
 
-    /// Reserves memory for a request that is read whole. `None` if none became free in time.
-    pub async fn reserve(&self, owner: &str, bytes: usize) -> Option<Permit> {
-        let bytes = bytes.min(self.0.message_bytes_max);
-        let share = self.budget_for(bytes)?.share(owner);
-        tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(bytes.max(CHARGED_BYTES_MIN)))
-            .await
-            .ok()
+    /// Begins to reserve memory for a request of at most `total` bytes that is read whole. `None`
+    /// if none became free in time.
+    pub async fn reserve(&self, owner: &str, total: usize) -> Option<Permit> {
+        let budget = self.budget_for(total.min(self.0.message_bytes_max))?;
+        let share = budget.share(owner);
+        let first = tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(CHARGED_BYTES_MIN));
+        first.await.ok()
+    }
+
+    /// Like [`Permit::grow`]. `None` if no memory became free in time.
+    pub async fn grow(&self, permit: &mut Permit, needed: usize, total: usize) -> Option<usize> {
+        let grown = tokio::time::timeout(BUDGET_TIMEOUT, permit.grow(needed, total));
+        grown.await.ok()
     }
 
     /// The budget that a message of this length is charged to.

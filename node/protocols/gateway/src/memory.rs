@@ -2,17 +2,19 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use quorate_budget::node::SessionBudgets;
 use quorate_budget::{Permit, Share};
 use quorate_client::BufferLimit;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::sleep;
 
 use crate::Outbox;
-use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX, STALL_TIMEOUT, UPLOAD_TIMEOUT};
+use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX, STALL_TIMEOUT};
 
 /// A connection that buffers less than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
+const CONTENTION_CHECK: Duration = Duration::from_secs(1);
 
 /// One connection's access to the budgets.
 pub struct Memory {
@@ -57,11 +59,10 @@ impl Memory {
         self.small.is_contended() || self.large.is_contended()
     }
 
-    /// Returns when a partly sent message is late, and other publishers wait for memory.
-    pub async fn wait_until_overdue(&self, due: Instant) {
-        sleep_until(due).await;
+    /// Returns when publishers wait for memory.
+    pub async fn wait_until_contended(&self) {
         while !self.are_publishers_waiting() {
-            sleep(UPLOAD_TIMEOUT).await;
+            sleep(CONTENTION_CHECK).await;
         }
     }
 

@@ -1,7 +1,7 @@
 //! The life cycle of a connection, from `CONNECT` to its close.
 
 use std::pin::pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::BoxedIo;
@@ -15,7 +15,7 @@ use tokio_util::task::AbortOnDropHandle;
 use crate::GatewayState;
 use crate::fault::Fault;
 use crate::handshake::{self, Opened};
-use crate::limits::{CLUSTER_TIMEOUT, PACKET_BYTES_MAX};
+use crate::limits::CLUSTER_TIMEOUT;
 use crate::output::Output;
 use crate::packet::{Code, Encoder, Version, decode_connect};
 use crate::reader::{End, Reader};
@@ -26,11 +26,7 @@ const LAST_READ: Duration = Duration::from_millis(20);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
 
-pub(crate) async fn serve(
-    gateway: Arc<GatewayState>,
-    io: BoxedIo,
-    packet_limit: Arc<OnceLock<usize>>,
-) {
+pub(crate) async fn serve(gateway: Arc<GatewayState>, io: BoxedIo) {
     let (read, mut write) = tokio::io::split(io);
     let outbox = Arc::new(Outbox::default());
     let mut output = Output {
@@ -43,7 +39,7 @@ pub(crate) async fn serve(
         let _ = write.shutdown().await;
     }));
     let mut reader = Reader::new(read);
-    let opening = Box::pin(open(&gateway, &mut reader, &packet_limit, &mut output));
+    let opening = Box::pin(open(&gateway, &mut reader, &mut output));
     match gateway.stopping.run_until_cancelled(opening).await {
         Some(Ok(opened)) => run(&gateway, &mut reader, opened).await,
         Some(Err(End::Failed(fault))) => {
@@ -64,7 +60,6 @@ pub(crate) async fn serve(
 async fn open(
     gateway: &Arc<GatewayState>,
     reader: &mut Reader,
-    packet_limit: &OnceLock<usize>,
     output: &mut Output,
 ) -> Result<Box<Opened>, End> {
     let packet = timeout(HANDSHAKE_TIMEOUT, reader.connect()).await;
@@ -74,8 +69,7 @@ async fn open(
     if connect.keep_alive_seconds > 0 {
         reader.silence_max = Duration::from_millis(1500) * connect.keep_alive_seconds.into();
     }
-    let packet_bytes_max = packet_limit.get().copied().unwrap_or(PACKET_BYTES_MAX);
-    let opened = handshake::open(Arc::clone(gateway), connect, packet_bytes_max, output).await?;
+    let opened = handshake::open(Arc::clone(gateway), connect, output).await?;
     Ok(Box::new(opened))
 }
 
@@ -98,7 +92,7 @@ async fn run(gateway: &GatewayState, reader: &mut Reader, mut opened: Box<Opened
             (false, None)
         }
     };
-    Box::pin(session.close()).await;
+    Box::pin(session.deliveries.close()).await;
     Box::pin(session.stored.close(discard_will, expiry_seconds)).await;
 }
 

@@ -16,7 +16,7 @@ use crate::committer::Committer;
 use crate::deliveries::Deliveries;
 use crate::exchanges::Exchanges;
 use crate::fault::{Fault, Result};
-use crate::limits::TOPIC_ALIASES_MAX;
+use crate::limits::{PACKET_BYTES_MAX, TOPIC_ALIASES_MAX};
 use crate::message::Stored;
 use crate::output::Output;
 use crate::packet::{Code, Connect, Properties, Property, Publish, Version};
@@ -34,7 +34,6 @@ pub(crate) struct Opened {
 pub(crate) async fn open(
     gateway: Arc<GatewayState>,
     connect: Connect,
-    packet_bytes_max: usize,
     output: &mut Output,
 ) -> Result<Opened> {
     let version = output.encoder.version;
@@ -68,7 +67,7 @@ pub(crate) async fn open(
 
     let mut properties = Properties::default();
     properties.set_number(Property::TopicAliasMaximum, TOPIC_ALIASES_MAX.into());
-    properties.set_number(Property::MaximumPacketSize, packet_bytes_max as u32);
+    properties.set_number(Property::MaximumPacketSize, PACKET_BYTES_MAX as u32);
     if connect.client_id.is_empty() {
         properties.set_bytes(Property::AssignedClientId, &id_bytes);
     }
@@ -84,6 +83,7 @@ pub(crate) async fn open(
     deliveries.unreceived.clone_from(&exchanges.unreceived);
     // What an earlier connection has stored must be kept up to date, until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
+    deliveries.is_stored = is_stored;
     let mut session = Session {
         committer: Committer::new(
             stored.clone(),

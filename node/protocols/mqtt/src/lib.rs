@@ -20,7 +20,7 @@ mod session;
 mod stored;
 mod subscriptions;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use clients::Clients;
 pub use fault::Fault;
@@ -82,16 +82,15 @@ impl Gateway {
         }
     }
 
-    /// Serves a connection in a task of its own, or refuses it at once. `packet_limit` is the
-    /// transport's own limit on a packet's size, if it has set one by the first packet.
-    pub fn serve(&self, io: BoxedIo, packet_limit: Arc<OnceLock<usize>>) {
+    /// Serves a connection in a task of its own, or refuses it at once.
+    pub fn serve(&self, io: BoxedIo) {
         let refusal = |first: &[u8], why| {
             let mut out = Vec::new();
             let fault = Fault::new(packet::Code::SERVER_BUSY, why);
             packet::Encoder::for_refusal(first).refuse_connect(&mut out, &fault);
             out
         };
-        let serve = |io| connection::serve(Arc::clone(&self.state), io, packet_limit);
+        let serve = |io| connection::serve(Arc::clone(&self.state), io);
         self.admission.admit(io, refusal, serve);
     }
 

@@ -6,14 +6,11 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_budget::Permit;
 use quorate_client::BoxedIo;
-use quorate_gateway::Memory;
-use quorate_gateway::limits::{
-    INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES, UPLOAD_BYTES_PER_SECOND_MIN,
-    UPLOAD_TIMEOUT,
-};
+use quorate_gateway::limits::{INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
+use quorate_gateway::{Memory, Upload};
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::fault::Fault;
 use crate::output::Output;
@@ -76,7 +73,8 @@ impl Reader {
         if !header.is_connect() {
             return Err(Fault::protocol("the first packet must be CONNECT").into());
         }
-        self.body(header, None).await
+        self.fill_to(header.remaining).await?;
+        Ok(self.take(header.remaining))
     }
 
     /// Passes packets to the session until the connection ends. It answers pings itself, so that a
@@ -100,15 +98,23 @@ impl Reader {
                     false => 16 * header.remaining,
                 };
             let share = Arc::clone(&inbox).acquire_many_owned((bytes as u32).min(INBOX_BYTES));
-            let charge = Charge {
-                _of_connection: share.await.ok(),
+            let share = share.await.ok();
+            let length = header.remaining;
+            let budget = memory.publish_budget(bytes);
+            let permit = if !header.is_publish() && length <= ACK_BYTES_MAX {
+                self.fill_to(length).await?;
                 // Acknowledgements must not wait for memory, because they free it.
-                _of_node: match header.is_publish() || header.remaining > ACK_BYTES_MAX {
-                    true => memory.publish_budget(bytes).acquire(bytes).await,
-                    false => memory.publish_budget(bytes).charge(bytes),
-                },
+                budget.charge(bytes)
+            } else if self.buffer.len() >= length {
+                budget.acquire(bytes).await
+            } else {
+                Box::pin(self.upload(length, bytes, memory)).await?
             };
-            let body = self.body(header, Some(memory)).await?;
+            let charge = Charge {
+                _of_node: permit,
+                _of_connection: share,
+            };
+            let body = self.take(length);
             match decode(header, body, output.encoder.version)? {
                 Packet::Ping => drop(output.outbox.add(Encoder::pingresp)),
                 Packet::Disconnect(code, expiry) => return Err(End::Disconnected(code, expiry)),
@@ -127,39 +133,45 @@ impl Reader {
         }
     }
 
-    /// A slow upload must give its memory to publishers that wait.
-    async fn body(&mut self, header: FixedHeader, memory: Option<&Memory>) -> Result<Bytes, End> {
-        let length = header.remaining;
-        if self.buffer.len() < length {
-            self.buffer
-                .reserve(length + self.read_bytes - self.buffer.len());
-            let began = Instant::now();
-            while self.buffer.len() < length {
-                let Some(memory) = memory else {
-                    self.fill().await?;
-                    continue;
-                };
-                let earned =
-                    Duration::from_secs(self.buffer.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
-                tokio::select! {
-                    biased;
-                    () = memory.wait_until_overdue(began + UPLOAD_TIMEOUT + earned) => {
-                        let text = "a message is incomplete, and other publishers wait for memory";
-                        return Err(Fault::new(Code::QUOTA_EXCEEDED, text).into());
-                    }
-                    filled = self.fill() => filled?,
+    /// Reads a packet's `length` bytes, and returns the permit for its `bytes` of memory.
+    async fn upload(
+        &mut self,
+        length: usize,
+        bytes: usize,
+        memory: &Memory,
+    ) -> Result<Permit, End> {
+        let mut upload = Upload::begin(memory, 0, bytes).await;
+        while self.buffer.len() < length {
+            (upload.prepare_read(&mut self.buffer, length, self.read_bytes)).await;
+            tokio::select! {
+                biased;
+                () = upload.deadline().wait_until_overdue(memory) => {
+                    let text = "a message is incomplete, and other publishers wait for memory";
+                    return Err(Fault::new(Code::QUOTA_EXCEEDED, text).into());
                 }
+                filled = self.fill() => filled?,
             }
         }
+        Ok(upload.finish(bytes).await)
+    }
+
+    async fn fill_to(&mut self, length: usize) -> Result<(), End> {
+        while self.buffer.len() < length {
+            self.fill().await?;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, length: usize) -> Bytes {
         // A small packet must not pin the buffer, and the connection must not keep a large buffer.
         if length > READ_BYTES_MAX {
             let rest = BytesMut::from(&self.buffer[length..]);
             let mut whole = std::mem::replace(&mut self.buffer, rest);
-            return Ok(whole.split_to(length).freeze());
+            return whole.split_to(length).freeze();
         }
         let body = Bytes::copy_from_slice(&self.buffer[..length]);
         self.buffer.advance(length);
-        Ok(body)
+        body
     }
 
     async fn fill(&mut self) -> Result<(), End> {

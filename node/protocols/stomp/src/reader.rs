@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use quorate_amqp::direct::Session;
-use quorate_amqp::limits::{SMALL_BYTES_MAX, UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT};
+use quorate_amqp::direct::{Session, Upload};
+use quorate_amqp::limits::{REQUEST_OVERHEAD_BYTES, SMALL_BYTES_MAX};
 use quorate_budget::Permit;
 use quorate_client::BoxedIo;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::error::{End, Result};
 use crate::frame::{Head, HeadParser, Version, malformed, too_large};
@@ -54,11 +54,11 @@ impl Reader {
     pub(crate) async fn skip_body(&mut self, head: &Head) -> Result {
         let length = match head.number("content-length")? {
             Some(length) => Some(length),
-            None => self.find_end(SMALL_BYTES_MAX, None).await?,
+            None => self.find_end(SMALL_BYTES_MAX, &mut None).await?,
         };
         let length = length.filter(|it| *it <= SMALL_BYTES_MAX);
         let length = length.ok_or_else(|| too_large("only SEND has a body"))?;
-        self.take(length, None).await.map(drop)
+        self.take(length, &mut None).await.map(drop)
     }
 
     /// Reads a message's body, and reserves the memory for the message.
@@ -68,15 +68,16 @@ impl Reader {
                 return Err(too_large(format!("a body may have {BODY_BYTES_MAX} bytes")).into());
             }
             Some(length) => Some(length),
-            None => self.find_end(SMALL_BYTES_MAX, None).await?,
+            None => self.find_end(SMALL_BYTES_MAX, &mut None).await?,
         };
-        let bytes = head.bytes + known.unwrap_or(UNSIZED_BODY_BYTES_MAX);
-        let memory = session.reserve(bytes).await;
-        let upload = Some((session, Instant::now()));
+        let overhead = head.bytes + REQUEST_OVERHEAD_BYTES;
+        let total = overhead + known.unwrap_or(UNSIZED_BODY_BYTES_MAX);
+        let mut upload = session.begin_upload(head.bytes, total).await;
+        let budgeted = &mut Some((session, &mut upload));
         let length = match known {
             Some(length) => length,
             None => self
-                .find_end(UNSIZED_BODY_BYTES_MAX, upload)
+                .find_end(UNSIZED_BODY_BYTES_MAX, budgeted)
                 .await?
                 .ok_or_else(|| {
                     too_large(format!(
@@ -84,11 +85,12 @@ impl Reader {
                     ))
                 })?,
         };
-        Ok((self.take(length, upload).await?, memory))
+        let body = self.take(length, budgeted).await?;
+        Ok((body, upload.finish(overhead + length).await))
     }
 
     /// The length of a body that ends at its first NUL; `None` if it exceeds `limit`.
-    async fn find_end(&mut self, limit: usize, upload: Upload<'_>) -> Result<Option<usize>> {
+    async fn find_end(&mut self, limit: usize, upload: &mut Budgeted<'_>) -> Result<Option<usize>> {
         let mut scanned = 0;
         loop {
             if let Some(at) = self.buffer[scanned..].iter().position(|it| *it == 0) {
@@ -98,16 +100,13 @@ impl Reader {
             if scanned > limit {
                 return Ok(None);
             }
-            self.fill_in_time(upload).await?;
+            self.fill_in_time(limit, upload).await?;
         }
     }
 
-    async fn take(&mut self, length: usize, upload: Upload<'_>) -> Result<Bytes> {
-        if self.buffer.len() <= length {
-            self.buffer.reserve(length + READ_BYTES - self.buffer.len());
-        }
+    async fn take(&mut self, length: usize, upload: &mut Budgeted<'_>) -> Result<Bytes> {
         while self.buffer.len() <= length {
-            self.fill_in_time(upload).await?;
+            self.fill_in_time(length, upload).await?;
         }
         if self.buffer[length] != 0 {
             return Err(malformed("no NUL follows the body; check its content-length").into());
@@ -129,15 +128,15 @@ impl Reader {
         Ok(body)
     }
 
-    /// Like [`Self::fill`], but a slow upload must give its memory to publishers that wait.
-    async fn fill_in_time(&mut self, upload: Upload<'_>) -> Result {
-        let Some((session, began)) = upload else {
+    /// Like [`Self::fill`], but within the memory and deadline of a body of at most `length` bytes.
+    async fn fill_in_time(&mut self, length: usize, upload: &mut Budgeted<'_>) -> Result {
+        let Some((session, upload)) = upload else {
             return self.fill().await;
         };
-        let earned = Duration::from_secs(self.buffer.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
+        (upload.prepare_read(&mut self.buffer, length, READ_BYTES)).await;
         tokio::select! {
             biased;
-            why = session.wait_until_overdue(began + UPLOAD_TIMEOUT + earned) => Err(why.into()),
+            why = session.wait_until_overdue(upload) => Err(why.into()),
             filled = self.fill() => filled,
         }
     }
@@ -163,5 +162,5 @@ impl Reader {
     }
 }
 
-/// The session whose memory a message holds, and since when.
-type Upload<'a> = Option<(&'a Session, Instant)>;
+/// A message's upload and its session. `None` for bytes that are too few to need a budget.
+type Budgeted<'a> = Option<(&'a Session, &'a mut Upload)>;

@@ -38,7 +38,7 @@ impl Peer {
         will: Option<(&str, u64)>,
     ) -> Outcome<Self> {
         let (io, served) = tokio::io::duplex(1 << 16);
-        gateway.serve(Box::new(served), Default::default());
+        gateway.serve(Box::new(served));
         let mut peer = Self {
             io,
             received: BytesMut::new(),

@@ -9,8 +9,8 @@ use amq_protocol::types::AMQPValue;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_budget::Permit;
+pub use quorate_gateway::Upload;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
-use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -139,7 +139,7 @@ pub struct Message {
     pub properties: Bytes,
     /// Its body.
     pub body: Bytes,
-    /// From [`Session::reserve`] or [`Session::reserve_for_transaction`].
+    /// From [`Upload::finish`] or [`Session::reserve_for_transaction`].
     pub memory: Permit,
 }
 
@@ -161,14 +161,9 @@ impl Session {
         self.shared.unique_name(prefix)
     }
 
-    /// Waits for the memory to receive a message of this size.
-    pub async fn reserve(&self, bytes: usize) -> Permit {
-        let bytes = bytes + REQUEST_OVERHEAD_BYTES;
-        self.shared
-            .memory
-            .publish_budget(bytes)
-            .acquire(bytes)
-            .await
+    /// See [`Upload::begin`].
+    pub async fn begin_upload(&self, held: usize, total: usize) -> Upload {
+        Upload::begin(&self.shared.memory, held, total).await
     }
 
     /// Takes the memory to keep a message of this size until its transaction is committed.
@@ -187,8 +182,8 @@ impl Session {
     }
 
     /// Returns when an incomplete message is late, and other publishers wait for memory.
-    pub async fn wait_until_overdue(&self, due: Instant) -> Exception {
-        supervise::wait_until_overdue(&self.shared, due).await
+    pub async fn wait_until_overdue(&self, upload: &Upload) -> Exception {
+        supervise::wait_until_overdue(&self.shared, upload.deadline()).await
     }
 
     /// Sends a method other than `basic.publish`. `bytes` is the size of its texts.

@@ -3,11 +3,13 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
 use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::Either;
 use quorate_budget::Permit;
+use quorate_gateway::UploadDeadline;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -22,7 +24,6 @@ use crate::exception::{
 };
 use crate::limits::{
     BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
-    UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT,
 };
 use crate::login::{Credentials, Logins};
 use crate::message::Published;
@@ -41,7 +42,7 @@ pub(super) struct Dispatcher {
     partial_bytes: usize,
     /// When partly received messages become overdue, and may be aborted to free memory for other
     /// connections.
-    partial_due: Instant,
+    partial_due: UploadDeadline,
     pub(super) barrier: Barrier,
 }
 
@@ -77,7 +78,7 @@ impl Dispatcher {
             tasks,
             inbox_bytes,
             partial_bytes: 0,
-            partial_due: Instant::now(),
+            partial_due: UploadDeadline::start(),
             barrier,
         }
     }
@@ -102,7 +103,7 @@ impl Dispatcher {
                     .open_channel(id)
                     .map_err(|why| why.caused_by((20, 10)))?,
                 (id, frame) => {
-                    let memory = self.reserve_memory(&frame).await?;
+                    let memory = self.reserve_memory(id, &frame).await?;
                     if let Some((request, bytes)) = self.assemble(id, frame, memory)? {
                         self.send_to_channel(id, request, bytes).await?;
                     }
@@ -111,25 +112,44 @@ impl Dispatcher {
         }
     }
 
-    /// Waits for the memory that a content header announces. Nothing is read meanwhile.
-    async fn reserve_memory(&mut self, frame: &Frame) -> std::result::Result<Option<Permit>, End> {
-        let bytes = match frame {
-            Frame::Header(size, properties) if *size <= BODY_BYTES_MAX as u64 => {
-                *size as usize + properties.len() + REQUEST_OVERHEAD_BYTES
+    /// Waits for the memory of a content frame. Nothing is read meanwhile. Returns a new message's
+    /// permit.
+    async fn reserve_memory(
+        &mut self,
+        id: u16,
+        frame: &Frame,
+    ) -> std::result::Result<Option<Permit>, End> {
+        let shared = &self.shared;
+        let mut other_bytes = self.partial_bytes;
+        let expects = self.channels.get_mut(&id).map(|open| &mut open.expects);
+        let reserving = match (frame, expects) {
+            (Frame::Header(size, properties), _) if *size <= BODY_BYTES_MAX as u64 => {
+                let overhead = properties.len() + REQUEST_OVERHEAD_BYTES;
+                let budget = shared.memory.publish_budget(overhead + *size as usize);
+                Either::Left(budget.acquire(overhead).map(Some))
+            }
+            (Frame::Body(part), Some(Expects::Body(message, body, size))) => {
+                other_bytes -= *size + message.properties.len();
+                Either::Right(extend_body(message, body, part.len(), *size).map(|()| None))
             }
             _ => return Ok(None),
         };
+        let began = Instant::now();
         let permit = tokio::select! {
             biased;
-            permit = self.shared.memory.publish_budget(bytes).acquire(bytes) => permit,
-            () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
-            // Connections that each hold part of the budget could otherwise deadlock.
-            end = self.wait_until_overdue() => return Err(end),
+            permit = reserving => permit,
+            () = shared.outbox.wait_until_failed() => return Err(End::Lost),
+            // Connections that hold the memory of other messages could otherwise deadlock.
+            why = supervise::wait_until_overdue(shared, self.partial_due), if other_bytes > 0 => {
+                return Err(why.into());
+            }
         };
-        if self.partial_bytes == 0 {
-            self.partial_due = Instant::now() + UPLOAD_TIMEOUT;
+        match self.partial_bytes {
+            0 => self.partial_due = UploadDeadline::start(),
+            _ if other_bytes == 0 => self.partial_due.excuse(began),
+            _ => {}
         }
-        Ok(Some(permit))
+        Ok(permit)
     }
 
     /// Returns when a partly sent message is late, and other publishers wait for memory.
@@ -270,14 +290,15 @@ impl Dispatcher {
                     body: Bytes::new(),
                     memory,
                 };
-                (message, Vec::with_capacity(size as usize), size as usize)
+                (message, Vec::new(), size as usize)
             }
             (Expects::Body(message, mut body, size), Frame::Body(part))
                 if body.len() + part.len() <= size =>
             {
-                self.partial_due +=
-                    Duration::from_secs(part.len() as u64) / UPLOAD_BYTES_PER_SECOND_MIN;
                 body.extend_from_slice(&part);
+                if body.len() < size {
+                    self.partial_due.extend(part.len());
+                }
                 (message, body, size)
             }
             _ => {
@@ -299,7 +320,7 @@ impl Dispatcher {
     fn complete_publish(&mut self, message: Published) -> (Request, usize) {
         self.partial_bytes -= message.body.len() + message.properties.len();
         if self.partial_bytes > 0 {
-            self.partial_due = self.partial_due.max(Instant::now() + UPLOAD_TIMEOUT);
+            self.partial_due = UploadDeadline::start();
         }
         let bytes = message.bytes();
         (Request::Publish(message, self.barrier.ticket()), bytes)
@@ -330,6 +351,16 @@ impl Dispatcher {
             self.channels.remove(&id);
         }
         Ok(())
+    }
+}
+
+/// Waits for the memory of `more` bytes of a body of `size`, and allocates it.
+async fn extend_body(message: &mut Published, body: &mut Vec<u8>, more: usize, size: usize) {
+    let overhead = message.properties.len() + REQUEST_OVERHEAD_BYTES;
+    if let Some(permit) = &mut message.memory {
+        let needed = overhead + body.len() + more;
+        let covered = permit.grow(needed, overhead + size).await;
+        body.reserve_exact(covered - overhead - body.len());
     }
 }
 

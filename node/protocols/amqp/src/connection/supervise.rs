@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use quorate_client::{Error, Occupation, Reason};
-use tokio::time::{Instant, sleep};
+use quorate_gateway::UploadDeadline;
+use tokio::time::sleep;
 
 use super::{GatewayState, exclusive};
 use crate::declare::Vhost;
@@ -74,8 +75,8 @@ pub(super) async fn wait_until_ended(
 }
 
 /// Returns when a partly sent message is late, and other publishers wait for memory.
-pub(super) async fn wait_until_overdue(shared: &ConnectionState, due: Instant) -> Exception {
-    shared.memory.wait_until_overdue(due).await;
+pub(super) async fn wait_until_overdue(shared: &ConnectionState, due: UploadDeadline) -> Exception {
+    due.wait_until_overdue(&shared.memory).await;
     RESOURCE_ERROR.with("a message is incomplete, and other publishers wait for memory")
 }
 

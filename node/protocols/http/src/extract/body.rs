@@ -8,7 +8,7 @@ use axum::body::HttpBody as _;
 use axum::extract::{FromRequest, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures::StreamExt as _;
 use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
 use quorate_service::error::reason::Reason;
@@ -24,10 +24,6 @@ use crate::route::Node;
 const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// The body size limit for publishes, which fits the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
-
-/// A body of unknown length reserves memory as it arrives, up to this size. Beyond it, the maximum
-/// is reserved at once, so that large uploads cannot deadlock by each holding part of the budget.
-const INCREMENTAL_BYTES_MAX: usize = 1024 * 1024;
 
 /// Bounds the total bytes parsed, since each rewritten number causes another pass.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
@@ -82,11 +78,9 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                 .status(StatusCode::PAYLOAD_TOO_LARGE)
         };
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
-        let reserve = async |bytes| {
+        let overloaded = || {
             let message = "this node's memory limit for partially received requests is reached";
-            node.reserve(owner, bytes)
-                .await
-                .ok_or_else(|| Problem::new(Reason::Overloaded, message))
+            Problem::new(Reason::Overloaded, message)
         };
         let length = body
             .size_hint()
@@ -95,27 +89,19 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         if length.is_some_and(|length| length > MAX) {
             return Err(too_large());
         }
-        let mut reserved = length.unwrap_or(SHORT_BYTES_MAX);
-        let mut memory = if reserved > 0 {
-            Some(reserve(reserved).await?)
-        } else {
-            None
-        };
-        let mut bytes = BytesMut::with_capacity(length.unwrap_or(0));
+        let mut total = length.unwrap_or(SHORT_BYTES_MAX);
+        let mut memory = None;
+        let mut bytes = Vec::new();
         let mut chunks = body.into_data_stream();
-        let begun = Instant::now();
+        let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
         loop {
-            // Only received bytes extend the deadline, so a stalled sender times out early.
-            let deadline = begun
-                + MESSAGE_TIMEOUT
-                + Duration::from_secs((bytes.len() / BYTES_PER_SECOND_MIN) as u64);
             let Some(chunk) = timeout_at(deadline, chunks.next())
                 .await
                 .map_err(|_| timeout_error(bytes.len()))?
             else {
                 return Ok(Self {
                     headers: head.headers,
-                    bytes: bytes.freeze(),
+                    bytes: bytes.into(),
                     _memory: memory,
                 });
             };
@@ -125,14 +111,26 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                 return Err(too_large());
             }
             let needed = bytes.len() + chunk.len();
-            if needed > reserved {
-                reserved = if needed <= INCREMENTAL_BYTES_MAX {
-                    needed.next_power_of_two()
-                } else {
-                    MAX
-                };
-                memory = Some(reserve(reserved).await?);
+            // A body of unknown length moves to the budget for large ones.
+            if needed > total {
+                total = MAX;
+                memory = None;
             }
+            let permit = match &mut memory {
+                Some(permit) => permit,
+                None => memory.insert(
+                    node.half_read
+                        .reserve(owner, total)
+                        .await
+                        .ok_or_else(overloaded)?,
+                ),
+            };
+            let began = Instant::now();
+            let covered = node.half_read.grow(permit, needed, total).await;
+            bytes.reserve_exact(covered.ok_or_else(overloaded)? - bytes.len());
+            // Only received bytes extend the deadline, so a stalled sender times out early.
+            let earned = Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
+            deadline = (deadline + began.elapsed() + earned).min(Instant::now() + MESSAGE_TIMEOUT);
             bytes.extend_from_slice(&chunk);
         }
     }

@@ -38,6 +38,9 @@ use crate::transactions::stalls;
 use input::Input;
 use sasl::Authentication;
 
+/// A request reserves this many times the bytes that have arrived. Each step copies them.
+const UPLOAD_GROWTH: usize = 4;
+
 /// A pending response. If it resolves to `None`, the connection closes.
 type Pending = (BoxFuture<'static, Option<Response>>, Busy);
 
@@ -230,20 +233,20 @@ impl Connection {
         } else {
             &self.gateway.budgets().uploads
         };
+        let mut frame = BytesMut::with_capacity(length.min(SMALL_BYTES_MAX));
+        frame.extend_from_slice(key);
+        fill(from, &mut frame, length.min(SMALL_BYTES_MAX)).await?;
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
-            permit = Some(
-                budget
-                    .share(owner.unwrap_or_default())
-                    .acquire(length)
-                    .await,
-            );
-        }
-        let mut frame = BytesMut::with_capacity(length);
-        frame.extend_from_slice(key);
-        while frame.len() < length {
-            let missing = (length - frame.len()) as u64;
-            (from.take(missing).read_buf(&mut frame).await.ok()? > 0).then_some(())?;
+            let share = budget.share(owner.unwrap_or_default());
+            let permit = permit.insert(share.acquire(frame.len()).await);
+            while frame.len() < length {
+                let covered = permit.grow(UPLOAD_GROWTH * frame.len(), length).await;
+                let mut larger = BytesMut::with_capacity(covered);
+                larger.extend_from_slice(&frame);
+                frame = larger;
+                fill(from, &mut frame, covered).await?;
+            }
         }
         // Heartbeats and other tiny requests never wait.
         if factor > 1 && length * factor > SMALL_BYTES_MAX {
@@ -269,4 +272,17 @@ impl Connection {
             .ok()?;
         waits.await.ok()
     }
+}
+
+/// Reads until the frame has `length` bytes.
+async fn fill(
+    from: &mut (impl AsyncRead + Unpin),
+    frame: &mut BytesMut,
+    length: usize,
+) -> Option<()> {
+    while frame.len() < length {
+        let missing = (length - frame.len()) as u64;
+        (from.take(missing).read_buf(frame).await.ok()? > 0).then_some(())?;
+    }
+    Some(())
 }

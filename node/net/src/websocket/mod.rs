@@ -1,8 +1,10 @@
 //! Lets a gateway's port also serve its protocol over WebSocket, as one stream of bytes.
 
+mod slices;
+
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
@@ -18,10 +20,9 @@ use tokio_tungstenite::tungstenite::protocol::{CloseFrame, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 use tokio_tungstenite::{WebSocketStream, accept_hdr_async_with_config};
 
+use self::slices::{SLICE_BYTES, Sliced};
 use crate::origin::{is_allowed_host, is_allowed_origin};
 
-/// The library buffers a whole message, outside the node's budgets.
-pub const MESSAGE_BYTES_MAX: usize = 1 << 20;
 const WRITE_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES: usize = 4096;
 
@@ -38,25 +39,21 @@ pub struct Rules {
 }
 
 /// Wraps a new connection, whose first read tells whether it is a WebSocket. The protocol's own
-/// first byte must not be `G`, and the caller sets the deadline. Also returns the limit on a
-/// message's size, which is set if it is one.
-pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> (BoxedIo, Arc<OnceLock<usize>>) {
-    let limit = Arc::new(OnceLock::new());
-    let reported = Arc::clone(&limit);
-    let io = Box::new(Detecting::Pending(Box::pin(async move {
+/// first byte must not be `G`, and the caller sets the deadline.
+pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
+    Box::new(Detecting::Pending(Box::pin(async move {
         // Larger reads bypass this buffer.
         let mut io = BufReader::with_capacity(1, io);
         if io.fill_buf().await? != b"G" {
             return Ok(Box::new(io) as BoxedIo);
         }
-        reported.get_or_init(|| MESSAGE_BYTES_MAX);
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
             .write_buffer_size(0)
             // Bounds the pongs for a client that does not read.
             .max_write_buffer_size(2 * WRITE_BYTES_MAX)
-            .max_frame_size(Some(MESSAGE_BYTES_MAX))
-            .max_message_size(Some(MESSAGE_BYTES_MAX));
+            .max_frame_size(Some(SLICE_BYTES))
+            .max_message_size(Some(SLICE_BYTES));
         let respond = |request: &Request, mut response: Response| {
             if !rules.allows(request.headers()) {
                 let advice = "add the site's origin to --http-cors-origins";
@@ -68,14 +65,14 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> (BoxedIo, Arc<OnceLock<usize>>)
             (response.headers_mut()).extend(chosen.map(|it| (SEC_WEBSOCKET_PROTOCOL, it)));
             Ok(response)
         };
-        let socket = accept_hdr_async_with_config(io, respond, Some(config)).await;
+        let socket = accept_hdr_async_with_config(Sliced::new(io), respond, Some(config)).await;
+        let mut socket = socket.map_err(io::Error::other)?;
+        socket.get_mut().begin(rules.is_binary);
         Ok(Box::new(Stream {
-            socket: socket.map_err(io::Error::other)?,
+            socket,
             unread: Bytes::new(),
-            is_binary: rules.is_binary,
         }))
-    })));
-    (io, limit)
+    })))
 }
 
 impl Rules {
@@ -144,9 +141,8 @@ impl AsyncWrite for Detecting {
 }
 
 struct Stream {
-    socket: WebSocketStream<BufReader<BoxedIo>>,
+    socket: WebSocketStream<Sliced<BufReader<BoxedIo>>>,
     unread: Bytes,
-    is_binary: bool,
 }
 
 impl Stream {
@@ -170,17 +166,11 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         while self.unread.is_empty() {
             match ready!(self.socket.poll_next_unpin(cx)).transpose() {
-                Ok(Some(Message::Text(_))) if self.is_binary => {
+                Ok(Some(Message::Text(_))) | Err(Error::Utf8(_)) => {
                     let reason = "messages must be binary".into();
                     return Poll::Ready(Err(self.refuse(CloseCode::Unsupported, reason)));
                 }
-                Err(Error::Capacity(_)) => {
-                    let reason = format!("a message may have {MESSAGE_BYTES_MAX} bytes");
-                    return Poll::Ready(Err(self.refuse(CloseCode::Size, reason)));
-                }
-                Ok(Some(data @ (Message::Text(_) | Message::Binary(_)))) => {
-                    self.unread = data.into_data();
-                }
+                Ok(Some(Message::Binary(data))) => self.unread = data,
                 // The library answers pings and closes.
                 Ok(Some(_)) => {}
                 Ok(None) => return Poll::Ready(Ok(())),
