@@ -39,7 +39,7 @@ def stomp(node, stack):
 def http(node, stack):
     host, port = node.http.split(":")
     link = stack.enter_context(socket.create_connection((host, int(port)), PATIENCE))
-    path = f"/v1/namespaces/default/queues/{TOPIC}/messages"
+    path = f"/v1/queues/{TOPIC}/messages"
     head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(LARGE)}\r\n\r\n"
     return link, head.encode() + LARGE, lambda: link.recv(12).endswith(b"404")
 
