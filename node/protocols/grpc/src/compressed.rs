@@ -54,3 +54,47 @@ impl Decompressor {
         Ok(next)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use futures::poll;
+    use quorate_proto::v1::PublishBatch;
+
+    use super::*;
+
+    fn stream(budgets: &RequestBudgets, owner: &str) -> Requests<PublishRequest> {
+        let batch = PublishBatch {
+            messages: vec![vec![0; 500_000].into()],
+            ..PublishBatch::default()
+        };
+        let request = Some(Request::CompressedBatch(compressed::compress(&batch)));
+        let requests = futures::stream::iter([Ok(PublishRequest { request })]);
+        decompressed(requests.boxed(), budgets, owner)
+    }
+
+    #[tokio::test]
+    async fn a_batch_is_charged_at_its_plain_size_until_the_next_is_read() {
+        let budgets = RequestBudgets::new(1);
+        let mut requests = stream(&budgets, "shop");
+        assert!(requests.next().await.unwrap().is_ok());
+        assert!(budgets.read_ahead.used() > 500_000);
+        assert!(requests.next().await.is_none());
+        assert_eq!(budgets.read_ahead.used(), 0);
+    }
+
+    #[tokio::test]
+    async fn an_owner_at_its_share_waits_and_delays_no_other() {
+        let budgets = RequestBudgets::new(1);
+        for (budget, step) in [(&budgets.read_ahead, 100_000), (&budgets.threads, 1)] {
+            let shop = budget.share("shop");
+            let held = Vec::from_iter(std::iter::from_fn(|| shop.try_acquire(step)));
+            let mut waiting = stream(&budgets, "shop");
+            for _ in 0..3 {
+                assert!(poll!(waiting.next()).is_pending());
+            }
+            assert!(stream(&budgets, "bank").next().await.unwrap().is_ok());
+            drop(held);
+            assert!(waiting.next().await.unwrap().is_ok());
+        }
+    }
+}
