@@ -2,16 +2,19 @@
 
 use std::future::pending;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, FutureExt as _, Shared};
+use futures::future::BoxFuture;
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use quorate_proto::v1::MembersResponse;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 
 use super::members::{leader_of, members, members_within};
 use super::sources::Source;
-use super::{HEDGE, Leader, Link, ShardRouter};
+use super::{HEDGE, Leader, ShardRouter};
 use crate::connect::Address;
 use crate::silence::{ELECTION_POLL_INTERVAL, SILENCE};
 
@@ -23,12 +26,12 @@ const SLOW_CALL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// if the leader is frozen.
 const FORWARDER_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
-/// A pending members request that checks the leader. All streams on a channel share it.
-#[derive(Clone)]
-pub(super) struct Check {
-    link: Link,
-    at: Instant,
-    answer: Shared<BoxFuture<'static, Option<MembersResponse>>>,
+/// A task that watches a leader for all idle streams to it, so that they are not woken for each
+/// check. It stops with the last of them.
+pub(super) struct LeaderWatch {
+    leader: Leader,
+    replaced: CancellationToken,
+    _task: AbortOnDropHandle<()>,
 }
 
 /// What the other nodes report about a silent leader.
@@ -218,40 +221,62 @@ impl ShardRouter {
 
     /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that
     /// still responds is kept, whatever other nodes report.
-    pub(crate) async fn await_leader_change(&self, current: &Leader) {
-        loop {
-            match self.check(current).await {
-                Some(next_at) => sleep_until(next_at).await,
-                None if self.leader_changed(current).await => return,
-                None => sleep(ELECTION_POLL_INTERVAL).await,
-            }
-        }
+    pub(crate) async fn await_leader_change(self: Arc<Self>, current: &Leader) {
+        let watch = self.watch_of(current);
+        watch.replaced.cancelled().await;
     }
 
-    /// Returns the time of the next check, or `None` if the stream is in doubt.
-    async fn check(&self, current: &Leader) -> Option<Instant> {
-        let (channel, made) = self.channel(&current.address).ok()?;
-        if made != current.channel_made {
-            return None;
+    fn watch_of(self: &Arc<Self>, current: &Leader) -> Arc<LeaderWatch> {
+        let latest = &mut self.known.lock().leader_watch;
+        let is_usable =
+            |it: &Arc<LeaderWatch>| it.leader == *current && !it.replaced.is_cancelled();
+        if let Some(watch) = latest.upgrade().filter(is_usable) {
+            return watch;
         }
-        let link = (current.lane.0, current.address.clone(), made);
+        let replaced = CancellationToken::new();
+        let guard = replaced.clone().drop_guard();
+        let router = Arc::clone(self);
+        let leader = current.clone();
+        let task = tokio::spawn(async move {
+            router.poll_until_replaced(&leader).await;
+            drop(guard);
+        });
+        let watch = Arc::new(LeaderWatch {
+            leader: current.clone(),
+            replaced,
+            _task: AbortOnDropHandle::new(task),
+        });
+        *latest = Arc::downgrade(&watch);
+        watch
+    }
+
+    async fn poll_until_replaced(&self, current: &Leader) {
         let interval = if current.behind.is_some() {
             FORWARDER_POLL_INTERVAL
         } else {
             SILENCE
         };
-        let check = {
-            let last = &mut self.known.lock().checked;
-            last.take_if(|last| last.link != link || last.at.elapsed() >= interval);
-            let ask = || Check {
-                link,
-                at: Instant::now(),
-                answer: members(channel).boxed().shared(),
-            };
-            last.get_or_insert_with(ask).clone()
-        };
-        let answer = check.answer.await?;
-        (!current.forwards_to_another(&answer)).then_some(check.at + interval)
+        loop {
+            let next_at = Instant::now() + interval;
+            if self.still_answers(current).await {
+                sleep_until(next_at).await;
+            } else if self.leader_changed(current).await {
+                return;
+            } else {
+                sleep(ELECTION_POLL_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Whether the stream's connection works, and still leads to the same leader.
+    async fn still_answers(&self, current: &Leader) -> bool {
+        match self.channel(&current.address) {
+            Ok((channel, made)) if made == current.channel_made => {
+                let answer = members(channel).await;
+                answer.is_some_and(|answer| !current.forwards_to_another(&answer))
+            }
+            _ => false,
+        }
     }
 }
 

@@ -7,7 +7,7 @@ mod sources;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Once};
+use std::sync::{Arc, Once, Weak};
 use std::time::Duration;
 
 use futures::future::{OptionFuture, TryFutureExt as _};
@@ -65,7 +65,7 @@ struct KnownNodes {
     /// The advertised address of `members_from`. Behind a load balancer, the client uses a
     /// different one.
     advertised: Option<Address>,
-    checked: Option<liveness::Check>,
+    leader_watch: Weak<liveness::LeaderWatch>,
 }
 
 /// What one call has learned from its failed attempts.
@@ -98,7 +98,7 @@ pub(crate) struct LeaderResponse<T> {
 
 /// A leader that responded. It records the channel too, because another host may have the address
 /// by now.
-#[derive(Clone)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
     /// Whether the connection stays on this machine.
@@ -155,7 +155,7 @@ impl ShardRouter {
             next: 0,
             members_from: None,
             advertised: None,
-            checked: None,
+            leader_watch: Weak::new(),
         };
         let headers = Headers {
             credentials,
