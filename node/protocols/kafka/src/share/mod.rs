@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use futures::future::select_all;
+use futures::future::{Either, select, select_all};
 use futures::stream::FuturesUnordered;
 use kafka_protocol::ResponseError as Code;
 use kafka_protocol::messages::{
@@ -37,8 +37,8 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// A waiting fetch also polls, since messages can become ready without a change to their queue. The
-/// interval doubles within this range.
+/// A waiting fetch polls while it cannot acquire messages that are ready. The interval doubles
+/// within this range.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
 
 /// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
@@ -237,7 +237,7 @@ impl Session {
         caller: &Caller,
         request: &ShareFetchRequest,
     ) -> BTreeMap<Key, Result<partition::Acquired, Fault>> {
-        let deadline = Instant::now()
+        let mut deadline = Instant::now()
             + FETCH_WAIT_MAX.min(Duration::from_millis(request.max_wait_ms.max(0) as u64));
         let mut sources =
             Vec::from_iter(Source::find(caller, &self.group, self.wanted.iter().copied()).await);
@@ -261,6 +261,7 @@ impl Session {
                     .flat_map(|it| &it.watch)
                     .map(|it| Box::pin(it.changed())),
             );
+            let mut has_ready = false;
             for (key, source) in &sources {
                 if count == 0 || bytes == 0 {
                     break;
@@ -269,9 +270,13 @@ impl Session {
                 let leases = self.leases.entry(*key).or_default();
                 let needs_one = count == request.max_records as u32;
                 let acquired = async {
+                    let source = source.as_ref().map_err(Clone::clone)?;
+                    // Even an empty receive costs log entries.
+                    if !source.has_ready(caller.service())? {
+                        return Ok(None);
+                    }
+                    has_ready = true;
                     source
-                        .as_ref()
-                        .map_err(Clone::clone)?
                         .acquire(caller, &self.member, count, bytes, needs_one, leases)
                         .await
                 };
@@ -291,7 +296,15 @@ impl Session {
                 caller.throttle(interval);
                 break;
             }
-            let _ = timeout_at(deadline.min(Instant::now() + interval), select_all(changes)).await;
+            let poll_at = deadline.min(Instant::now() + interval);
+            let led = sources.iter().flat_map(|it| &it.1);
+            let deposed = led.map(|it| Box::pin(caller.service().deposed(&it.context)));
+            let woken = select(select_all(changes), select_all(deposed));
+            let woken = timeout_at(if has_ready { poll_at } else { deadline }, woken).await;
+            // A stopping node may still count as the leader, so waiting again would spin.
+            if let Ok(Either::Right(_)) = woken {
+                deadline = Instant::now();
+            }
             interval = (2 * interval).min(*POLL_INTERVAL.end());
         }
         found

@@ -38,7 +38,7 @@ pub(super) type Acks = Vec<(i64, i64, Vec<i8>)>;
 
 /// A subscription in a partition that this node leads.
 pub(super) struct Source {
-    context: Context,
+    pub(super) context: Context,
     log: LogInfo,
     subscription: String,
     pub(super) watch: Option<Watch>,
@@ -82,6 +82,15 @@ impl Source {
         found
     }
 
+    /// Whether messages are ready. The next heartbeat creates a missing subscription.
+    pub(super) fn has_ready(&self, service: &Service) -> Result<bool, Fault> {
+        service.term(&self.context)?;
+        match service.ready(&self.context, &self.log.name, &self.subscription) {
+            Err(QueryError::Refused(_)) => Ok(false),
+            ready => Ok(ready? > 0),
+        }
+    }
+
     /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first may
     /// be larger.
     pub(super) async fn acquire(
@@ -95,13 +104,6 @@ impl Source {
     ) -> Result<Option<Acquired>, Fault> {
         let service = caller.service();
         let queue = self.log.name.clone();
-        service.term(&self.context)?;
-        // Even an empty receive costs log entries. The next heartbeat creates a missing
-        // subscription.
-        match service.ready(&self.context, &queue, &self.subscription) {
-            Ok(0) | Err(QueryError::Refused(_)) => return Ok(None),
-            ready => ready.map(drop)?,
-        }
         // Do not wait for more memory while holding an earlier partition's send budget, which could
         // deadlock.
         let memory = caller.gateway.budgets().responses.share(&*caller.owner);
