@@ -215,7 +215,8 @@ impl Ledger {
     fn form_batch(&mut self) -> Option<Batch> {
         let first = self.waiting.pop_front()?;
         let mut bytes = first.bytes();
-        let mut items = vec![first];
+        let mut items = Vec::with_capacity(self.limits.messages.min(1 + self.waiting.len()));
+        items.push(first);
         while items.len() < self.limits.messages
             && !buggify("client/ledger/small_batch")
             && self

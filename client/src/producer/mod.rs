@@ -3,6 +3,7 @@
 mod actor;
 mod close;
 mod compressor;
+mod intake;
 mod keyless;
 mod ledger;
 mod raise;
@@ -15,28 +16,22 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
-use parking_lot::Mutex;
-use quorate_terms::limits::{
-    BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX, REQUEST_BYTES_MAX,
-};
-use tokio::sync::oneshot;
-use tokio::task::coop::unconstrained;
-use tokio::time::Instant;
+use quorate_terms::limits::{BODY_BYTES_MAX, PRODUCER_WINDOW_MAX, PUBLISH_MESSAGES_MAX};
+use tokio::task::coop::consume_budget;
 use tracing::Instrument as _;
 
 use crate::codec::Codec;
 use crate::core::Core;
 use crate::error::Error;
-use crate::message::{Encoder, Message};
+use crate::message::Message;
 use crate::random;
 use crate::router::Failed;
 use crate::settings::millis;
 use crate::trace::Tracer;
 
-use actor::Command;
-use keyless::Detour;
-use ledger::{BatchLimits, Item};
-use sessions::{Choice, Session, Sessions, Settings};
+use intake::Intake;
+use ledger::BatchLimits;
+use sessions::{Sessions, Settings};
 
 pub use receipt::{Pending, Receipt};
 
@@ -218,7 +213,6 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
             window: (self.window as usize, window_bytes as usize),
         };
         let queue = self.queue.as_str().into();
-        let timeout = calls.timeout;
         // Only a single session can guarantee that the stored messages are a prefix of those sent.
         let is_direct = !is_named && !self.ends_with_refusal && calls.bound_partition().is_none();
         let name = session.clone();
@@ -234,15 +228,12 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         };
         let sessions = Sessions::new(settings, opener, stream);
         Ok(Producer {
-            encoder: Mutex::new(Encoder::new(self.codec.content_type())),
+            intake: Intake::new(sessions, self.codec.content_type()),
             codec: self.codec,
             queue,
             tracer,
             session,
             last_seq,
-            timeout,
-            window_bytes,
-            sessions,
             of: PhantomData,
         })
     }
@@ -280,12 +271,9 @@ pub struct Producer<T, C> {
     codec: C,
     queue: Arc<str>,
     tracer: Arc<dyn Tracer>,
-    encoder: Mutex<Encoder>,
+    intake: Intake,
     session: String,
     last_seq: u64,
-    timeout: Duration,
-    window_bytes: u32,
-    sessions: Arc<Sessions>,
     of: PhantomData<fn() -> T>,
 }
 
@@ -333,65 +321,9 @@ impl<T, C: Codec<T>> Producer<T, C> {
             context.put_into(&mut message.meta);
         }
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
-        let _routing = unconstrained(self.sessions.routing.read()).await;
-        let Choice {
-            session,
-            route,
-            is_keyless,
-        } = loop {
-            let now = Instant::now();
-            let choice = self.sessions.choose(&message.meta, now);
-            if !choice.is_keyless
-                || !choice.session.is_connecting(now)
-                || Box::pin(self.sessions.await_connected(&choice.session)).await
-            {
-                break choice;
-            }
-            self.sessions.open_all();
-        };
-        let Session {
-            shared, commands, ..
-        } = &*session;
-        let message = self.encoder.lock().encode(message.meta, body);
-        if message.len() > REQUEST_BYTES_MAX {
-            let problem = format!(
-                "message too large: {} bytes with metadata; the body limit is 16 MiB",
-                message.len()
-            );
-            return Err(Error::Encode(problem));
-        }
-        let bytes = ledger::bytes(&message);
-        let closed = |_| shared.failure();
-        let share = u32::try_from(bytes)
-            .unwrap_or(u32::MAX)
-            .min(self.window_bytes);
-        let slot = shared.messages.acquire().await.map_err(closed)?;
-        // A batch ends when the runtime makes the sender yield, so charge each message to Tokio's
-        // coop budget only once.
-        let byte_permits = unconstrained(shared.bytes.acquire_many(share))
-            .await
-            .map_err(closed)?;
-        let (reply, receipt) = oneshot::channel();
-        let submitted_at = Instant::now();
-        let detour = route.entry.filter(|_| is_keyless);
-        let detour = detour.map(|from| Detour {
-            sessions: Arc::downgrade(&self.sessions),
-            from,
-        });
-        let item = Item {
-            message,
-            share,
-            submitted_at,
-            deadline: submitted_at + self.timeout,
-            reply,
-            detour,
-        };
-        commands
-            .send(Command::Send(item))
-            .map_err(|_| shared.failure())?;
-        slot.forget();
-        byte_permits.forget();
-        Ok(Pending { receipt, route })
+        // A batch ends when the runtime makes the sender yield.
+        consume_budget().await;
+        self.intake.submit(message.meta, body).await
     }
 }
 
@@ -409,7 +341,7 @@ impl<T, C> Producer<T, C> {
 
     /// Number of partitions of the queue, as far as this producer has learned it; 0 if it has none.
     pub fn partitions(&self) -> u32 {
-        self.sessions.table.lock().partitions
+        self.intake.sessions.table.lock().partitions
     }
 
     /// Waits until every message sent so far is confirmed or has failed.
@@ -418,7 +350,7 @@ impl<T, C> Producer<T, C> {
     /// The error with which the producer failed. The rejection of an individual message is reported
     /// only by its [`Pending`].
     pub async fn flush(&self) -> Result<(), Error> {
-        self.sessions.flush().await
+        self.intake.sessions.flush().await
     }
 
     /// Flushes, then ends the session on the server and frees its name.
@@ -429,12 +361,12 @@ impl<T, C> Producer<T, C> {
     /// if it was sent but got no response. In the last two cases all messages have been flushed and
     /// the session expires on its own.
     pub async fn close(self) -> Result<(), Error> {
-        self.sessions.close().await
+        self.intake.sessions.close().await
     }
 }
 
 impl<T, C> Drop for Producer<T, C> {
     fn drop(&mut self) {
-        self.sessions.abort();
+        self.intake.sessions.abort();
     }
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use parking_lot::Mutex;
 use quorate_proto::v1;
 use tokio::sync::{Semaphore, watch};
+use tokio::task::coop::unconstrained;
 
 use super::ledger::Freed;
 use crate::error::Error;
@@ -40,6 +41,32 @@ impl SessionWindow {
             .lock()
             .clone()
             .unwrap_or(Error::Closed("producer"))
+    }
+
+    /// Takes the space for a message with this share of the bytes, if that needs no wait.
+    pub(super) fn try_reserve(&self, share: u32) -> bool {
+        let Ok(slot) = self.messages.try_acquire() else {
+            return false;
+        };
+        let Ok(bytes) = self.bytes.try_acquire_many(share) else {
+            return false;
+        };
+        slot.forget();
+        bytes.forget();
+        true
+    }
+
+    /// Waits for the space for a message. Cancel safe.
+    pub(super) async fn reserve(&self, share: u32) -> Result<(), Error> {
+        let closed = |_| self.failure();
+        // The send has used its part of Tokio's coop budget, and must now keep its place.
+        let slot = unconstrained(self.messages.acquire())
+            .await
+            .map_err(closed)?;
+        let bytes = unconstrained(self.bytes.acquire_many(share)).await;
+        bytes.map_err(closed)?.forget();
+        slot.forget();
+        Ok(())
     }
 
     pub(super) fn free(&self, freed: Freed) {
