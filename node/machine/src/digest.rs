@@ -37,6 +37,9 @@ pub(crate) struct Digested<'a, S> {
 /// Whether writes verify the old value that the caller passes. Too expensive for production.
 const CHECKS_WRITES: bool = crate::CHECKS;
 
+/// Enough to hash most rows without growing the buffer.
+const SCRATCH_BYTES: usize = 512;
+
 /// The maximum number of cached chunks.
 const MEMOS_MAX: usize = 4;
 
@@ -60,7 +63,7 @@ impl<'a, S: Store> Digested<'a, S> {
         Ok(Self {
             store,
             sum,
-            scratch: Vec::new(),
+            scratch: Vec::with_capacity(SCRATCH_BYTES),
             touched: Cell::new(0),
             memos: RefCell::default(),
             garbage_empty: Cell::new(None),

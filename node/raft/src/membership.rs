@@ -14,7 +14,7 @@ use openraft::{ChangeMembers, Precondition};
 
 use crate::addresses::Place;
 use crate::replica::Replica;
-use crate::types::{LogId, Peer, Types};
+use crate::types::{LogId, Node, Peer, Types};
 
 /// Timeout of a membership change. If it expires, the outcome shows up in the membership later.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -123,7 +123,7 @@ pub enum NotChanged {
 }
 
 /// Prepends the removal of `gone` to `change`, as one step.
-fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Peer>) -> ChangeMembers<u64, Peer> {
+fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Node>) -> ChangeMembers<u64, Node> {
     match gone.is_empty() {
         true => change,
         false => ChangeMembers::Batch(vec![ChangeMembers::RemoveNodes(gone), change]),
@@ -137,9 +137,9 @@ impl Replica {
         let stored = &metrics.membership_config;
         let membership = stored.membership();
         let mut moved = BTreeSet::new();
-        let member = |(id, peer): (&u64, &Peer)| {
+        let member = |(id, peer): (&u64, &Node)| {
             let id = *id;
-            let mut peer = peer.clone();
+            let mut peer = Peer::clone(peer);
             if self.addresses().update_addresses(id, &mut peer) {
                 moved.insert(id);
             }
@@ -178,7 +178,7 @@ impl Replica {
     }
 
     /// A member's record in the membership.
-    fn recorded_peer(&self, id: u64) -> Option<Peer> {
+    fn recorded_peer(&self, id: u64) -> Option<Node> {
         let metrics = self.raft().server_metrics().borrow_watched().clone();
         metrics
             .membership_config
@@ -198,7 +198,7 @@ impl Replica {
         gone: BTreeSet<u64>,
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
-        let new = ChangeMembers::AddNodes(BTreeMap::from([(new.id, new.peer)]));
+        let new = ChangeMembers::AddNodes(BTreeMap::from([(new.id, new.peer.into())]));
         self.propose_change(with_removed(gone, new), based_on).await
     }
 
@@ -213,7 +213,7 @@ impl Replica {
     ) -> Result<(), NotChanged> {
         let nodes = members
             .into_iter()
-            .map(|member| (member.id, member.peer))
+            .map(|member| (member.id, member.peer.into()))
             .collect();
         self.propose_change(ChangeMembers::SetNodes(nodes), based_on)
             .await
@@ -253,7 +253,7 @@ impl Replica {
 
     async fn propose_change(
         &self,
-        change: ChangeMembers<u64, Peer>,
+        change: ChangeMembers<u64, Node>,
         based_on: &Membership,
     ) -> Result<u64, NotChanged> {
         // A leader whose own removal is committed may not have stepped down yet, but openraft no

@@ -58,7 +58,8 @@ use crate::resets::Resets;
 use crate::state_machine::SnapshotData;
 use crate::transport::Transport;
 use crate::types::{
-    Peer, Types, log_id_from_wire, log_id_to_wire, members_from_bytes, vote_from_wire, vote_to_wire,
+    Node, Peer, Types, log_id_from_wire, log_id_to_wire, members_from_bytes, vote_from_wire,
+    vote_to_wire,
 };
 
 /// How often to retry a follower that is restarting.
@@ -138,7 +139,7 @@ impl Network {
             .membership_config
             .membership()
             .get_node(&id)
-            .unwrap_or(before)
+            .map_or(before, |peer| peer)
             .clone()
     }
 
@@ -223,15 +224,15 @@ impl Connections {
 impl RaftNetworkFactory<Types> for Connections {
     type Network = Connection;
 
-    async fn new_client(&mut self, target: u64, peer: &Peer) -> Connection {
+    async fn new_client(&mut self, target: u64, peer: &Node) -> Connection {
         self.connect(target, peer, Purpose::Replication)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, peer: &Peer) -> Connection {
+    async fn new_heartbeat_client(&mut self, target: u64, peer: &Node) -> Connection {
         self.connect(target, peer, Purpose::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, peer: &Peer) -> Connection {
+    async fn new_snapshot_client(&mut self, target: u64, peer: &Node) -> Connection {
         self.connect(target, peer, Purpose::Snapshot)
     }
 }

@@ -17,7 +17,7 @@ use quorate_storage::state::State;
 
 use crate::error::Error;
 use crate::types::{
-    Commands, Entry, Members, Payload, Peer, entry_to_record, log_id_from_store,
+    Commands, Entry, Members, Node, Payload, Peer, entry_to_record, log_id_from_store,
     members_from_bytes, members_to_bytes,
 };
 
@@ -88,7 +88,7 @@ pub fn known_as(state: &State, id: u64) -> Result<Peer, Error> {
     members
         .membership()
         .get_node(&id)
-        .cloned()
+        .map(|peer| Peer::clone(peer))
         .ok_or_else(|| stopped_error("this node is not in its own stored membership"))
 }
 
@@ -137,8 +137,8 @@ fn begin_epoch_batch(state: &State, survivor: &Survivor) -> Result<Batch, Error>
     })
 }
 
-fn single_node_membership(id: u64, peer: Peer) -> Result<Membership<u64, Peer>, Error> {
-    Membership::new(vec![[id].into()], BTreeMap::from([(id, peer)])).map_err(stopped_error)
+fn single_node_membership(id: u64, peer: Peer) -> Result<Membership<u64, Node>, Error> {
+    Membership::new(vec![[id].into()], BTreeMap::from([(id, peer.into())])).map_err(stopped_error)
 }
 
 fn stopped_error(why: impl std::fmt::Display) -> Error {

@@ -129,7 +129,8 @@ struct Inner {
 impl Replica {
     /// Gives a new cluster its first members; does nothing if the shard has members already.
     pub async fn initialize(&self, members: BTreeMap<u64, Peer>) -> Result<(), Error> {
-        match self.0.raft.initialize(members).await {
+        let members = members.into_iter().map(|(id, peer)| (id, Arc::new(peer)));
+        match self.0.raft.initialize(BTreeMap::from_iter(members)).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
             Err(e) => Err(Error::Stopped(e.to_string())),
         }

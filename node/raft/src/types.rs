@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use openraft::impls::leader_id_adv;
@@ -50,6 +51,9 @@ pub struct Peer {
     pub versions: Versions,
 }
 
+/// A [`Peer`] inside openraft, where each turn of a follower's loop copies the leader's.
+pub type Node = Arc<Peer>;
+
 /// openraft's view of Quorate.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types;
@@ -58,12 +62,12 @@ impl openraft::RaftTypeConfig for Types {
     type D = Commands;
     type R = Answers;
     type NodeId = u64;
-    type Node = Peer;
+    type Node = Node;
     type Term = u64;
     type LeaderId = LeaderId;
     type Vote = Vote;
-    type Membership = Membership<u64, Peer>;
-    type MembershipEdit = openraft::ChangeMembers<u64, Peer>;
+    type Membership = Membership<u64, Node>;
+    type MembershipEdit = openraft::ChangeMembers<u64, Node>;
     type Payload = Payload;
     type Entry = Entry;
     type AsyncRuntime = crate::runtime::Runtime;
@@ -114,11 +118,11 @@ pub type LogId = openraft::LogId<LeaderId>;
 /// A vote in openraft's terms.
 pub type Vote = openraft::Vote<LeaderId>;
 /// What an entry carries.
-pub type Payload = EntryPayload<Commands, Membership<u64, Peer>>;
+pub type Payload = EntryPayload<Commands, Membership<u64, Node>>;
 /// An entry in openraft's terms.
 pub type Entry = openraft::Entry<LeaderId, Payload>;
 /// A membership with the log id that set it.
-pub type Members = StoredMembership<LeaderId, Membership<u64, Peer>>;
+pub type Members = StoredMembership<LeaderId, Membership<u64, Node>>;
 
 /// The result of a proposal.
 pub type WriteResult = ClientWriteResult<Types>;
@@ -308,8 +312,8 @@ pub struct VoterSet {
     pub ids: Vec<u64>,
 }
 
-impl From<&Membership<u64, Peer>> for MembershipRecord {
-    fn from(membership: &Membership<u64, Peer>) -> Self {
+impl From<&Membership<u64, Node>> for MembershipRecord {
+    fn from(membership: &Membership<u64, Node>) -> Self {
         let configs = membership.get_joint_config().iter();
         Self {
             configs: configs
@@ -326,7 +330,7 @@ impl From<&Membership<u64, Peer>> for MembershipRecord {
     }
 }
 
-impl TryFrom<MembershipRecord> for Membership<u64, Peer> {
+impl TryFrom<MembershipRecord> for Membership<u64, Node> {
     type Error = Unreadable;
 
     fn try_from(record: MembershipRecord) -> Result<Self, Unreadable> {
@@ -334,10 +338,10 @@ impl TryFrom<MembershipRecord> for Membership<u64, Peer> {
             .configs
             .into_iter()
             .map(|set| set.ids.into_iter().collect::<BTreeSet<u64>>());
-        let members: BTreeMap<u64, Peer> = record
+        let members: BTreeMap<u64, Node> = record
             .members
             .into_iter()
-            .map(|m| Ok((m.id, peer_from_wire(&m)?)))
+            .map(|m| Ok((m.id, peer_from_wire(&m)?.into())))
             .collect::<Result<_, _>>()?;
         Membership::new(configs.collect(), members)
             .map_err(|_| Unreadable("an inconsistent membership"))

@@ -13,15 +13,16 @@ pub fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text
             .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
+            .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'))
 }
 
 /// Whether a queue or an exchange can have this name, length aside. `.` and `..` would not survive
 /// in a URL.
 pub fn is_queue_name(text: &str) -> bool {
-    !["", ".", "..", crate::routing::EXCHANGES].contains(&text)
-        && text.trim_ascii() == text
-        && !text.contains(char::is_control)
+    let is_printable_ascii = text.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    !matches!(text, "" | "." | ".." | crate::routing::EXCHANGES)
+        && text.trim_ascii().len() == text.len()
+        && (is_printable_ascii || !text.contains(char::is_control))
 }
 
 /// Whether a KV key holds a schedule or the state of a gateway.

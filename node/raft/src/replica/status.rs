@@ -13,7 +13,7 @@ use crate::clocks::AgreedTime;
 use crate::disk_policy::Report;
 use crate::error::Error;
 use crate::reports::{Shortage, disk_status_label, report_to_wire};
-use crate::types::{Peer, log_id_to_wire, peer_to_wire};
+use crate::types::{Node, Peer, log_id_to_wire, peer_to_wire};
 
 /// Another member, as the leader sees it.
 #[derive(Debug, Clone)]
@@ -38,8 +38,8 @@ impl Replica {
             .borrow_watched()
             .membership_config
             .clone();
-        let member = |(id, peer): (&u64, &Peer)| {
-            let mut peer = peer.clone();
+        let member = |(id, peer): (&u64, &Node)| {
+            let mut peer = Peer::clone(peer);
             self.addresses().update_addresses(*id, &mut peer);
             peer_to_wire(*id, &peer)
         };
@@ -146,7 +146,7 @@ impl Replica {
             .membership()
             .nodes()
             .filter(|(id, _)| **id != self.0.me.node_id);
-        let follower = |(id, peer): (&u64, &Peer)| Follower {
+        let follower = |(id, peer): (&u64, &Node)| Follower {
             id: *id,
             name: peer.name.clone(),
             lag_entries: last.saturating_sub(
@@ -214,7 +214,7 @@ impl Replica {
             .membership_config
             .clone();
         let id = id?;
-        let mut peer = membership.membership().get_node(&id)?.clone();
+        let mut peer = Peer::clone(membership.membership().get_node(&id)?);
         self.addresses().update_addresses(id, &mut peer);
         Some(peer.peer_addr)
     }

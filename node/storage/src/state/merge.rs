@@ -138,12 +138,13 @@ pub(crate) fn first(
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a < b);
     }
-    let bounds = (Included(from), Excluded(to));
-    let rows = disk
-        .map
-        .rows
-        .range(disk.view()?.txn(), &bounds)
-        .map_err(|e| disk.read_error(&e))?;
+    let table = disk.map.rows;
+    let txn = disk.view()?.txn();
+    let rows = scan(
+        table.get_greater_than_or_equal_to(txn, from),
+        |key| key < to,
+        |key| table.range(txn, &(Excluded(key), Excluded(to))),
+    );
     merge(levels, rows, disk, |a, b| a < b)
 }
 
@@ -164,13 +165,36 @@ pub(crate) fn last(
     if disk.empty {
         return merge(levels, std::iter::empty(), disk, |a, b| a > b);
     }
-    let bounds = (Included(from), Excluded(to));
-    let rows = disk
-        .map
-        .rows
-        .rev_range(disk.view()?.txn(), &bounds)
-        .map_err(|e| disk.read_error(&e))?;
+    let table = disk.map.rows;
+    let txn = disk.view()?.txn();
+    let rows = scan(
+        table.get_lower_than(txn, to),
+        |key| key >= from,
+        |key| table.rev_range(txn, &(Included(from), Excluded(key))),
+    );
     merge(levels, rows, disk, |a, b| a > b)
+}
+
+/// A stored key and its value.
+type Row<'d> = (&'d [u8], &'d [u8]);
+
+/// The rows of a range, given the nearest row to its start. `open_rest` is called with that row's
+/// key only if more are needed, which is rare. Opening a range allocates.
+fn scan<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
+    nearest: heed::Result<Option<Row<'d>>>,
+    is_in_range: impl Fn(&[u8]) -> bool,
+    open_rest: impl Fn(&'d [u8]) -> heed::Result<R>,
+) -> impl Iterator<Item = heed::Result<Row<'d>>> {
+    let first = nearest.map(|row| row.filter(|(key, _)| is_in_range(key)));
+    let key = first.as_ref().ok().and_then(|row| Some((*row)?.0));
+    let rest = key.into_iter().flat_map(move |key| {
+        let (rows, error) = match open_rest(key) {
+            Ok(rows) => (Some(rows), None),
+            Err(error) => (None, Some(Err(error))),
+        };
+        rows.into_iter().flatten().chain(error)
+    });
+    first.transpose().into_iter().chain(rest)
 }
 
 /// Opens each overlay, at most [`LEVELS_MAX`] of them.

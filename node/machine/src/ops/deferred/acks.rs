@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use quorate_simpoint::{Bug, planted};
+use smallvec::SmallVec;
 
 use crate::command::Outcome;
 use crate::ops::Range;
@@ -29,13 +30,15 @@ pub(super) struct Ack {
     end: u64,
 }
 
+pub(super) type CommandAcks = SmallVec<[Ack; 1]>;
+
 /// Adds a range to a command's acknowledgements, if one consumer holds the whole range under the
 /// given tokens. Returns that consumer.
 pub(super) fn check<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
     range: &Range,
-    acks: &mut Vec<Ack>,
+    acks: &mut CommandAcks,
 ) -> Result<Option<u64>, StoreError> {
     // Traced queues cannot defer: a trace lists events in command order, each with its user.
     if range.outcome != Outcome::Ack || tx.queue(sub.queue)?.settings.trace_bytes > 0 {
@@ -91,7 +94,7 @@ fn run_at<S: Store>(
 }
 
 /// Buffers the acknowledgements of a command that has passed its checks.
-pub(super) fn push<S: Store>(tx: &mut Tx<'_, S>, acks: Vec<Ack>) {
+pub(super) fn push<S: Store>(tx: &mut Tx<'_, S>, acks: CommandAcks) {
     tx.deferred
         .acks
         .acked

@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use smallvec::{SmallVec, smallvec};
 
 use crate::compression::is_compressed;
 use crate::limits::{JOINED_BYTES_MAX, JOINED_MESSAGES_MAX};
@@ -40,13 +41,13 @@ pub(super) struct Appends {
 struct Target {
     next_position: u64,
     keyed_subs: u64,
-    chunks: Vec<Pending>,
+    chunks: SmallVec<[Pending; 1]>,
 }
 
 struct Pending {
     attributes: u32,
-    lengths: Vec<u32>,
-    parts: Vec<Bytes>,
+    lengths: SmallVec<[u32; 4]>,
+    parts: SmallVec<[Bytes; 1]>,
     bytes: usize,
 }
 
@@ -141,7 +142,7 @@ fn plain_target<S: Store>(
     Ok(Some(Target {
         next_position: tx.next_position(queue)?,
         keyed_subs,
-        chunks: Vec::new(),
+        chunks: SmallVec::new(),
     }))
 }
 
@@ -176,8 +177,8 @@ pub(in crate::ops) fn push<S: Store>(
         last.bytes += bytes.len();
         tx.record_step(Kind::Joined, SubId { queue, sub: 0 }, first, end);
     } else {
-        let lengths = lengths.to_vec();
-        let parts = vec![bytes.clone()];
+        let lengths = SmallVec::from_slice(lengths);
+        let parts = smallvec![bytes.clone()];
         target.chunks.push(Pending {
             attributes,
             lengths,

@@ -1,6 +1,8 @@
 //! Caches the name lookups of deferred commands. Only commands that are not deferred can change a
 //! name, and they clear the cache.
 
+use smallvec::SmallVec;
+
 use crate::error::Stop;
 use crate::lookup;
 use crate::store::Store;
@@ -17,8 +19,8 @@ pub(super) struct Names {
     subs: Known<QueueId, SubId>,
 }
 
-/// Cached lookups, each as (parent, name, id).
-type Known<P, T> = Vec<(P, String, T)>;
+/// Cached lookups, each as (parent, name, id). Most entries have one, with a short name.
+type Known<P, T> = SmallVec<[(P, SmallVec<[u8; 32]>, T); 1]>;
 
 fn cached_lookup<P: PartialEq, T: Copy>(
     known: &mut Known<P, T>,
@@ -26,12 +28,13 @@ fn cached_lookup<P: PartialEq, T: Copy>(
     name: &str,
     look_up: impl FnOnce() -> Result<T, Stop>,
 ) -> Result<T, Stop> {
-    if let Some((.., id)) = known.iter().find(|one| one.0 == parent && one.1 == name) {
+    let name = name.as_bytes();
+    if let Some((.., id)) = known.iter().find(|one| one.0 == parent && *one.1 == *name) {
         return Ok(*id);
     }
     let id = look_up()?;
     known.truncate(REMEMBERED_MAX - 1);
-    known.push((parent, name.into(), id));
+    known.push((parent, SmallVec::from_slice(name), id));
     Ok(id)
 }
 

@@ -2,6 +2,7 @@
 //! returns `None` or a refusal, and changes nothing.
 
 use quorate_simpoint::{Bug, planted};
+use smallvec::SmallVec;
 
 use super::{acks, appends, names};
 use crate::command::{Condition, PublishTo, Require, Settle, SettleLease, Transact};
@@ -71,7 +72,7 @@ pub(super) fn transact<S: Store>(
     }
     split::check_keys(tx, namespace, command)?;
     crate::rules::check_named(tx, namespace, command)?;
-    let mut publishes = Vec::with_capacity(command.publish.len());
+    let mut publishes = SmallVec::<[_; 2]>::new();
     for PublishTo {
         queue,
         lengths,
@@ -126,7 +127,7 @@ pub(super) fn transact<S: Store>(
 }
 
 /// The leases that a transaction acknowledges, and the new versions of the keys that it wrote.
-type Checked = (Vec<acks::Ack>, Vec<u64>);
+type Checked = (acks::CommandAcks, Vec<u64>);
 
 /// Checks requirements and leases, then writes the keys, which is the last step that can be
 /// refused.
@@ -138,7 +139,7 @@ fn check_and_put<S: Store>(
     for (nth, condition) in (0..).zip(&command.require) {
         require::require(tx, command, nth, condition)?;
     }
-    let mut acks = Vec::with_capacity(command.settle.len());
+    let mut acks = acks::CommandAcks::new();
     for SettleLease {
         queue,
         subscription,
@@ -169,7 +170,7 @@ pub(super) fn settle<S: Store>(
     let Some(sub) = tx.sub_of(command.consumer)? else {
         return Ok(None);
     };
-    let mut acks = Vec::with_capacity(command.ranges.len());
+    let mut acks = acks::CommandAcks::new();
     for range in &command.ranges {
         if acks::check(tx, sub, &Range::check(range, &command.reasons)?, &mut acks)?
             != Some(command.consumer)
