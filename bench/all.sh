@@ -11,12 +11,14 @@ sections=(rate queue transact storage idle compare latency workflow compression 
 source "$bench/servers.sh"
 # shellcheck source=bench/postgres.sh
 source "$bench/postgres.sh"
+# shellcheck source=bench/kafka/cluster.sh
+source "$bench/kafka/cluster.sh"
 
 usage() {
     cat <<END
 usage: [VARIABLE=VALUE…] bench/all.sh [--runs 3] [--seconds 2]
 
-Needs root and the programs listed in bench/README.md. It builds what these variables do not name:
+Needs root, KAFKA_HOME and the programs listed in bench/README.md. It builds what these variables do not name:
 
 QUORATE             the server, built with --release
 QUORATE_NATIVE_DIR  the folder of the clients' native modules, built with --profile binding
@@ -28,7 +30,7 @@ check_requirements() {
     local program missing
     missing=$(
         ((EUID == 0)) || echo root
-        rabbitmq_needs && nats_needs && postgres_needs
+        rabbitmq_needs && nats_needs && postgres_needs && kafka_needs
         for program in cc curl gnuplot ip jq node perf pgrep python3 valgrind wrk; do
             command -v $program >/dev/null || echo $program
         done
@@ -47,7 +49,9 @@ build() {
 measure() {
     local timing=(--runs "$runs" --seconds "$seconds")
     case $1 in
-    compare | latency | amqp | mqtt | kafka | http) "$bench/$1.sh" "${timing[@]}" ;;
+    compare | latency | amqp | mqtt | http) "$bench/$1.sh" "${timing[@]}" ;;
+    # Three JVMs on few cores are slow to compile their code.
+    kafka) "$bench/kafka.sh" "${timing[@]}" --warmup 20 ;;
     workflow) DEPTHS=128 "$bench/workflow.sh" "${timing[@]}" ;;
     # Capped links and counts vary so little that one run is enough.
     rate | queue | transact | storage) "$bench/scale.sh" --only "$1" --runs 1 --mbit 2 --seconds 10 ;;
@@ -66,7 +70,7 @@ setup() {
 | Setup | |
 |---|---|
 | Machine | $(nproc) cores of $(sed -n 's/^model name\s*: //p' /proc/cpuinfo | head -n 1), Linux $(uname -r | cut -d . -f 1,2) |
-| Brokers | RabbitMQ $(rabbitmq_version), PostgreSQL $(postgres_version), NATS $(nats-server --version | sed 's/.*v//') |
+| Brokers | RabbitMQ $(rabbitmq_version), Kafka $(kafka_version), PostgreSQL $(postgres_version), NATS $(nats-server --version | sed 's/.*v//') |
 | Clients | $(python3 --version), Node.js $(node --version | tr -d v) |
 | Runs | $runs of $seconds s for each figure, unless stated otherwise |
 END

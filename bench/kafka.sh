@@ -1,56 +1,143 @@
 #!/usr/bin/env bash
-# Measures the Kafka gateway with librdkafka, beside the native client. See bench/README.md.
-set -euo pipefail
+# Measures Quorate's Kafka gateway and Apache Kafka with librdkafka, beside the native client. See bench/README.md.
+set -uo pipefail
 
 bench=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 quorate=${QUORATE:-$bench/../target/release/quorate} quorate_kafka=1
-runs=3 seconds=3 window=8192
+all_systems='quorate kafka kafka-sync native'
+all_rows='produce-1k produce-100 idempotent-1k idempotent-100 fetch-1k fetch-100 round-trip kill-leader'
+systems=${SYSTEMS:-$all_systems} rows=${ROWS:-$all_rows}
+runs=3 seconds=3 warmup=8 window=8192
 
 # shellcheck source=bench/servers.sh
 source "$bench/servers.sh"
+# shellcheck source=bench/kafka/cluster.sh
+source "$bench/kafka/cluster.sh"
 
-usage() { echo "usage: [QUORATE=BINARY] bench/kafka.sh [--runs N] [--seconds N] [--window N]"; }
+usage() {
+    cat <<END
+usage: [VARIABLE=VALUE…] bench/kafka.sh [OPTION…]
 
-# native WORK BYTES: prints the rate.
-native() {
-    "$quorate" bench "$1" --size "$2" --producers 1 --window "$window" --seconds "$seconds" -o json \
-        --endpoint "$(quorate_endpoints)" | jq -e 'select(.verified) | .msgs_per_second'
+--runs N     measurements per row and system [3]
+--seconds N  length of a measurement [3]
+--warmup N   seconds of each load before a cluster is measured [8]
+--window N   unconfirmed messages [8192]
+
+QUORATE     server binary [target/release/quorate]
+KAFKA_HOME  an unpacked Apache Kafka, 3.9 or 4.x [none: Kafka is skipped]
+SYSTEMS     [$all_systems]
+ROWS        [$all_rows]
+END
 }
 
-# kafka TOPIC BYTES SECONDS WINDOW IDEMPOTENT
-kafka() { "$scratch/load" "$(printf '127.0.0.1:%s,' $((quorate_port + 4)) $((quorate_port + 14)) $((quorate_port + 24)))" "$@"; }
+cluster_of() { if [[ $1 == kafka* ]]; then echo kafka; else echo quorate; fi; }
 
-read_numbers "runs seconds window" "$@"
-[[ -z $(quorate_needs) ]] || { say "missing: $(quorate_needs)"; exit 1; }
-scratch=$(mktemp -d "$(realpath "${TMPDIR:-/var/tmp}")/quorate-kafka.XXXXXX")
-trap 'set +e; stop quorate; rm -rf "$scratch"' EXIT
+# Sets $loads to those that measure $rows. A fetch reads what a produce wrote, and the kill comes last.
+choose_loads() {
+    local row load
+    for row in $rows; do
+        [[ " $all_rows " == *" $row "* ]] || { usage >&2; exit 2; }
+    done
+    loads=()
+    for load in $all_rows; do
+        [[ " ${rows//fetch/produce} " != *" $load "* ]] || loads+=("$load")
+    done
+}
+
+check_systems() {
+    local system missing
+    if [[ -z ${SYSTEMS:-} && -z ${KAFKA_HOME:-} ]]; then
+        say "skipping Apache Kafka: KAFKA_HOME is not set"
+        systems='quorate native'
+    fi
+    for system in $systems; do
+        [[ " $all_systems " == *" $system "* ]] || { usage >&2; exit 2; }
+        missing=$("$(cluster_of "$system")_needs")
+        [[ -z $missing ]] || { say "$system needs ${missing//$'\n'/, }: see bench/README.md"; exit 1; }
+    done
+}
+
+# librdkafka CLUSTER TOPIC LOAD BYTES SECONDS WINDOW
+librdkafka() {
+    local servers=127.0.0.1:$((quorate_port + 4)),127.0.0.1:$((quorate_port + 14)),127.0.0.1:$((quorate_port + 24))
+    [[ $1 == quorate ]] || servers=$(kafka_nodes)
+    "$scratch/load" "$servers" "$(pids "$1")" "${@:2}"
+}
+
+# native ROW WORK BYTES SECONDS WINDOW
+native() {
+    "$quorate" bench "$2" --size "$3" --producers 1 --seconds "$4" --window "$5" -o json --endpoint "$(quorate_endpoints)" |
+        jq -ec --arg row "$1" 'select(.verified) | {$row, msgs_per_second}'
+}
+
+# load SYSTEM LOAD TOPIC SECONDS WINDOW: prints a line for each row that it measures.
+load() {
+    local cluster size=${2##*-} bytes=1024
+    cluster=$(cluster_of "$1")
+    [[ $size != 100 ]] || bytes=100
+    case $1:$2 in
+    native:produce-*) native "$2" publish "$bytes" "$4" "$5" && native "fetch-$size" receive "$bytes" "$4" "$5" ;;
+    native:*) ;;
+    *:round-trip) librdkafka "$cluster" "$3" "$2" "$bytes" "$4" "$5" ;;
+    *:kill-leader) librdkafka "$cluster" "$3" "$2" 100 3 16 ;;
+    *) librdkafka "$cluster" "$3" "${2%-*}" "$bytes" "$4" "$5" | jq -c ".row += \"-$size\"" ;;
+    esac
+}
+
+# A small window makes many requests, which is what the JVM needs to compile their code, and writes little.
+warm_up() {
+    local load
+    for load in "${loads[@]}"; do
+        [[ $load == kill-leader ]] || load "$1" "$load" "warm-$load" "$warmup" 16 >/dev/null || return
+    done
+}
+
+# record SYSTEM LOAD: appends to the results, even if the load fails.
+record() {
+    local report
+    # What an earlier load left in the page cache is not written during this one.
+    sync
+    report=$(load "$1" "$2" "$2" "$seconds" "$window") || {
+        report="{\"row\": \"$2\", \"verified\": false}"
+        tail -n 5 "$scratch/$(cluster_of "$1")"/n[123].out >&2
+    }
+    jq -c --arg system "$1" --arg rows "$rows" "{\$system, run: $run, seconds: $seconds, window: $window, verified: true} + .
+        | select((.verified | not) or (.row | IN(\$rows | splits(\" +\"))))" <<<"$report" | tee -a "$results" |
+        jq -r '"  \(.system) \(.row): " + if .verified | not then "FAILED"
+            elif .msgs_per_second then "\(.msgs_per_second | round)/s" else "\(.p50_ms // .pause_ms) ms" end' >&2
+}
+
+stop_all() { stop quorate; kafka_stop; }
+
+read_numbers "runs seconds warmup window" "$@"
+choose_loads
+check_systems
+command -v jq >/dev/null || { say "jq is missing"; exit 1; }
+scratch=$(mktemp -d "$(realpath "${TMPDIR:-/var/tmp}")/quorate-kafka.XXXXXX") || exit 1
+trap 'stop_all; rm -rf "$scratch"' EXIT
 trap 'exit 130' INT TERM HUP
-"${CC:-cc}" -std=gnu11 -O2 -Wall -Wextra -Werror -o "$scratch/load" "$bench/kafka/load.c" -lrdkafka ||
+"${CC:-cc}" -std=gnu11 -O2 -Wall -Wextra -Werror -o "$scratch/load" "$bench"/kafka/*.c -lrdkafka ||
     { say "the load generator needs a C compiler and librdkafka-dev"; exit 1; }
+mkdir -p "$bench/results"
+results=$bench/results/kafka-$(date +%Y%m%d-%H%M%S).jsonl
 
 for run in $(seq "$runs"); do
     say "run $run of $runs"
-    start quorate
-    for bytes in 1024 100; do
-        publish=$(native publish "$bytes")
-        receive=$(native receive "$bytes")
-        idempotent=$(kafka "idempotent-$bytes" "$bytes" "$seconds" "$window" true | jq -e .produce)
-        kafka "rate-$bytes" "$bytes" "$seconds" "$window" false |
-            jq -c ". + {bytes: $bytes, idempotent: $idempotent, publish: $publish, receive: $receive}"
-    done >>"$scratch/rates"
-    leader=$(<"$scratch/quorate/n$(node_of_role leader).pid")
-    (sleep 3 && kill -KILL "$leader") &
-    kafka pause 100 6 16 true >>"$scratch/pauses"
-    wait
-    stop quorate || true
+    for system in $systems; do
+        kafka_sync=
+        [[ $system != kafka-sync ]] || kafka_sync=1
+        start "$(cluster_of "$system")" || exit 1
+        warm_up "$system" || { say "the warm-up of $system failed"; exit 1; }
+        for load in "${loads[@]}"; do
+            record "$system" "$load"
+        done
+        stop_all
+    done
 done
-
-jq -rs 'def median(f): map(f) | sort | .[length / 2 | floor];
-    def ratio(f): median(f) * 100 | round / 100;
-    "librdkafka \(.[0].librdkafka); medians, in messages per second.\n",
-    "| Bytes | Native publish | Produce (ratio) | Idempotent (ratio) | Native receive | Fetch (ratio) |",
-    "|---|---|---|---|---|---|",
-    (group_by(-.bytes)[] | "| \(.[0].bytes) | \(median(.publish)) | \(median(.produce)) (\(ratio(.produce / .publish)))"
-        + " | \(median(.idempotent)) (\(ratio(.idempotent / .publish)))"
-        + " | \(median(.receive)) | \(median(.fetch)) (\(ratio(.fetch / .receive))) |")' "$scratch/rates"
-jq -rs '"\nPause of a producer when the leader is killed, for each run: \(map(.pause_ms) | sort | join(", ")) ms."' "$scratch/pauses"
+printf '%s' "$(date +%F), $(nproc) cores, $(stat -f -c %T "$scratch"), $runs × $seconds s, librdkafka $("$scratch/load" version)"
+[[ $systems != *quorate* && $systems != *native* ]] || printf ', %s' "$("$quorate" --version)"
+[[ $systems != *kafka* ]] || printf ', Kafka %s' "$(kafka_version)"
+printf '. Median (minimum–maximum).\n'
+jq -L "$bench" -rs -f "$bench/kafka/tables.jq" "$results" || exit 1
+say "raw figures: $results"
+jq -es 'length > 0 and all(.verified)' "$results" >/dev/null
