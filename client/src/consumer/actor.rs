@@ -31,7 +31,7 @@ const TICK: Duration = Duration::from_millis(100);
 const COMMAND_BATCH_MAX: usize = 1024;
 
 /// Maximum interval between clock syncs with the server, however long the lease is.
-const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const SYNC_INTERVAL_MAX: Duration = Duration::from_secs(30);
 
 /// Maximum age of the server time estimate; see [`super::lease_clock`].
 fn sync_interval(attached: &v1::Attached) -> Duration {
