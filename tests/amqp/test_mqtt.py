@@ -1,6 +1,7 @@
 """MQTT on one node: messages, subscriptions and sessions."""
 
 import json
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pika
@@ -239,6 +240,20 @@ def test_a_message_in_flight_keeps_qos_2_after_its_subscription_changes(mqtt, to
     reader.disconnect()
     [message] = mqtt(topic, **KEPT).receive()
     assert (message.id, message.qos) == (number, 2)
+
+
+def test_a_message_that_expires_while_it_is_prefetched_is_not_sent(mqtt, topic):
+    reader, writer = mqtt(receive_max=1), mqtt()
+    reader.subscribe(topic)
+    send(writer, topic, "a")
+    first = reader.peek()
+    writer.publish(topic, b"-", expiry=1)
+    send(writer, topic, "b")
+    time.sleep(2)
+    reader.settle(first)
+    assert letters(reader.receive()) == "b"
+    send(writer, topic, "c")
+    assert letters(reader.receive()) == "c"
 
 
 def test_a_message_that_is_repeated_at_qos_0_has_no_dup_flag(mqtt, topic):

@@ -348,6 +348,11 @@ impl Deliveries {
                 return None;
             }
         };
+        // It has expired while it was prefetched. Its queue then removes and counts it.
+        if !delivery.redelivered && view.has_expired() {
+            delivery.settle_later(Outcome::release());
+            return None;
+        }
         let id = match (wanted.qos, source) {
             (0, _) => 0,
             (_, OWN) => packet_id(delivery.position),

@@ -149,22 +149,29 @@ impl View<'_> {
         self.0.meta.header(CLIENT) == Some(client_id)
     }
 
+    pub(crate) fn has_expired(&self) -> bool {
+        // A delay postpones the expiry too.
+        let is_delayed = self.0.meta.delay.is_some() || self.0.meta.deliver_at.is_some();
+        !is_delayed && self.time_left().is_some_and(|left| left.is_zero())
+    }
+
+    /// How long until it expires, if it does.
+    fn time_left(&self) -> Option<Duration> {
+        let ttl = self.0.meta.ttl?;
+        let published_at = UNIX_EPOCH + Duration::from_millis(self.0.published_at_ms);
+        Some(self.0.until(published_at + ttl).min(ttl))
+    }
+
     pub(crate) fn properties(&self) -> Properties {
         let Delivery {
-            meta,
-            content_type,
-            published_at_ms,
-            ..
+            meta, content_type, ..
         } = self.0;
         let mut all = Properties::default();
         if let Some(format) = meta.header(UTF8) {
             all.set_number(Property::PayloadFormat, (format == b"1").into());
         }
-        if let Some(ttl) = meta.ttl {
-            let left = self
-                .0
-                .until(UNIX_EPOCH + Duration::from_millis(*published_at_ms) + ttl);
-            let seconds = left.min(ttl).as_millis().div_ceil(1000).max(1);
+        if let Some(left) = self.time_left() {
+            let seconds = left.as_millis().div_ceil(1000).max(1);
             all.set_number(Property::MessageExpiry, seconds as u32);
         }
         let own_type = (!content_type.is_empty()).then_some(content_type.as_bytes());
