@@ -8,9 +8,11 @@ from string import ascii_lowercase
 import pytest
 from conformance.harness.common import until
 from pika.exceptions import UnroutableError
+from pika.spec import Basic
 
 from harness.broker import running
 from harness.client import Client, bodies, refused, unique, x
+from harness.stomp import Stomp
 from harness.wire import Wire, publish
 
 LEASE_HEADERS = x(quorate_lease_headers=True)
@@ -206,6 +208,33 @@ def test_get_and_consume_go_on_while_a_partition_is_down(survivor):
     with closing(Client(survivor.port)) as client:
         assert client.next("q").body == "a"
         assert bodies(client.wait(client.consume("q"))) == "b"
+
+
+def test_a_closed_connection_gives_up_its_deliveries_while_its_publishes_wait(survivor):
+    with closing(Client(survivor.port)) as client, closing(Wire(survivor.port)) as wire:
+        client.publish(name := client.queue(), "a")
+        wire.open().call(Basic.Consume(queue=name))
+        wire.expect(Basic.Deliver)
+        wire.body()
+        wire.send(b"".join(publish(f"q.{key}", b"-", exchange="amq.topic") for key in ascii_lowercase))
+        wire.close()
+        until(
+            "the consumer is gone",
+            lambda: not client.channel.queue_declare(name, passive=True).method.consumer_count,
+        )
+        assert client.next(name).body == "a"
+
+
+def test_a_request_does_not_wait_for_the_partition_of_an_earlier_publish(survivor):
+    with closing(Wire(survivor.port)) as wire:
+        wire.open().send(b"".join(publish(f"q.{key}", b"-", exchange="amq.topic") for key in ascii_lowercase))
+        wire.call(Basic.Qos())
+
+
+def test_stomp_gets_its_receipts_while_a_partition_is_down(survivor):
+    with closing(Stomp(survivor.stomp_port)) as client:
+        for key in ascii_lowercase:
+            client.send(f"/topic/q.{key}", "-")
 
 
 def test_mqtt_is_confirmed_while_a_partition_is_down(survivor, mqtt):

@@ -161,8 +161,9 @@ impl Channel {
                     .map_err(|why| why.caused_by(method))?;
             }
             Request::Call(method, turn) => {
+                let hurry = self.shared.hurry();
                 self.next = Some(Box::pin(async move {
-                    let _share = share;
+                    let _held = (share, hurry);
                     turn.await;
                     method
                 }));

@@ -108,6 +108,7 @@ impl Publisher {
     }
 
     pub(super) async fn flush(&mut self) -> Result {
+        let _hurry = self.shared.hurry();
         while self.in_flight.is_some() || !self.waiting.is_empty() {
             self.complete_batch().await?;
         }
@@ -185,7 +186,7 @@ impl Publisher {
 /// Commits the messages and any further operations that `more` adds to the transaction. Waits while
 /// the cluster has no disk space.
 pub(super) async fn commit(
-    shared: &ConnectionState,
+    shared: &Arc<ConnectionState>,
     batch: &[Outgoing],
     tolerance: Tolerance,
     more: impl Fn(Transaction) -> Transaction,
@@ -211,10 +212,8 @@ pub(super) async fn commit(
             transaction =
                 transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
         }
-        // The channel's waiting messages hold memory, which publishers of other queues may need.
-        let memory = Arc::clone(&shared.memory);
-        let contended = async move { memory.wait_until_contended().await };
-        let transaction = transaction.wait_for_blocked_arrival(contended);
+        let hurried = Arc::clone(shared).wait_until_hurried();
+        let transaction = transaction.wait_for_blocked_arrival(hurried);
         match transaction.commit_skipping(tolerance).await {
             Ok((_, skipped)) => return Ok(skipped),
             Err(Error::Refused(refusal))

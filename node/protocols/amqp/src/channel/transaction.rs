@@ -54,7 +54,7 @@ impl Transaction {
     pub(super) async fn commit(
         self,
         channel: u16,
-        shared: &ConnectionState,
+        shared: &Arc<ConnectionState>,
         consumers: &mut Consumers,
     ) -> Result {
         consumers.check_deferred()?;

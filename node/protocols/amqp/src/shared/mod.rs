@@ -6,6 +6,7 @@ mod process;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use amq_protocol::types::{AMQPValue, FieldTable};
 use parking_lot::Mutex;
@@ -25,6 +26,8 @@ use crate::exception::{Exception, RESOURCE_LOCKED, Result};
 use crate::limits::{BUFFERED_BYTES_MAX, CONSUMERS_MAX};
 use crate::method;
 
+const HURRY_CHECK: Duration = Duration::from_millis(250);
+
 pub(crate) struct ConnectionState {
     /// Identifies this connection in the owner label of its exclusive queues.
     pub(crate) id: String,
@@ -41,6 +44,8 @@ pub(crate) struct ConnectionState {
     pub(crate) transaction_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
+    /// Has a clone for each request that waits for earlier publishes.
+    hurried: Arc<()>,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
     pub(crate) memory: Arc<Memory>,
@@ -75,9 +80,28 @@ impl ConnectionState {
             consumers: Arc::new(Semaphore::new(CONSUMERS_MAX)),
             transaction_bytes: Arc::new(Semaphore::new(BUFFERED_BYTES_MAX)),
             closing: CancellationToken::new(),
+            hurried: Arc::default(),
             failure: OnceLock::new(),
             random: Arc::clone(&host.random),
             blocked: Mutex::default(),
+        }
+    }
+
+    /// Ends the waits of [`Self::wait_until_hurried`], for as long as the result is kept.
+    pub(crate) fn hurry(&self) -> Arc<()> {
+        Arc::clone(&self.hurried)
+    }
+
+    /// Returns when a committed publish must stop waiting for a partition that is down or full.
+    /// That wait slows down a publisher, but must hold up nothing else.
+    pub(crate) async fn wait_until_hurried(self: Arc<Self>) {
+        // STOMP has only one channel for all destinations.
+        while !self.outbox.has_encoder()
+            && Arc::strong_count(&self.hurried) == 1
+            && !self.closing.is_cancelled()
+            && !self.memory.are_publishers_waiting()
+        {
+            tokio::time::sleep(HURRY_CHECK).await;
         }
     }
 
