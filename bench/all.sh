@@ -61,7 +61,7 @@ measure() {
     workflows) "$bench/clients/workflows.sh" "${timing[@]}" ;;
     outbox) "$bench/clients/outbox.sh" --seconds "$seconds" ;;
     alone) ROWS='backlog restarts' "$bench/alone.sh" "${timing[@]}" ;;
-    idle) "$root/tests/overload/check.sh" idle --seconds 5 ;;
+    idle) "$root/tests/overload/check.sh" idle --seconds 30 ;;
     esac
 }
 
