@@ -4,8 +4,8 @@
 //! budget, and each further owner three quarters of the rest. An owner that holds nothing may take
 //! whatever is free. Requests of one owner wait in order, and never behind those of another.
 
-mod growth;
 pub mod node;
+mod upload;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -14,6 +14,8 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
+
+pub use upload::UploadPermit;
 
 const HELD_PER_FREE: usize = 3;
 
@@ -32,8 +34,6 @@ pub struct Share {
 pub struct Permit {
     share: Share,
     bytes: usize,
-    /// One of the budget's overdrafts, which covers the rest of a message.
-    overdraft: Option<Box<Permit>>,
 }
 
 #[derive(Default)]
@@ -41,10 +41,18 @@ struct State {
     total: usize,
     used: usize,
     held: BTreeMap<Arc<str>, usize>,
-    waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
+    waiting: BTreeMap<(Arc<str>, Priority), VecDeque<Waiter>>,
     last_waiter: u64,
-    /// Counts messages, not bytes. See [`Permit::grow`].
-    overdrafts: Option<Budget>,
+    /// The separate budget for the beginnings of uploads.
+    beginnings: Option<Budget>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Priority {
+    Normal,
+    /// For bytes that may take long to arrive. It waits behind its owner's normal requests, and
+    /// leaves [`State::headroom`] for them.
+    Upload,
 }
 
 struct Waiter {
@@ -54,7 +62,7 @@ struct Waiter {
 }
 
 /// A place in an owner's queue, until it is dropped.
-struct Place<'a>(&'a Share, u64);
+struct Place<'a>(&'a Share, Priority, u64);
 
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -104,15 +112,34 @@ impl State {
         Permit {
             share: share.clone(),
             bytes,
-            overdraft: None,
+        }
+    }
+
+    /// Enough for the largest message, in the gateways' budgets.
+    fn headroom(&self) -> usize {
+        self.total / 16 * 3
+    }
+
+    fn has_waiters(&self, owner: &Arc<str>, priority: Priority) -> bool {
+        !self.waiting.is_empty() && self.waiting.contains_key(&(Arc::clone(owner), priority))
+    }
+
+    /// Whether a request that is first in its queue may go on.
+    fn admits(&self, owner: &Arc<str>, priority: Priority, bytes: usize) -> bool {
+        match priority {
+            Priority::Upload if self.has_waiters(owner, Priority::Normal) => false,
+            Priority::Upload if self.held.contains_key(owner) => {
+                self.fits(owner, bytes.saturating_add(self.headroom()))
+            }
+            _ => self.fits(owner, bytes),
         }
     }
 
     fn wake(&self) {
-        for (owner, queue) in &self.waiting {
+        for ((owner, priority), queue) in &self.waiting {
             queue
                 .front()
-                .filter(|first| self.fits(owner, first.bytes))
+                .filter(|first| self.admits(owner, *priority, first.bytes))
                 .inspect(|it| it.waker.wake_by_ref());
         }
     }
@@ -121,24 +148,32 @@ impl State {
 impl Share {
     /// `None` if the bytes do not fit, or if this owner has earlier requests waiting.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
+        self.try_acquire_with(Priority::Normal, bytes)
+    }
+
+    fn try_acquire_with(&self, priority: Priority, bytes: usize) -> Option<Permit> {
         let mut state = self.budget.0.lock();
-        (!state.waiting.contains_key(&self.owner) && state.fits(&self.owner, bytes))
+        (!state.has_waiters(&self.owner, priority) && state.admits(&self.owner, priority, bytes))
             .then(|| state.take(self, bytes))
     }
 
     /// Waits until the bytes fit. Cancel safe.
     pub async fn acquire(&self, bytes: usize) -> Permit {
-        if let Some(permit) = self.try_acquire(bytes) {
+        self.acquire_with(Priority::Normal, bytes).await
+    }
+
+    async fn acquire_with(&self, priority: Priority, bytes: usize) -> Permit {
+        if let Some(permit) = self.try_acquire_with(priority, bytes) {
             return permit;
         }
-        let place = self.enqueue_waiter(bytes);
+        let place = self.enqueue_waiter(priority, bytes);
         poll_fn(|cx| {
             let mut state = self.budget.0.lock();
-            let fits = state.fits(&self.owner, bytes);
-            let Some(queue) = state.waiting.get_mut(&self.owner) else {
+            let fits = state.admits(&self.owner, priority, bytes);
+            let Some(queue) = state.waiting.get_mut(&place.queue()) else {
                 return Poll::Pending;
             };
-            match queue.binary_search_by_key(&place.1, |waiter| waiter.id) {
+            match queue.binary_search_by_key(&place.2, |waiter| waiter.id) {
                 Ok(0) if fits => return Poll::Ready(state.take(self, bytes)),
                 Ok(at) => queue[at].waker.clone_from(cx.waker()),
                 Err(_) => {}
@@ -148,17 +183,15 @@ impl Share {
         .await
     }
 
-    fn enqueue_waiter(&self, bytes: usize) -> Place<'_> {
+    fn enqueue_waiter(&self, priority: Priority, bytes: usize) -> Place<'_> {
         let mut state = self.budget.0.lock();
         state.last_waiter += 1;
         let id = state.last_waiter;
+        let place = Place(self, priority, id);
         let waker = Waker::noop().clone();
-        state
-            .waiting
-            .entry(Arc::clone(&self.owner))
-            .or_default()
-            .push_back(Waiter { id, bytes, waker });
-        Place(self, id)
+        let queue = state.waiting.entry(place.queue()).or_default();
+        queue.push_back(Waiter { id, bytes, waker });
+        place
     }
 
     /// Counts bytes that are in memory already, even beyond the budget. See [`Self::fits`].
@@ -171,24 +204,33 @@ impl Share {
         self.budget.0.lock().fits(&self.owner, bytes)
     }
 
-    /// Whether any owner waits for the budget.
+    /// Whether this owner waits for the budget, or one that holds less of it does.
     pub fn is_contended(&self) -> bool {
-        !self.budget.0.lock().waiting.is_empty()
+        let state = self.budget.0.lock();
+        let own = state.held.get(&self.owner);
+        let mut owners = state.waiting.keys().map(|(owner, _)| owner);
+        owners.any(|owner| *owner == self.owner || state.held.get(owner) < own)
+    }
+}
+
+impl Place<'_> {
+    fn queue(&self) -> (Arc<str>, Priority) {
+        (Arc::clone(&self.0.owner), self.1)
     }
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let Self(share, id) = *self;
+        let Self(share, _, id) = *self;
         let mut state = share.budget.0.lock();
-        let Some(queue) = state.waiting.get_mut(&share.owner) else {
+        let Some(queue) = state.waiting.get_mut(&self.queue()) else {
             return;
         };
         if let Ok(at) = queue.binary_search_by_key(&id, |waiter| waiter.id) {
             queue.remove(at);
         }
         if queue.is_empty() {
-            state.waiting.remove(&share.owner);
+            state.waiting.remove(&self.queue());
         }
         state.wake();
     }
@@ -196,9 +238,6 @@ impl Drop for Place<'_> {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        if self.bytes == 0 {
-            return;
-        }
         let mut state = self.share.budget.0.lock();
         state.used -= self.bytes;
         match state.held.get_mut(&self.share.owner) {
@@ -244,9 +283,19 @@ mod tests {
         let mut large = Box::pin(greedy.acquire(20));
         let mut small = pin!(greedy.acquire(1));
         assert!(poll!(&mut large).is_pending() && poll!(&mut small).is_pending());
-        assert!(other.is_contended() && other.try_acquire(20).is_some());
+        assert!(greedy.is_contended() && !other.is_contended());
+        assert!(other.try_acquire(20).is_some());
         drop(large);
-        assert!(poll!(&mut small).is_ready() && !other.is_contended());
+        assert!(poll!(&mut small).is_ready() && !greedy.is_contended());
+    }
+
+    #[tokio::test]
+    async fn an_owner_is_asked_to_give_way_to_one_that_holds_less() {
+        let budget = Budget::new(100);
+        let [greedy, other] = ["greedy", "other"].map(|owner| budget.share(owner));
+        let _held = greedy.charge(75);
+        let mut waiting = pin!(other.acquire(30));
+        assert!(poll!(&mut waiting).is_pending() && greedy.is_contended());
     }
 
     #[tokio::test]
@@ -258,7 +307,7 @@ mod tests {
             tokio::spawn(async move { share.acquire(10).await })
         });
         tokio::task::yield_now().await;
-        assert!(budget.share("c").is_contended());
+        assert!(budget.share("a").is_contended());
         drop(held);
         let _permits = futures::future::join_all(waiting).await;
         assert_eq!(budget.used(), 30);

@@ -12,7 +12,9 @@ pub use crate::forward::{Forwarded, Lost};
 pub use crate::listen::Connection;
 use crate::listen::answer::TrackedBody;
 use crate::listen::request::HalfRead;
-pub use crate::listen::request::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
+pub use crate::listen::request::{
+    BUDGET_TIMEOUT, BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX,
+};
 pub use crate::listen::slots::Call;
 use crate::listen::slots::Slots;
 use quorate_service::Service;

@@ -22,7 +22,7 @@ use bytes::{Buf, Bytes};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Frame, SizeHint};
-use quorate_budget::{Budget, Permit};
+use quorate_budget::{Budget, Permit, UploadPermit};
 use quorate_service::budgets::send_budget::SendBudget;
 use quorate_service::error::describe::Description;
 use quorate_service::error::reason::Reason;
@@ -43,7 +43,7 @@ pub const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The slowest accepted upload rate; see [`MESSAGE_TIMEOUT`].
 pub const BYTES_PER_SECOND_MIN: usize = 256 * 1024;
 /// A message waits this long for the budget.
-const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
+pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages up to this length use the budget for small messages.
 pub const SHORT_BYTES_MAX: usize = 64 * 1024;
 /// The budget for partially received small messages, in bytes.
@@ -96,19 +96,11 @@ impl HalfRead {
         }))
     }
 
-    /// Begins to reserve memory for a request of at most `total` bytes that is read whole. `None`
-    /// if none became free in time.
-    pub async fn reserve(&self, owner: &str, total: usize) -> Option<Permit> {
-        let budget = self.budget_for(total.min(self.0.message_bytes_max))?;
-        let share = budget.share(owner);
-        let first = tokio::time::timeout(BUDGET_TIMEOUT, share.acquire(CHARGED_BYTES_MIN));
-        first.await.ok()
-    }
-
-    /// Like [`Permit::grow`]. `None` if no memory became free in time.
-    pub async fn grow(&self, permit: &mut Permit, needed: usize, total: usize) -> Option<usize> {
-        let grown = tokio::time::timeout(BUDGET_TIMEOUT, permit.grow(needed, total));
-        grown.await.ok()
+    /// The memory for a request of at most `total` bytes that is read whole. A wait for it should
+    /// end after [`BUDGET_TIMEOUT`].
+    pub fn upload(&self, owner: &str, total: usize) -> UploadPermit {
+        let budget = self.budget_for(total).unwrap_or(&self.0.long);
+        budget.share(owner).upload(total.max(CHARGED_BYTES_MIN))
     }
 
     /// The budget that a message of this length is charged to.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::BytesMut;
-use quorate_budget::Permit;
+use quorate_budget::{Permit, UploadPermit};
 use tokio::time::{Instant, sleep_until};
 
 use crate::Memory;
-use crate::limits::{REQUEST_OVERHEAD_BYTES, UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT};
+use crate::limits::{UPLOAD_BYTES_PER_SECOND_MIN, UPLOAD_TIMEOUT};
 
 /// When a slow upload must give its memory to publishers that wait.
 #[derive(Clone, Copy)]
@@ -39,20 +39,16 @@ impl UploadDeadline {
 
 /// A message that arrives at the start of a connection's read buffer.
 pub struct Upload {
-    permit: Permit,
-    /// The most that it can need.
-    total: usize,
+    permit: UploadPermit,
     arrived: usize,
     deadline: UploadDeadline,
 }
 
 impl Upload {
-    /// Begins a message that needs at most `total` bytes, of which `held` are in memory.
-    pub async fn begin(memory: &Memory, held: usize, total: usize) -> Self {
-        let budget = memory.publish_budget(total);
+    /// Begins a message that needs at most `total` bytes.
+    pub fn begin(memory: &Memory, total: usize) -> Self {
         Self {
-            permit: budget.acquire(held + REQUEST_OVERHEAD_BYTES).await,
-            total,
+            permit: memory.publish_budget(total).upload(total),
             arrived: 0,
             deadline: UploadDeadline::start(),
         }
@@ -62,7 +58,7 @@ impl Upload {
     /// `read_bytes`. The message has at most `length` bytes.
     pub async fn prepare_read(&mut self, buffer: &mut BytesMut, length: usize, read_bytes: usize) {
         let began = Instant::now();
-        let covered = self.permit.grow(buffer.len(), self.total).await;
+        let covered = self.permit.cover(buffer.len()).await;
         self.deadline.excuse(began);
         self.deadline.extend(buffer.len() - self.arrived);
         self.arrived = buffer.len();
@@ -82,7 +78,6 @@ impl Upload {
 
     /// Waits for the memory of the complete message.
     pub async fn finish(mut self, bytes: usize) -> Permit {
-        self.permit.grow(bytes, bytes).await;
-        self.permit
+        self.permit.finish(bytes).await
     }
 }

@@ -140,7 +140,7 @@ impl Reader {
         bytes: usize,
         memory: &Memory,
     ) -> Result<Permit, End> {
-        let mut upload = Upload::begin(memory, 0, bytes).await;
+        let mut upload = Upload::begin(memory, bytes);
         while self.buffer.len() < length {
             (upload.prepare_read(&mut self.buffer, length, self.read_bytes)).await;
             tokio::select! {

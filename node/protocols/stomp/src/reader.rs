@@ -72,7 +72,7 @@ impl Reader {
         };
         let overhead = head.bytes + REQUEST_OVERHEAD_BYTES;
         let total = overhead + known.unwrap_or(UNSIZED_BODY_BYTES_MAX);
-        let mut upload = session.begin_upload(head.bytes, total).await;
+        let mut upload = session.begin_upload(total);
         let budgeted = &mut Some((session, &mut upload));
         let length = match known {
             Some(length) => length,

@@ -162,8 +162,8 @@ impl Session {
     }
 
     /// See [`Upload::begin`].
-    pub async fn begin_upload(&self, held: usize, total: usize) -> Upload {
-        Upload::begin(&self.shared.memory, held, total).await
+    pub fn begin_upload(&self, total: usize) -> Upload {
+        Upload::begin(&self.shared.memory, total)
     }
 
     /// Takes the memory to keep a message of this size until its transaction is committed.

@@ -5,16 +5,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
-use bytes::Bytes;
-use futures::FutureExt as _;
-use futures::future::Either;
-use quorate_budget::Permit;
 use quorate_gateway::UploadDeadline;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::partial::Partial;
 use super::reader::{End, Reader};
 use super::supervise;
 use crate::channel::{Channel, Command, Request};
@@ -26,7 +23,6 @@ use crate::limits::{
     BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
 };
 use crate::login::{Credentials, Logins};
-use crate::message::Published;
 use crate::method;
 use crate::shared::{Barrier, ConnectionState};
 use crate::wire::frame::Frame;
@@ -40,6 +36,8 @@ pub(super) struct Dispatcher {
     inbox_bytes: Arc<Semaphore>,
     /// The total announced size of the partly received messages.
     partial_bytes: usize,
+    /// How many of them hold the memory for their whole size.
+    fully_covered: usize,
     /// When partly received messages become overdue, and may be aborted to free memory for other
     /// connections.
     partial_due: UploadDeadline,
@@ -56,8 +54,7 @@ enum Expects {
     #[default]
     Method,
     Header(basic::Publish),
-    /// The message without its body, the body so far, and the body's announced size.
-    Body(Published, Vec<u8>, usize),
+    Body(Partial),
     /// Discarding the body of a rejected message.
     Skipped,
 }
@@ -78,6 +75,7 @@ impl Dispatcher {
             tasks,
             inbox_bytes,
             partial_bytes: 0,
+            fully_covered: 0,
             partial_due: UploadDeadline::start(),
             barrier,
         }
@@ -103,8 +101,11 @@ impl Dispatcher {
                     .open_channel(id)
                     .map_err(|why| why.caused_by((20, 10)))?,
                 (id, frame) => {
-                    let memory = self.reserve_memory(id, &frame).await?;
-                    if let Some((request, bytes)) = self.assemble(id, frame, memory)? {
+                    let request = match self.assemble(id, frame)? {
+                        Some(request) => Some(request),
+                        None => self.reserve_memory(id).await?,
+                    };
+                    if let Some((request, bytes)) = request {
                         self.send_to_channel(id, request, bytes).await?;
                     }
                 }
@@ -112,44 +113,45 @@ impl Dispatcher {
         }
     }
 
-    /// Waits for the memory of a content frame. Nothing is read meanwhile. Returns a new message's
-    /// permit.
+    /// Waits for the memory of what has arrived of a channel's message, and returns the message if
+    /// it is complete. Nothing is read meanwhile.
     async fn reserve_memory(
         &mut self,
         id: u16,
-        frame: &Frame,
-    ) -> std::result::Result<Option<Permit>, End> {
-        let shared = &self.shared;
-        let mut other_bytes = self.partial_bytes;
-        let expects = self.channels.get_mut(&id).map(|open| &mut open.expects);
-        let reserving = match (frame, expects) {
-            (Frame::Header(size, properties), _) if *size <= BODY_BYTES_MAX as u64 => {
-                let overhead = properties.len() + REQUEST_OVERHEAD_BYTES;
-                let budget = shared.memory.publish_budget(overhead + *size as usize);
-                Either::Left(budget.acquire(overhead).map(Some))
-            }
-            (Frame::Body(part), Some(Expects::Body(message, body, size))) => {
-                other_bytes -= *size + message.properties.len();
-                Either::Right(extend_body(message, body, part.len(), *size).map(|()| None))
-            }
-            _ => return Ok(None),
+    ) -> std::result::Result<Option<(Request, usize)>, End> {
+        let Some(Open { expects, .. }) = self.channels.get_mut(&id) else {
+            return Ok(None);
         };
+        let Expects::Body(partial) = expects else {
+            return Ok(None);
+        };
+        let has_others = self.partial_bytes > partial.announced_bytes();
+        let was_whole = partial.is_fully_covered();
+        let holds_up_others = self.fully_covered > usize::from(was_whole);
         let began = Instant::now();
-        let permit = tokio::select! {
+        let shared = &self.shared;
+        let message = tokio::select! {
             biased;
-            permit = reserving => permit,
+            message = partial.reserve(has_others, holds_up_others) => message,
             () = shared.outbox.wait_until_failed() => return Err(End::Lost),
-            // Connections that hold the memory of other messages could otherwise deadlock.
-            why = supervise::wait_until_overdue(shared, self.partial_due), if other_bytes > 0 => {
+            // Connections that each hold part of the budget could otherwise deadlock.
+            why = supervise::wait_until_overdue(shared, UploadDeadline::start()), if holds_up_others => {
                 return Err(why.into());
             }
         };
-        match self.partial_bytes {
-            0 => self.partial_due = UploadDeadline::start(),
-            _ if other_bytes == 0 => self.partial_due.excuse(began),
-            _ => {}
-        }
-        Ok(permit)
+        self.partial_due.excuse(began);
+        self.fully_covered -= usize::from(was_whole);
+        self.fully_covered += usize::from(partial.is_fully_covered());
+        let Some(message) = message else {
+            return Ok(None);
+        };
+        self.partial_bytes -= partial.announced_bytes();
+        *expects = Expects::Method;
+        let bytes = message.bytes();
+        Ok(Some((
+            Request::Publish(message, self.barrier.ticket()),
+            bytes,
+        )))
     }
 
     /// Returns when a partly sent message is late, and other publishers wait for memory.
@@ -234,18 +236,12 @@ impl Dispatcher {
         self.send_response(id, &method!(Channel, channel::OpenOk {}))
     }
 
-    /// Returns a request and its size if the frame completes one. Bytes are copied so that they do
-    /// not pin the read buffer.
-    fn assemble(
-        &mut self,
-        id: u16,
-        frame: Frame,
-        memory: Option<Permit>,
-    ) -> Result<Option<(Request, usize)>> {
+    /// Returns a request and its size if the frame completes one, other than a publish.
+    fn assemble(&mut self, id: u16, frame: Frame) -> Result<Option<(Request, usize)>> {
         let Some(open) = self.channels.get_mut(&id) else {
             return on_closed_channel(frame).map(|()| None);
         };
-        let (message, body, size) = match (std::mem::take(&mut open.expects), frame) {
+        open.expects = match (std::mem::take(&mut open.expects), frame) {
             (
                 Expects::Method | Expects::Skipped,
                 Frame::Method(AMQPClass::Basic(basic::AMQPMethod::Publish(publish)), _),
@@ -253,8 +249,7 @@ impl Dispatcher {
                 if publish.immediate {
                     return Err(NOT_IMPLEMENTED.with("immediate=true").caused_by(PUBLISH));
                 }
-                open.expects = Expects::Header(publish);
-                return Ok(None);
+                Expects::Header(publish)
             }
             (Expects::Method | Expects::Skipped, Frame::Method(method, bytes)) => {
                 // A parsed table is much larger than its encoding.
@@ -263,10 +258,7 @@ impl Dispatcher {
                     16 * bytes + REQUEST_OVERHEAD_BYTES,
                 )));
             }
-            (Expects::Skipped, Frame::Body(_)) => {
-                open.expects = Expects::Skipped;
-                return Ok(None);
-            }
+            (Expects::Skipped, Frame::Body(_)) => Expects::Skipped,
             (Expects::Header(_), Frame::Header(size, _)) if size > BODY_BYTES_MAX as u64 => {
                 open.expects = Expects::Skipped;
                 let why = PRECONDITION_FAILED.with(format!(
@@ -278,28 +270,22 @@ impl Dispatcher {
                 )));
             }
             (Expects::Header(method), Frame::Header(size, properties)) => {
-                self.partial_bytes += size as usize + properties.len();
+                if self.partial_bytes == 0 {
+                    self.partial_due = UploadDeadline::start();
+                }
+                let partial = Partial::new(method, &properties, size as usize, &self.shared.memory);
+                self.partial_bytes += partial.announced_bytes();
                 if self.partial_bytes > BUFFERED_BYTES_MAX {
                     return Err(RESOURCE_ERROR.with(format!(
                         "partly sent messages exceed {BUFFERED_BYTES_MAX} bytes"
                     )));
                 }
-                let message = Published {
-                    method,
-                    properties: Bytes::copy_from_slice(&properties),
-                    body: Bytes::new(),
-                    memory,
-                };
-                (message, Vec::new(), size as usize)
+                Expects::Body(partial)
             }
-            (Expects::Body(message, mut body, size), Frame::Body(part))
-                if body.len() + part.len() <= size =>
-            {
-                body.extend_from_slice(&part);
-                if body.len() < size {
-                    self.partial_due.extend(part.len());
-                }
-                (message, body, size)
+            (Expects::Body(mut partial), Frame::Body(part)) if partial.fits(&part) => {
+                self.partial_due.extend(part.len());
+                partial.push(part);
+                Expects::Body(partial)
             }
             _ => {
                 return Err(UNEXPECTED_FRAME.with(
@@ -307,23 +293,7 @@ impl Dispatcher {
                 ));
             }
         };
-        if body.len() < size {
-            open.expects = Expects::Body(message, body, size);
-            return Ok(None);
-        }
-        Ok(Some(self.complete_publish(Published {
-            body: body.into(),
-            ..message
-        })))
-    }
-
-    fn complete_publish(&mut self, message: Published) -> (Request, usize) {
-        self.partial_bytes -= message.body.len() + message.properties.len();
-        if self.partial_bytes > 0 {
-            self.partial_due = UploadDeadline::start();
-        }
-        let bytes = message.bytes();
-        (Request::Publish(message, self.barrier.ticket()), bytes)
+        Ok(None)
     }
 
     pub(super) async fn send_to_channel(
@@ -351,16 +321,6 @@ impl Dispatcher {
             self.channels.remove(&id);
         }
         Ok(())
-    }
-}
-
-/// Waits for the memory of `more` bytes of a body of `size`, and allocates it.
-async fn extend_body(message: &mut Published, body: &mut Vec<u8>, more: usize, size: usize) {
-    let overhead = message.properties.len() + REQUEST_OVERHEAD_BYTES;
-    if let Some(permit) = &mut message.memory {
-        let needed = overhead + body.len() + more;
-        let covered = permit.grow(needed, overhead + size).await;
-        body.reserve_exact(covered - overhead - body.len());
     }
 }
 

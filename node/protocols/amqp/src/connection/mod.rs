@@ -4,6 +4,7 @@ pub mod direct;
 mod dispatch;
 mod exclusive;
 mod handshake;
+mod partial;
 mod reader;
 mod supervise;
 

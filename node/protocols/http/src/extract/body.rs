@@ -10,12 +10,14 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX};
+use quorate_net::http::port::{
+    BUDGET_TIMEOUT, BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX,
+};
 use quorate_service::error::reason::Reason;
 use quorate_terms::text;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::caller::Owner;
 use crate::problem::{Problem, Result};
@@ -78,7 +80,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                 .status(StatusCode::PAYLOAD_TOO_LARGE)
         };
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
-        let overloaded = || {
+        let overloaded = |_| {
             let message = "this node's memory limit for partially received requests is reached";
             Problem::new(Reason::Overloaded, message)
         };
@@ -90,7 +92,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             return Err(too_large());
         }
         let mut total = length.unwrap_or(SHORT_BYTES_MAX);
-        let mut memory = None;
+        let mut upload = node.half_read.upload(owner, total);
         let mut bytes = Vec::new();
         let mut chunks = body.into_data_stream();
         let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
@@ -99,11 +101,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                 .await
                 .map_err(|_| timeout_error(bytes.len()))?
             else {
-                return Ok(Self {
-                    headers: head.headers,
-                    bytes: bytes.into(),
-                    _memory: memory,
-                });
+                break;
             };
             let chunk = chunk
                 .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
@@ -114,25 +112,34 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             // A body of unknown length moves to the budget for large ones.
             if needed > total {
                 total = MAX;
-                memory = None;
+                upload = node.half_read.upload(owner, total);
             }
-            let permit = match &mut memory {
-                Some(permit) => permit,
-                None => memory.insert(
-                    node.half_read
-                        .reserve(owner, total)
-                        .await
-                        .ok_or_else(overloaded)?,
-                ),
-            };
             let began = Instant::now();
-            let covered = node.half_read.grow(permit, needed, total).await;
-            bytes.reserve_exact(covered.ok_or_else(overloaded)? - bytes.len());
+            let capacity = match length {
+                Some(length) if length == needed => length,
+                _ => timeout(BUDGET_TIMEOUT, upload.cover(needed))
+                    .await
+                    .map_err(overloaded)?,
+            };
+            bytes.reserve_exact(capacity.min(total) - bytes.len());
             // Only received bytes extend the deadline, so a stalled sender times out early.
-            let earned = Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
-            deadline = (deadline + began.elapsed() + earned).min(Instant::now() + MESSAGE_TIMEOUT);
+            deadline += began.elapsed();
+            deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
             bytes.extend_from_slice(&chunk);
         }
+        let memory = match bytes.capacity() {
+            0 => None,
+            held => Some(
+                timeout(BUDGET_TIMEOUT, upload.finish(held))
+                    .await
+                    .map_err(overloaded)?,
+            ),
+        };
+        Ok(Self {
+            headers: head.headers,
+            bytes: bytes.into(),
+            _memory: memory,
+        })
     }
 }
 

@@ -238,15 +238,15 @@ impl Connection {
         fill(from, &mut frame, length.min(SMALL_BYTES_MAX)).await?;
         let mut permit = None;
         if length > SMALL_BYTES_MAX {
-            let share = budget.share(owner.unwrap_or_default());
-            let permit = permit.insert(share.acquire(frame.len()).await);
+            let mut upload = budget.share(owner.unwrap_or_default()).upload(length);
             while frame.len() < length {
-                let covered = permit.grow(UPLOAD_GROWTH * frame.len(), length).await;
+                let covered = upload.cover(UPLOAD_GROWTH * frame.len()).await;
                 let mut larger = BytesMut::with_capacity(covered);
                 larger.extend_from_slice(&frame);
                 frame = larger;
                 fill(from, &mut frame, covered).await?;
             }
+            permit = Some(upload.finish(length).await);
         }
         // Heartbeats and other tiny requests never wait.
         if factor > 1 && length * factor > SMALL_BYTES_MAX {
