@@ -6,7 +6,6 @@ from contextlib import closing, contextmanager, suppress
 from itertools import cycle
 from random import Random
 
-import pytest
 from conformance.harness.common import PATIENCE
 
 from harness.broker import running_with_tls
