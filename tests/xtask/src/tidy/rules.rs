@@ -16,6 +16,7 @@ fn state_machine_uses_only_deterministic_apis() {
         "prost",
         "serde",
         "serde_json",
+        "smallvec",
         "quorate-simpoint",
         "quorate-terms",
         "thiserror",
