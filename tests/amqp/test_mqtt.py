@@ -249,7 +249,7 @@ def test_a_message_that_expires_while_it_is_prefetched_is_not_sent(mqtt, topic):
     first = reader.peek()
     writer.publish(topic, b"-", expiry=1)
     send(writer, topic, "b")
-    time.sleep(2)
+    time.sleep(3)
     reader.settle(first)
     assert letters(reader.receive()) == "b"
     send(writer, topic, "c")

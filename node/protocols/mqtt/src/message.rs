@@ -149,17 +149,18 @@ impl View<'_> {
         self.0.meta.header(CLIENT) == Some(client_id)
     }
 
+    /// Whether it has expired a second ago, so that one with a tiny lifetime still gets through.
     pub(crate) fn has_expired(&self) -> bool {
         // A delay postpones the expiry too.
         let is_delayed = self.0.meta.delay.is_some() || self.0.meta.deliver_at.is_some();
-        !is_delayed && self.time_left().is_some_and(|left| left.is_zero())
+        let is_over = |ttl: Duration| self.time_left(ttl + Duration::from_secs(1)).is_zero();
+        !is_delayed && self.0.meta.ttl.is_some_and(is_over)
     }
 
-    /// How long until it expires, if it does.
-    fn time_left(&self) -> Option<Duration> {
-        let ttl = self.0.meta.ttl?;
+    /// How long until it has this age.
+    fn time_left(&self, age: Duration) -> Duration {
         let published_at = UNIX_EPOCH + Duration::from_millis(self.0.published_at_ms);
-        Some(self.0.until(published_at + ttl).min(ttl))
+        self.0.until(published_at + age).min(age)
     }
 
     pub(crate) fn properties(&self) -> Properties {
@@ -170,8 +171,8 @@ impl View<'_> {
         if let Some(format) = meta.header(UTF8) {
             all.set_number(Property::PayloadFormat, (format == b"1").into());
         }
-        if let Some(left) = self.time_left() {
-            let seconds = left.as_millis().div_ceil(1000).max(1);
+        if let Some(ttl) = meta.ttl {
+            let seconds = self.time_left(ttl).as_millis().div_ceil(1000).max(1);
             all.set_number(Property::MessageExpiry, seconds as u32);
         }
         let own_type = (!content_type.is_empty()).then_some(content_type.as_bytes());
