@@ -21,7 +21,7 @@ use quorate_machine::command::{CreateSub, LogConfig, OnExhausted, Settings, Star
 use quorate_service::error::QueryError;
 use quorate_service::{Context, Service};
 use quorate_terms::limits::NAME_BYTES_MAX;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use crate::caller::Caller;
@@ -37,9 +37,13 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// A waiting fetch polls while it cannot acquire messages that are ready. The interval doubles
-/// within this range.
-const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(200)..=Duration::from_secs(4);
+/// A fetch polls while it cannot acquire messages that are ready, since its empty receives would
+/// wake it. The interval doubles within this range.
+const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
+/// How often an idle fetch checks that the node has its quorum, and the caller its grant.
+const IDLE_CHECK: Duration = Duration::from_secs(10);
+/// The pause of a client whose fetch cannot wait.
+const THROTTLE: Duration = Duration::from_millis(200);
 
 /// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
 pub(crate) fn subscription(group: &str) -> String {
@@ -293,19 +297,23 @@ impl Session {
                 break;
             }
             if !may_wait || changes.len() < sources.len() {
-                caller.throttle(interval);
+                caller.throttle(THROTTLE);
                 break;
             }
-            let poll_at = deadline.min(Instant::now() + interval);
+            if has_ready {
+                sleep_until(deadline.min(Instant::now() + interval)).await;
+                interval = (2 * interval).min(*POLL_INTERVAL.end());
+                continue;
+            }
+            interval = *POLL_INTERVAL.start();
             let led = sources.iter().flat_map(|it| &it.1);
             let deposed = led.map(|it| Box::pin(caller.service().deposed(&it.context)));
             let woken = select(select_all(changes), select_all(deposed));
-            let woken = timeout_at(if has_ready { poll_at } else { deadline }, woken).await;
+            let woken = timeout_at(deadline.min(Instant::now() + IDLE_CHECK), woken).await;
             // A stopping node may still count as the leader, so waiting again would spin.
             if let Ok(Either::Right(_)) = woken {
                 deadline = Instant::now();
             }
-            interval = (2 * interval).min(*POLL_INTERVAL.end());
         }
         found
     }
