@@ -7,13 +7,15 @@ use quorate_proto::v1::publish_request::Request;
 
 /// A smaller batch repeats too little.
 const PLAIN_BYTES_MIN: usize = 4096;
-/// How many batches are sent as they are after one that did not shrink.
-const BATCHES_SKIPPED: u32 = 32;
+/// The most batches that are sent as they are after one that did not shrink.
+const BATCHES_SKIPPED_MAX: u32 = 32;
 
 /// Encodes the batches of one stream.
 pub(super) struct Compressor {
     is_enabled: bool,
     left_to_skip: u32,
+    /// It doubles with each failure in a row, so that one odd batch costs nothing.
+    next_pause: u32,
 }
 
 impl Compressor {
@@ -21,6 +23,7 @@ impl Compressor {
         Self {
             is_enabled,
             left_to_skip: 0,
+            next_pause: 0,
         }
     }
 
@@ -40,9 +43,11 @@ impl Compressor {
         }
         let compressed = compress(&batch);
         if compressed.len() > bytes - bytes / 8 {
-            self.left_to_skip = BATCHES_SKIPPED;
+            self.left_to_skip = self.next_pause;
+            self.next_pause = (2 * self.next_pause).clamp(1, BATCHES_SKIPPED_MAX);
             return Request::Batch(batch);
         }
+        self.next_pause = 0;
         Request::CompressedBatch(compressed)
     }
 }
@@ -73,12 +78,15 @@ mod tests {
     }
 
     #[test]
-    fn compression_pauses_after_a_batch_that_does_not_shrink() {
+    fn compression_pauses_only_after_several_batches_that_do_not_shrink() {
         let mut random = [0; 5000];
         rand::rngs::SmallRng::seed_from_u64(1).fill_bytes(&mut random);
         let mut compressor = Compressor::new(true);
         assert!(!compresses(&mut compressor, &random));
+        assert!(compresses(&mut compressor, &[0; 5000]));
+        // Seven attempts, with pauses of 0, 1, 2, 4, 8 and 16 batches between them.
+        assert!((0..38).all(|_| !compresses(&mut compressor, &random)));
         let skipped = (0..100).position(|_| compresses(&mut compressor, &[0; 5000]));
-        assert_eq!(skipped, Some(BATCHES_SKIPPED as usize));
+        assert_eq!(skipped, Some(BATCHES_SKIPPED_MAX as usize));
     }
 }

@@ -83,7 +83,8 @@ impl Tracer {
 
     /// Finds the traced messages in a batch for `queue`.
     pub(super) fn find_traced(&self, queue: &str, messages: &[Bytes]) -> Traced {
-        if self.collector.is_none() {
+        // The name has not been validated yet.
+        if self.collector.is_none() || queue.len() > quorate_terms::limits::QUEUE_NAME_BYTES_MAX {
             return Traced::default();
         }
         let found = (0..)

@@ -2,22 +2,37 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{StreamExt as _, TryStreamExt as _};
 use quorate_budget::node::RequestBudgets;
 use quorate_budget::{Permit, Share};
 use quorate_proto::compressed;
 use quorate_proto::v1::PublishRequest;
 use quorate_proto::v1::publish_request::Request;
+use quorate_service::error::describe::Description;
+use quorate_service::error::reason::Reason;
 use tonic::Status;
 
 use super::request_stream::Requests;
+use super::status::Failure;
 
 struct Decompressor {
     requests: Requests<PublishRequest>,
     memory: Share,
     threads: Share,
     /// Covers the last batch until the next is read, by when admission control has charged it.
-    held: Option<Permit>,
+    held: Vec<Permit>,
+}
+
+/// Whether a new stream of this owner may send compressed batches. Their memory can be held for
+/// long, by batches that wait for a rate limit. Plain ones then still get through.
+pub(super) fn has_memory(budgets: &RequestBudgets, owner: &str) -> bool {
+    (budgets.read_ahead.share(owner)).fits(4 * compressed::PLAIN_BYTES_MAX)
+}
+
+fn overloaded() -> Status {
+    let text = "no memory to decompress the batch; reopen the stream, and send it again";
+    Failure::new(Description::new(Reason::Overloaded, text)).into()
 }
 
 /// Replaces each compressed batch by its content, within the owner's share of the budgets.
@@ -32,7 +47,7 @@ pub(super) fn decompressed(
         // A batch may wait for a rate limit, which must not delay the owner's other requests.
         memory: budgets.read_ahead.share(owner.clone()),
         threads: budgets.threads.share(owner),
-        held: None,
+        held: Vec::new(),
     };
     let next = |mut it: Decompressor| async move { Ok(it.next().await?.map(|next| (next, it))) };
     futures::stream::try_unfold(decompressor, next).boxed()
@@ -40,15 +55,19 @@ pub(super) fn decompressed(
 
 impl Decompressor {
     async fn next(&mut self) -> Result<Option<PublishRequest>, Status> {
-        self.held = None;
+        self.held.clear();
         let mut next = self.requests.try_next().await?;
         if let Some(request) = next.as_mut().and_then(|it| it.request.as_mut())
             && let Request::CompressedBatch(bytes) = request
         {
-            self.held = Some(self.memory.acquire(compressed::plain_bytes(bytes)?).await);
+            let permit = self.memory.try_acquire(compressed::plain_bytes(bytes)?);
+            self.held.push(permit.ok_or_else(overloaded)?);
             // A few bytes can take long to decompress.
             let _thread = self.threads.acquire(1).await;
-            *request = Request::Batch(compressed::decompress(bytes)?);
+            let batch = compressed::decompress(bytes)?;
+            let list_bytes = batch.messages.capacity() * size_of::<Bytes>();
+            self.held.push(self.memory.charge(list_bytes));
+            *request = Request::Batch(batch);
             tokio::task::yield_now().await;
         }
         Ok(next)
@@ -82,19 +101,31 @@ mod tests {
         assert_eq!(budgets.read_ahead.used(), 0);
     }
 
+    fn exhaust(share: &Share, step: usize) -> Vec<Permit> {
+        std::iter::from_fn(|| share.try_acquire(step)).collect()
+    }
+
     #[tokio::test]
-    async fn an_owner_at_its_share_waits_and_delays_no_other() {
+    async fn an_owner_without_memory_is_told_to_reopen_and_send_plain_batches() {
         let budgets = RequestBudgets::new(1);
-        for (budget, step) in [(&budgets.read_ahead, 100_000), (&budgets.threads, 1)] {
-            let shop = budget.share("shop");
-            let held = Vec::from_iter(std::iter::from_fn(|| shop.try_acquire(step)));
-            let mut waiting = stream(&budgets, "shop");
-            for _ in 0..3 {
-                assert!(poll!(waiting.next()).is_pending());
-            }
-            assert!(stream(&budgets, "bank").next().await.unwrap().is_ok());
-            drop(held);
-            assert!(waiting.next().await.unwrap().is_ok());
+        let _held = exhaust(&budgets.read_ahead.share("shop"), 100_000);
+        let status = stream(&budgets, "shop").next().await.unwrap().unwrap_err();
+        let failure = Failure::unreadable(&status).unwrap();
+        assert_eq!(failure.told.reason, Reason::Overloaded);
+        assert!(!has_memory(&budgets, "shop") && has_memory(&budgets, "bank"));
+        assert!(stream(&budgets, "bank").next().await.unwrap().is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_owner_without_a_thread_waits_and_delays_no_other() {
+        let budgets = RequestBudgets::new(1);
+        let held = exhaust(&budgets.threads.share("shop"), 1);
+        let mut waiting = stream(&budgets, "shop");
+        for _ in 0..3 {
+            assert!(poll!(waiting.next()).is_pending());
         }
+        assert!(stream(&budgets, "bank").next().await.unwrap().is_ok());
+        drop(held);
+        assert!(waiting.next().await.unwrap().is_ok());
     }
 }

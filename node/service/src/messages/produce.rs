@@ -168,6 +168,7 @@ impl Service {
             let ended = tokio::select! {
                 biased;
                 ended = write => ended,
+                () = answers.closed() => None,
                 why = shard.lost_namespace(context.namespace()) => Some(CommandError::from(why).into()),
                 why = service.access_changed(&context) => Some(CommandError::from(why).into()),
                 () = service.0.stopping.cancelled() => Some(CommandError::from(Unavailable::ShuttingDown).into()),
