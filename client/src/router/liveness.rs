@@ -228,9 +228,13 @@ impl ShardRouter {
 
     fn watch_of(self: &Arc<Self>, current: &Leader) -> Arc<LeaderWatch> {
         let latest = &mut self.known.lock().leader_watch;
-        let is_usable =
-            |it: &Arc<LeaderWatch>| it.leader == *current && !it.replaced.is_cancelled();
-        if let Some(watch) = latest.upgrade().filter(is_usable) {
+        let is_usable = |it: &Arc<LeaderWatch>| {
+            it.leader.has_same_route(current) && !it.replaced.is_cancelled()
+        };
+        // Without the advertised address, a watch recognises fewer reports about its leader.
+        let is_informed =
+            |it: &Arc<LeaderWatch>| it.leader.advertised.is_some() || current.advertised.is_none();
+        if let Some(watch) = latest.upgrade().filter(is_usable).filter(is_informed) {
             return watch;
         }
         let replaced = CancellationToken::new();
@@ -281,6 +285,12 @@ impl ShardRouter {
 }
 
 impl Leader {
+    fn has_same_route(&self, other: &Self) -> bool {
+        self.address == other.address
+            && self.channel_made == other.channel_made
+            && self.behind == other.behind
+    }
+
     /// Whether this node forwards calls, and its answer names a new leader.
     fn forwards_to_another(&self, answer: &MembersResponse) -> bool {
         self.behind

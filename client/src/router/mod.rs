@@ -98,7 +98,7 @@ pub(crate) struct LeaderResponse<T> {
 
 /// A leader that responded. It records the channel too, because another host may have the address
 /// by now.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) struct Leader {
     pub(crate) lane: Lane,
     /// Whether the connection stays on this machine.
