@@ -8,7 +8,7 @@ from string import ascii_lowercase
 import pytest
 from conformance.harness.common import until
 from pika.exceptions import UnroutableError
-from pika.spec import Basic
+from pika.spec import Basic, Channel
 
 from harness.broker import running
 from harness.client import Client, bodies, refused, unique, x
@@ -229,6 +229,14 @@ def test_a_request_does_not_wait_for_the_partition_of_an_earlier_publish(survivo
     with closing(Wire(survivor.port)) as wire:
         wire.open().send(b"".join(publish(f"q.{key}", b"-", exchange="amq.topic") for key in ascii_lowercase))
         wire.call(Basic.Qos())
+
+
+def test_a_request_is_read_behind_more_waiting_publishes_than_a_connection_buffers(survivor):
+    large = (publish(f"q.{key}", bytes(400_000), exchange="amq.topic") for key in ascii_lowercase)
+    with closing(Wire(survivor.port)) as wire:
+        wire.open().call(Channel.Open(), 2)
+        wire.send(b"".join(large))
+        wire.call(Basic.Qos(), 2)
 
 
 def test_stomp_gets_its_receipts_while_a_partition_is_down(survivor):

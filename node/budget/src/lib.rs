@@ -15,6 +15,7 @@ use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
 
+use upload::UploadBudgets;
 pub use upload::UploadPermit;
 
 const HELD_PER_FREE: usize = 3;
@@ -41,18 +42,10 @@ struct State {
     total: usize,
     used: usize,
     held: BTreeMap<Arc<str>, usize>,
-    waiting: BTreeMap<(Arc<str>, Priority), VecDeque<Waiter>>,
+    waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
     last_waiter: u64,
-    /// The separate budget for the beginnings of uploads.
-    beginnings: Option<Budget>,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Priority {
-    Normal,
-    /// For bytes that may take long to arrive. It waits behind its owner's normal requests, and
-    /// leaves [`State::headroom`] for them.
-    Upload,
+    /// Created by the first upload.
+    uploads: Option<UploadBudgets>,
 }
 
 struct Waiter {
@@ -62,7 +55,7 @@ struct Waiter {
 }
 
 /// A place in an owner's queue, until it is dropped.
-struct Place<'a>(&'a Share, Priority, u64);
+struct Place<'a>(&'a Share, u64);
 
 impl fmt::Debug for Budget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -115,31 +108,16 @@ impl State {
         }
     }
 
-    /// Enough for the largest message, in the gateways' budgets.
-    fn headroom(&self) -> usize {
-        self.total / 16 * 3
-    }
-
-    fn has_waiters(&self, owner: &Arc<str>, priority: Priority) -> bool {
-        !self.waiting.is_empty() && self.waiting.contains_key(&(Arc::clone(owner), priority))
-    }
-
-    /// Whether a request that is first in its queue may go on.
-    fn admits(&self, owner: &Arc<str>, priority: Priority, bytes: usize) -> bool {
-        match priority {
-            Priority::Upload if self.has_waiters(owner, Priority::Normal) => false,
-            Priority::Upload if self.held.contains_key(owner) => {
-                self.fits(owner, bytes.saturating_add(self.headroom()))
-            }
-            _ => self.fits(owner, bytes),
-        }
+    fn is_contended(&self, owner: &str) -> bool {
+        let own = self.held.get(owner);
+        (self.waiting.keys()).any(|other| **other == *owner || self.held.get(other) < own)
     }
 
     fn wake(&self) {
-        for ((owner, priority), queue) in &self.waiting {
+        for (owner, queue) in &self.waiting {
             queue
                 .front()
-                .filter(|first| self.admits(owner, *priority, first.bytes))
+                .filter(|first| self.fits(owner, first.bytes))
                 .inspect(|it| it.waker.wake_by_ref());
         }
     }
@@ -148,32 +126,24 @@ impl State {
 impl Share {
     /// `None` if the bytes do not fit, or if this owner has earlier requests waiting.
     pub fn try_acquire(&self, bytes: usize) -> Option<Permit> {
-        self.try_acquire_with(Priority::Normal, bytes)
-    }
-
-    fn try_acquire_with(&self, priority: Priority, bytes: usize) -> Option<Permit> {
         let mut state = self.budget.0.lock();
-        (!state.has_waiters(&self.owner, priority) && state.admits(&self.owner, priority, bytes))
+        (!state.waiting.contains_key(&self.owner) && state.fits(&self.owner, bytes))
             .then(|| state.take(self, bytes))
     }
 
     /// Waits until the bytes fit. Cancel safe.
     pub async fn acquire(&self, bytes: usize) -> Permit {
-        self.acquire_with(Priority::Normal, bytes).await
-    }
-
-    async fn acquire_with(&self, priority: Priority, bytes: usize) -> Permit {
-        if let Some(permit) = self.try_acquire_with(priority, bytes) {
+        if let Some(permit) = self.try_acquire(bytes) {
             return permit;
         }
-        let place = self.enqueue_waiter(priority, bytes);
+        let place = self.enqueue_waiter(bytes);
         poll_fn(|cx| {
             let mut state = self.budget.0.lock();
-            let fits = state.admits(&self.owner, priority, bytes);
-            let Some(queue) = state.waiting.get_mut(&place.queue()) else {
+            let fits = state.fits(&self.owner, bytes);
+            let Some(queue) = state.waiting.get_mut(&self.owner) else {
                 return Poll::Pending;
             };
-            match queue.binary_search_by_key(&place.2, |waiter| waiter.id) {
+            match queue.binary_search_by_key(&place.1, |waiter| waiter.id) {
                 Ok(0) if fits => return Poll::Ready(state.take(self, bytes)),
                 Ok(at) => queue[at].waker.clone_from(cx.waker()),
                 Err(_) => {}
@@ -183,15 +153,17 @@ impl Share {
         .await
     }
 
-    fn enqueue_waiter(&self, priority: Priority, bytes: usize) -> Place<'_> {
+    fn enqueue_waiter(&self, bytes: usize) -> Place<'_> {
         let mut state = self.budget.0.lock();
         state.last_waiter += 1;
         let id = state.last_waiter;
-        let place = Place(self, priority, id);
         let waker = Waker::noop().clone();
-        let queue = state.waiting.entry(place.queue()).or_default();
-        queue.push_back(Waiter { id, bytes, waker });
-        place
+        state
+            .waiting
+            .entry(Arc::clone(&self.owner))
+            .or_default()
+            .push_back(Waiter { id, bytes, waker });
+        Place(self, id)
     }
 
     /// Counts bytes that are in memory already, even beyond the budget. See [`Self::fits`].
@@ -204,33 +176,27 @@ impl Share {
         self.budget.0.lock().fits(&self.owner, bytes)
     }
 
-    /// Whether this owner waits for the budget, or one that holds less of it does.
+    /// Whether this owner waits for the budget or for that of its uploads, or one that holds less
+    /// of it does.
     pub fn is_contended(&self) -> bool {
         let state = self.budget.0.lock();
-        let own = state.held.get(&self.owner);
-        let mut owners = state.waiting.keys().map(|(owner, _)| owner);
-        owners.any(|owner| *owner == self.owner || state.held.get(owner) < own)
-    }
-}
-
-impl Place<'_> {
-    fn queue(&self) -> (Arc<str>, Priority) {
-        (Arc::clone(&self.0.owner), self.1)
+        state.is_contended(&self.owner)
+            || (state.uploads.as_ref()).is_some_and(|it| it.is_contended(&self.owner))
     }
 }
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        let Self(share, _, id) = *self;
+        let Self(share, id) = *self;
         let mut state = share.budget.0.lock();
-        let Some(queue) = state.waiting.get_mut(&self.queue()) else {
+        let Some(queue) = state.waiting.get_mut(&share.owner) else {
             return;
         };
         if let Ok(at) = queue.binary_search_by_key(&id, |waiter| waiter.id) {
             queue.remove(at);
         }
         if queue.is_empty() {
-            state.waiting.remove(&self.queue());
+            state.waiting.remove(&share.owner);
         }
         state.wake();
     }

@@ -20,7 +20,8 @@ use crate::exception::{
     RESOURCE_ERROR, Result, UNEXPECTED_FRAME, method_ids,
 };
 use crate::limits::{
-    BUFFERED_BYTES_MAX, CHANNELS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES,
+    BUFFERED_BYTES_MAX, CHANNELS_MAX, CONSUMERS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX,
+    REQUEST_OVERHEAD_BYTES,
 };
 use crate::login::{Credentials, Logins};
 use crate::method;
@@ -307,11 +308,17 @@ impl Dispatcher {
         let share = match Arc::clone(inbox).try_acquire_many_owned(bytes) {
             Ok(share) => share,
             // While reading is paused, only the writer can notice that the client has disconnected.
-            Err(_) => tokio::select! {
-                biased;
-                Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
-                () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
-            },
+            Err(_) => {
+                // Acknowledgements and the other channels' requests would wait too.
+                let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
+                let has_more = has_consumers || self.channels.len() > 1;
+                let _hurry = has_more.then(|| self.shared.hurry());
+                tokio::select! {
+                    biased;
+                    Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,
+                    () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
+                }
+            }
         };
         let is_last = matches!(request, Request::Close | Request::CloseOk);
         if let Some(open) = self.channels.get(&id) {

@@ -1,5 +1,7 @@
 //! A message whose frames are still arriving, and its memory.
 
+use std::time::Duration;
+
 use amq_protocol::protocol::basic;
 use bytes::Bytes;
 use quorate_budget::UploadPermit;
@@ -7,6 +9,9 @@ use quorate_gateway::Memory;
 
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
+
+/// An urgent message polls, because a place in a budget's queue would block those behind it.
+const URGENT_RETRY: Duration = Duration::from_millis(10);
 
 /// Its bytes are copied, so that they do not pin the read buffer.
 pub(super) struct Partial {
@@ -79,12 +84,21 @@ impl Partial {
         // at once.
         if arrived > 0 || has_others {
             let covered = match is_urgent {
-                true => self.permit.cover_urgently(self.overhead + arrived).await,
+                true => self.cover_urgently(self.overhead + arrived).await,
                 false => self.permit.cover(self.overhead + arrived).await,
             };
             self.append(covered - self.overhead);
         }
         None
+    }
+
+    async fn cover_urgently(&mut self, needed: usize) -> usize {
+        loop {
+            match self.permit.try_cover_urgently(needed) {
+                Some(covered) => return covered,
+                None => tokio::time::sleep(URGENT_RETRY).await,
+            }
+        }
     }
 
     fn append(&mut self, capacity: usize) {

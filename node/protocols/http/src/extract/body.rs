@@ -97,11 +97,13 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let mut chunks = body.into_data_stream();
         let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
         loop {
-            let Some(chunk) = timeout_at(deadline, chunks.next())
-                .await
-                .map_err(|_| timeout_error(bytes.len()))?
-            else {
-                break;
+            let check_at = deadline.min(Instant::now() + MESSAGE_TIMEOUT);
+            let chunk = match timeout_at(check_at, chunks.next()).await {
+                Ok(Some(chunk)) => chunk,
+                Ok(None) => break,
+                // A stalled sender must give its memory to those that wait.
+                Err(_) if check_at < deadline && !upload.is_contended() => continue,
+                Err(_) => return Err(timeout_error(bytes.len())),
             };
             let chunk = chunk
                 .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
@@ -122,7 +124,7 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
                     .map_err(overloaded)?,
             };
             bytes.reserve_exact(capacity.min(total) - bytes.len());
-            // Only received bytes extend the deadline, so a stalled sender times out early.
+            // Only received bytes extend the deadline.
             deadline += began.elapsed();
             deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
             bytes.extend_from_slice(&chunk);
