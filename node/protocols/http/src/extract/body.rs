@@ -27,6 +27,9 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// The body size limit for publishes, which fits the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
+/// How often a stalled upload checks whether others wait for memory.
+const CONTENTION_CHECK: Duration = Duration::from_secs(1);
+
 /// Bounds the total bytes parsed, since each rewritten number causes another pass.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -96,15 +99,20 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
         let mut bytes = Vec::new();
         let mut chunks = body.into_data_stream();
         let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
+        let mut pause_max = MESSAGE_TIMEOUT;
         loop {
-            let check_at = deadline.min(Instant::now() + MESSAGE_TIMEOUT);
+            let check_at = deadline.min(Instant::now() + pause_max);
             let chunk = match timeout_at(check_at, chunks.next()).await {
                 Ok(Some(chunk)) => chunk,
                 Ok(None) => break,
                 // A stalled sender must give its memory to those that wait.
-                Err(_) if check_at < deadline && !upload.is_contended() => continue,
+                Err(_) if check_at < deadline && !upload.is_contended() => {
+                    pause_max = CONTENTION_CHECK;
+                    continue;
+                }
                 Err(_) => return Err(timeout_error(bytes.len())),
             };
+            pause_max = MESSAGE_TIMEOUT;
             let chunk = chunk
                 .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
             if bytes.len() + chunk.len() > MAX {
