@@ -18,6 +18,24 @@ async def test_concurrent_publishes_keep_their_order_and_closing_waits_for_them(
     assert [receipt.position for receipt in await receipts] == list(range(1, 1501))
 
 
+async def test_no_call_overtakes_a_publish_many_that_exceeds_the_window(settings):
+    async with aio.Client(**settings) as client, client.queue("q").producer(window=10) as producer:
+        many, last, _ = await asyncio.gather(
+            producer.publish_many(range(2000)), producer.publish(-1), producer.close()
+        )
+    assert [receipt.position for receipt in [*many, last]] == list(range(1, 2002))
+
+
+async def test_a_waiting_flush_does_not_block_a_send(settings, quorate_cluster):
+    async with aio.Client(**settings) as client, client.queue("q").producer() as producer:
+        with quorate_cluster.paused():
+            await producer.send(1)
+            flushed = asyncio.ensure_future(producer.flush())
+            await asyncio.sleep(0)
+            await producer.send(2)
+        await flushed
+
+
 @pytest.mark.parametrize("batched", [False, True])
 async def test_a_cancelled_receive_loses_nothing(settings, batched):
     seen, cancelled = [], 0

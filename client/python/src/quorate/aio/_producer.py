@@ -117,7 +117,9 @@ class Producer(Session, Generic[T]):
     async def send(self, value: T | Message[T], **options: Unpack[MessageOptions]) -> Pending:
         """Sends without waiting for the receipt. It waits only while the window is full."""
         data = bytearray()
-        return await self._submit([outgoing(self._codec, value, options, data)], data, seen=False)
+        message = outgoing(self._codec, value, options, data)
+        async with self._turn:
+            return await self._submit([message], data, seen=False)
 
     async def publish(self, value: T | Message[T], **options: Unpack[MessageOptions]) -> Receipt:
         """Returns once a majority has the message on disk."""
@@ -130,7 +132,11 @@ class Producer(Session, Generic[T]):
     async def flush(self) -> None:
         """Waits for all messages. Raises the first failure of a `send` whose result nobody has read."""
         async with self._turn:
-            while self._in_flight:
+            earlier = list(self._in_flight)
+        for pending in earlier:
+            await self._link.wait(pending._op)
+        async with self._turn:
+            while self._in_flight and self._in_flight[0].done():
                 await self._retire()
             unseen, self._unseen = list(self._unseen), {}
         if unseen:
@@ -144,18 +150,20 @@ class Producer(Session, Generic[T]):
     async def _publish(self, codec: Codec[T], values: Sequence[Any], options: MessageOptions) -> list[Result]:
         parts: list[Pending | QuorateError] = []
         chunk, data = [], bytearray()
-        for count, value in enumerate(values, 1):
-            invalid = None
-            try:
-                chunk.append(outgoing(codec, value, options, data))
-            except QuorateError as error:
-                invalid = error
-            if invalid or count % CHUNK == 0 or len(data) >= CHUNK_BYTES or count == len(values):
-                if chunk:
-                    parts.append(await self._submit(chunk, data, seen=True))
-                if invalid:
-                    parts.append(invalid)
-                chunk, data = [], bytearray()
+        # One turn for all chunks, so that no later call, flush or close gets between them.
+        async with self._turn:
+            for count, value in enumerate(values, 1):
+                invalid = None
+                try:
+                    chunk.append(outgoing(codec, value, options, data))
+                except QuorateError as error:
+                    invalid = error
+                if invalid or count % CHUNK == 0 or len(data) >= CHUNK_BYTES or count == len(values):
+                    if chunk:
+                        parts.append(await self._submit(chunk, data, seen=True))
+                    if invalid:
+                        parts.append(invalid)
+                    chunk, data = [], bytearray()
         results: list[Result] = []
         for part in parts:
             if isinstance(part, Pending):
@@ -166,26 +174,26 @@ class Producer(Session, Generic[T]):
         return results
 
     async def _submit(self, messages: Sequence[object], data: bytearray, seen: bool) -> Pending:
-        async with self._turn:
-            if self._opening.call:  # a shared producer
-                await self._link.wait(self._opening)
-            if not self._opening.ok:
-                return Pending(self, self._opening, len(messages), seen)
-            await self._link.cooperate()
-            count, size = self._sent
-            while self._in_flight:
-                count_done, size_done = self._in_flight[0]._before
-                if count - count_done < self._window and size - size_done < WINDOW_BYTES:
-                    break
-                await self._retire()
-            op = self._link.start("producer.publish", (self._id, messages), data)
-            pending = Pending(self, op, len(messages), seen)
-            self._failed_at_once = op.call is None and pending._has_failed()
-            if self._failed_at_once and not seen:
-                receipt(pending._results())
-            self._in_flight.append(pending)
-            self._sent = (count + len(messages), size + len(data))
-            return pending
+        """The caller holds the turn."""
+        if self._opening.call:  # a shared producer
+            await self._link.wait(self._opening)
+        if not self._opening.ok:
+            return Pending(self, self._opening, len(messages), seen)
+        await self._link.cooperate()
+        count, size = self._sent
+        while self._in_flight:
+            count_done, size_done = self._in_flight[0]._before
+            if count - count_done < self._window and size - size_done < WINDOW_BYTES:
+                break
+            await self._retire()
+        op = self._link.start("producer.publish", (self._id, messages), data)
+        pending = Pending(self, op, len(messages), seen)
+        self._failed_at_once = op.call is None and pending._has_failed()
+        if self._failed_at_once and not seen:
+            receipt(pending._results())
+        self._in_flight.append(pending)
+        self._sent = (count + len(messages), size + len(data))
+        return pending
 
     async def _retire(self) -> None:
         oldest = self._in_flight[0]
