@@ -20,8 +20,7 @@ const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 /// A command with its encoded length and its weight, which are computed once.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Measured {
-    /// Boxed, because it is large and passes through several futures and queues.
-    command: Box<Command>,
+    command: Command,
     bytes: usize,
     weight: u64,
 }
@@ -32,7 +31,7 @@ impl Measured {
     /// # Errors
     /// The command exceeds the size limit for commands.
     pub fn of(command: impl Into<Command>) -> Result<Self, Refusal> {
-        let command = Box::new(command.into());
+        let command = command.into();
         let weight = command.op.as_ref().map_or(0, Op::weight);
         let bytes = command.encoded_len();
         Refusal::unless_at_most("request", bytes, COMMAND_BYTES_MAX, "bytes encoded")?;
