@@ -3,7 +3,7 @@ from contextlib import suppress
 from datetime import datetime, timedelta, timezone
 
 import pytest
-from support import take
+from support import take, until
 
 from quorate import Client, Message, Producer, Receipt, errors
 from quorate.aio import _shared
@@ -31,6 +31,34 @@ def test_publish_many_keeps_the_order_beyond_the_window(queue):
     assert queue.publish_many([]) == []
     with pytest.raises(errors.ConfigError, match="not one str"):
         queue.publish_many("abc")
+
+
+def test_flush_does_not_wait_for_the_linger(queue):
+    with queue.producer(linger=10) as producer, ThreadPoolExecutor(1) as threads:
+        pending = producer.send(1)
+        flushed = threads.submit(producer.flush)
+        assert pending.result(timeout=9).position == 1
+        flushed.result()
+
+
+def test_a_linger_above_the_timeout_does_not_fail_the_producer(settings, queue):
+    with Client(**settings, timeout=8) as client:
+        assert client.queue("q").producer(linger=10).publish(1).position == 1
+
+
+def test_threads_that_wait_for_the_window_are_served_in_order(queue, quorate_cluster):
+    with queue.producer(window=1) as producer, ThreadPoolExecutor(4) as threads:
+        waiting = producer._core._turn._waiting
+        with quorate_cluster.paused():
+            sends = [threads.submit(lambda: [producer.send(value) for value in (0, 1, 5, 6)])]
+            until(lambda: producer._core._in_flight)
+            for value in 2, 3, 4:
+                sends.append(threads.submit(producer.send, value))
+                until(lambda: len(waiting) == len(sends) - 1)
+        for send in sends:
+            send.result()
+    values = [it.value for it in take(queue.consumer(), 7)]
+    assert [value for value in values if value > 1] == [2, 3, 4, 5, 6]
 
 
 def test_bad_messages_do_not_fail_their_neighbours(queue):

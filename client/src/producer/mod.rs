@@ -140,7 +140,7 @@ impl<T, C> ProducerBuilder<T, C> {
 
     /// Sets how long a message waits for its batch to fill, 0 to 10 s. Default 0. Higher values
     /// reduce the cost per message and add latency. [`Producer::flush`] and [`Producer::close`]
-    /// send immediately.
+    /// send immediately. At most half of the client's timeout is spent on this wait.
     #[must_use]
     pub fn linger(mut self, linger: Duration) -> Self {
         self.linger = linger;
@@ -208,7 +208,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let limits = BatchLimits {
             messages: self.batch_messages,
             bytes: self.batch_bytes,
-            linger: self.linger,
+            linger: self.linger.min(calls.timeout / 2),
             compress: self.compress,
             window: (self.window as usize, window_bytes as usize),
         };

@@ -104,6 +104,7 @@ pub(crate) fn start(
     Ok(match op {
         "producer.open" => producer::open(state, parse(json)?).boxed(),
         "producer.publish" => producer::publish(state, parse(json)?, data).boxed(),
+        "producer.skip_linger" => producer::skip_linger(state, parse(json)?).boxed(),
         "producer.close" => producer::close(state, parse(json)?).boxed(),
         "consumer.open" => consumer::open(state, parse(json)?).boxed(),
         "consumer.take" => now(consumer::take(&state, parse(json)?)),

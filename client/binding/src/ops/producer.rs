@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use quorate_client::{Error, Producer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -97,6 +98,16 @@ pub(super) async fn publish(
         }
     }
     Ok(Reply::of(&results))
+}
+
+/// Sends the queued messages at once.
+pub(super) async fn skip_linger(state: Arc<State>, id: u64) -> Answer {
+    let open = state.producers.get(id)?;
+    if let Some(producer) = open.lock().await.as_ref() {
+        // The first poll of a flush does that. Waiting for its end would block later messages.
+        let _ = producer.flush().now_or_never();
+    }
+    Ok(empty_reply(()))
 }
 
 /// Waits for the messages in flight. With `keep`, the session stays on the server, to be resumed by

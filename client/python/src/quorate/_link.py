@@ -230,15 +230,29 @@ class Resource(ABC):
 
 
 class _ThreadLock:
+    """Serves threads in the order in which they arrive."""
+
     def __init__(self) -> None:
         # Reentrant, so that Ctrl-C just after `acquire` does not lock the main thread out.
         self._pid, self._lock = os.getpid(), threading.RLock()
+        self._waiting: list[threading.Event] = []
 
     async def __aenter__(self) -> None:
-        if not self._lock.acquire(blocking=False):
-            if self._pid != os.getpid():  # its holder is a thread of the parent
-                raise _forked()
+        may_pass = not self._waiting or self._lock._is_owned()  # type: ignore[attr-defined]
+        if may_pass and self._lock.acquire(blocking=False):
+            return
+        if self._pid != os.getpid():  # its holder is a thread of the parent
+            raise _forked()
+        turn = threading.Event()
+        self._waiting.append(turn)
+        try:
+            if self._waiting[0] is not turn:
+                turn.wait()
             self._lock.acquire()
+        finally:
+            self._waiting.remove(turn)
+            for following in self._waiting[:1]:
+                following.set()
 
     async def __aexit__(self, *_: object) -> None:
         self._lock.release()

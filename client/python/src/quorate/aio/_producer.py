@@ -133,6 +133,8 @@ class Producer(Session, Generic[T]):
         """Waits for all messages. Raises the first failure of a `send` whose result nobody has read."""
         async with self._turn:
             earlier = list(self._in_flight)
+            if not all(pending.done() for pending in earlier):
+                self._link.start("producer.skip_linger", self._id)
         for pending in earlier:
             await self._link.wait(pending._op)
         async with self._turn:
