@@ -74,6 +74,7 @@ impl HealthMonitor {
             };
             replica.reports().set_paused_followers(BTreeSet::new());
             replica.set_refusal(None);
+            replica.set_cut_off(false);
             return;
         }
         let leads_since = *self.leads_since.get_or_insert_with(Instant::now);
@@ -82,6 +83,11 @@ impl HealthMonitor {
         reports.insert(replica.node_id(), own);
         let membership = replica.membership();
         let leads_for = leads_since.elapsed();
+        let unconfirmed_for = replica.time_since_quorum().unwrap_or(leads_for);
+        // A single voter needs no confirmation, even after its process was paused.
+        let has_peers = membership.voters.iter().any(|set| set.len() > 1);
+        let is_cut_off = has_peers && unconfirmed_for > settings.cut_off_after();
+        replica.set_cut_off(is_cut_off && !planted(Bug::CutOffLeaderKeepsStreams));
         let blocked_after = settings.log_blocked_after(replica.log().writing_bytes());
         let is_blocked = replica.health().is_log_full()
             && own.is_stalled(blocked_after)

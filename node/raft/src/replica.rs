@@ -116,6 +116,8 @@ struct Inner {
     resets: Arc<Resets>,
     /// Why new data is being rejected, if it is.
     refusal: watch::Sender<Option<Shortage>>,
+    /// See [`Replica::is_cut_off`].
+    is_cut_off: watch::Sender<bool>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
     under_way: Arc<InflightSnapshots>,
     arriving: IncomingSnapshot,

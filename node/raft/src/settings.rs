@@ -62,6 +62,12 @@ impl Settings {
         Duration::from_millis(2 * self.election_ms_max)
     }
 
+    /// How long a leader may lack a majority before it sends its clients away. The other members
+    /// have had several chances to elect a successor by then.
+    pub(crate) fn cut_off_after(&self) -> Duration {
+        Duration::from_millis(6 * self.election_ms_max)
+    }
+
     /// How long a log with a full write buffer may make no progress before it counts as blocked. A
     /// large write gets the extra time that a slow volume needs for it.
     pub(crate) fn log_blocked_after(&self, writing_bytes: u64) -> Duration {

@@ -246,6 +246,8 @@ bugs! {
     SessionsNotAdopted = "sessions-not-adopted", "P8";
     /// No tick is proposed after the third term.
     TickerStops = "ticker-stops", "P8";
+    /// A leader that cannot reach its peers keeps its idle streams.
+    CutOffLeaderKeepsStreams = "cut-off-leader-keeps-streams", "P8";
 
     /// Admission accepts every request, however many are still pending.
     AdmissionUnbounded = "admission-unbounded", "P12";

@@ -8,6 +8,7 @@ mod backups;
 mod clock;
 mod compact;
 mod conservation;
+mod cut_off;
 mod drain;
 mod failover;
 mod forward;
@@ -54,6 +55,8 @@ pub(crate) enum Drill {
     Founder,
     /// Leaders crash, fall silent and stop, and work resumes within the promised time.
     Failover,
+    /// The leader loses its peers, but clients still reach it.
+    CutOff,
     /// Clients reach one node only, which forwards to leaders that fail.
     Forward,
     /// A publisher keeps its rate beside hostile clients.
@@ -161,6 +164,7 @@ pub(crate) fn run(
         Drill::Recover => recover::run(stage),
         Drill::Founder => founder::run(stage),
         Drill::Failover => failover::run(stage),
+        Drill::CutOff => cut_off::run(stage),
         Drill::Schemas => schemas::run(stage),
         Drill::Forward => forward::run(stage),
         Drill::Neighbours => neighbours::run(stage),

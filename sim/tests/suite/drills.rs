@@ -7,7 +7,8 @@ use libtest_mimic::Trial;
 
 use crate::child::{sim, sim_ok, slow_test, test, text};
 
-pub const DRILLS: [(&str, &[&str]); 34] = [
+pub const DRILLS: [(&str, &[&str]); 35] = [
+    ("cut-off", &["cut-off-leader-keeps-streams"]),
     ("neighbours", &["request-budget-shared"]),
     (
         "amqp",

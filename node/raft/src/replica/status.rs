@@ -1,6 +1,7 @@
 //! Reports the status of a replica and of the shard's members.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use openraft::ServerState;
@@ -181,6 +182,35 @@ impl Replica {
             // If Raft's queue is full, the member waits for the next regular heartbeat.
             let _ = futures::FutureExt::now_or_never(self.0.raft.trigger().heartbeat());
         }
+    }
+
+    /// Whether this node is a leader that has not reached a majority for several election timeouts.
+    /// It may have been replaced, but cannot learn of that.
+    pub fn is_cut_off(&self) -> bool {
+        *self.0.is_cut_off.borrow()
+    }
+
+    /// Returns once [`Self::is_cut_off`] holds.
+    pub async fn await_cut_off(&self) {
+        // This replica has the sender.
+        let _ = self.0.is_cut_off.subscribe().wait_for(|it| *it).await;
+    }
+
+    pub(crate) fn set_cut_off(&self, is_cut_off: bool) {
+        let update = |old: &mut bool| std::mem::replace(old, is_cut_off) != is_cut_off;
+        if self.0.is_cut_off.send_if_modified(update) && is_cut_off {
+            let shard = self.0.shard;
+            tracing::warn!(
+                shard,
+                "this leader cannot reach a majority: ending its clients' streams"
+            );
+        }
+    }
+
+    /// How long ago a majority last confirmed this leader; `None` if it has not yet.
+    pub(crate) fn time_since_quorum(&self) -> Option<Duration> {
+        let confirmed = self.0.raft.metrics().borrow_watched().last_quorum_acked?;
+        Some(openraft::Instant::elapsed(&confirmed.into_inner()))
     }
 
     /// Subscribes to the reason why this leader rejects new data; `None` while it accepts data or

@@ -76,7 +76,8 @@ impl Service {
                 leader,
             });
         };
-        let leader = shard.leadership.borrow().leader.unwrap_or(0);
+        let leader = shard.leadership.borrow().leader;
+        let leader = leader.filter(|_| !shard.replica.is_cut_off()).unwrap_or(0);
         let membership = if id == FIRST {
             self.nodes()
         } else {

@@ -140,12 +140,13 @@ impl Shard {
         self.not_leader(leader)
     }
 
-    /// Returns when this node no longer serves a namespace, because it has lost the leadership or a
-    /// split has moved the namespace.
+    /// Returns when this node no longer serves a namespace, because it has lost the leadership or
+    /// its majority, or because a split has moved the namespace.
     pub async fn lost_namespace(&self, name: &str) -> Unavailable {
         tokio::select! {
             biased;
             why = self.lost_leadership() => why,
+            () = self.replica.await_cut_off() => Unavailable::NoQuorum,
             () = self.await_departure(name) => Unavailable::Moving,
         }
     }

@@ -37,91 +37,108 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
             return;
         };
         // The state includes all sessions from earlier terms only after the barrier.
-        if replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
+        if replica.is_cut_off() || replica.read_barrier(BARRIER_TIMEOUT).await.is_err() {
             tokio::time::sleep(CHECK_INTERVAL).await;
             continue;
         }
         if !planted(Bug::SessionsNotAdopted) {
             adopt_sessions(&hub, &replica);
         }
-        // Compare terms: if leadership was lost and regained between two checks, sessions may have
-        // attached elsewhere.
-        while is_leader_in_term(&leadership, term) {
-            if moves.has_changed().unwrap_or(false) {
-                moves.mark_unchanged();
-                adopt_sessions(&hub, &replica);
-            }
-            // Pause deliveries with a credit of 0; the next attach sets a new credit. If the
-            // proposal fails, the session still expires later.
-            let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
-            let muted = absent
-                .filter(|one| find_one_shot(&replica, one.consumer).is_none())
-                .map(|one| {
-                    let away = if one.was_here {
-                        Away::Lost
-                    } else {
-                        Away::Unheard
-                    }
-                    .into();
-                    let Absent {
-                        consumer,
-                        generation,
-                        ..
-                    } = one;
-                    proposer.propose(Op::Credit(Credit {
-                        consumer,
-                        generation,
-                        credit: 0,
-                        away,
-                    }))
-                });
-            drop(join_all(muted).await);
-            for Absent {
-                consumer,
-                generation,
-                was_here,
-            } in hub.timed_out_sessions(Instant::now())
-            {
-                // A split leaves many of these, and each would take an entry to be refused.
-                if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
-                    hub.forget(consumer, generation);
-                    continue;
-                }
-                let died = match find_one_shot(&replica, consumer) {
-                    Some(session) if may_be_processing(&session) => continue,
-                    Some(_) => false,
-                    None => was_here,
-                };
-                let end = || {
-                    Op::Detach(Detach {
-                        consumer,
-                        generation,
-                        died,
-                    })
-                };
-                if buggify("node/sessions/end_twice") {
-                    let _ = proposer.propose(end()).await;
-                }
-                // On success, the entry's effect removes the session from the hub. An unknown
-                // outcome is retried in the next round.
-                if let Ok(Err(_)) = proposer.propose(end()).await {
-                    // The session has ended, or was resumed under another generation, whose timer
-                    // must then start.
-                    hub.forget(consumer, generation);
-                    adopt_sessions(&hub, &replica);
-                }
-            }
-            let soon = buggify("node/sessions/look_early");
-            tokio::time::sleep(if soon {
-                Duration::from_millis(1)
-            } else {
-                CHECK_INTERVAL
-            })
-            .await;
-        }
-        if !leadership.borrow().mine {
+        let is_cut_off = tokio::select! {
+            biased;
+            () = replica.await_cut_off() => true,
+            () = expire_sessions(&replica, &proposer, &hub, &mut moves, term) => false,
+        };
+        // When a majority is back, each session gets its whole timeout to reconnect.
+        if is_cut_off || !leadership.borrow().mine {
             hub.clear();
         }
+    }
+}
+
+/// Returns when this node no longer leads in `term`.
+async fn expire_sessions(
+    replica: &Replica,
+    proposer: &Proposer,
+    hub: &Hub,
+    moves: &mut watch::Receiver<u64>,
+    term: u64,
+) {
+    let leadership = replica.leadership();
+    // Compare terms: if leadership was lost and regained between two checks, sessions may have
+    // attached elsewhere.
+    while is_leader_in_term(&leadership, term) {
+        if moves.has_changed().unwrap_or(false) {
+            moves.mark_unchanged();
+            adopt_sessions(hub, replica);
+        }
+        // Pause deliveries with a credit of 0; the next attach sets a new credit. If the
+        // proposal fails, the session still expires later.
+        let absent = hub.mute(Instant::now(), MUTE_AFTER).into_iter();
+        let muted = absent
+            .filter(|one| find_one_shot(replica, one.consumer).is_none())
+            .map(|one| {
+                let away = if one.was_here {
+                    Away::Lost
+                } else {
+                    Away::Unheard
+                }
+                .into();
+                let Absent {
+                    consumer,
+                    generation,
+                    ..
+                } = one;
+                proposer.propose(Op::Credit(Credit {
+                    consumer,
+                    generation,
+                    credit: 0,
+                    away,
+                }))
+            });
+        drop(join_all(muted).await);
+        for Absent {
+            consumer,
+            generation,
+            was_here,
+        } in hub.timed_out_sessions(Instant::now())
+        {
+            // A split leaves many of these, and each would take an entry to be refused.
+            if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
+                hub.forget(consumer, generation);
+                continue;
+            }
+            let died = match find_one_shot(replica, consumer) {
+                Some(session) if may_be_processing(&session) => continue,
+                Some(_) => false,
+                None => was_here,
+            };
+            let end = || {
+                Op::Detach(Detach {
+                    consumer,
+                    generation,
+                    died,
+                })
+            };
+            if buggify("node/sessions/end_twice") {
+                let _ = proposer.propose(end()).await;
+            }
+            // On success, the entry's effect removes the session from the hub. An unknown
+            // outcome is retried in the next round.
+            if let Ok(Err(_)) = proposer.propose(end()).await {
+                // The session has ended, or was resumed under another generation, whose timer
+                // must then start.
+                hub.forget(consumer, generation);
+                adopt_sessions(hub, replica);
+            }
+        }
+        let soon = buggify("node/sessions/look_early");
+        tokio::time::sleep(if soon {
+            Duration::from_millis(1)
+        } else {
+            CHECK_INTERVAL
+        })
+        .await;
     }
 }
 
