@@ -221,7 +221,11 @@ impl Session {
             .tracer
             .find_traced(&batch.queue, &batch.messages);
         let outcome = match self.sequence.refusal(first_seq) {
-            Some(refusal) if !batch.close => BatchOutcome::Refused(refusal.into()),
+            Some(refusal) if !batch.close => {
+                // It counts as a request. Its messages count when they are sent again.
+                self.service.enforce_rate_limit(&self.context, 0).await;
+                BatchOutcome::Refused(refusal.into())
+            }
             _ => self.check_and_submit(batch).await,
         };
         QueuedBatch {
