@@ -242,6 +242,16 @@ def test_a_message_in_flight_keeps_qos_2_after_its_subscription_changes(mqtt, to
     assert (message.id, message.qos) == (number, 2)
 
 
+def test_a_message_without_a_lifetime_reaches_a_waiting_subscriber(mqtt, client, topic):
+    reader = mqtt()
+    reader.subscribe(topic)
+    # This shows that the subscriber's consumer is attached.
+    client.publish(topic, "a", "amq.topic")
+    assert letters(reader.receive()) == "a"
+    client.publish(topic, "b", "amq.topic", expiration="0")
+    assert letters(reader.receive()) == "b"
+
+
 def test_a_message_that_expires_while_it_is_prefetched_is_not_sent(mqtt, topic):
     reader, writer = mqtt(receive_max=1), mqtt()
     reader.subscribe(topic)

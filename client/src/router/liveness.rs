@@ -299,3 +299,37 @@ impl Leader {
             .is_some_and(|(behind, leader)| *behind != leader)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::connect::TcpConnector;
+    use crate::credentials::Credentials;
+    use crate::random::SystemRandom;
+
+    #[tokio::test]
+    async fn streams_to_one_leader_share_a_watch_whatever_address_it_advertises() {
+        let address = |text| Address::parse(text).unwrap();
+        let router = Arc::new(ShardRouter::new(
+            vec![address("127.0.0.1:1")],
+            Arc::new(TcpConnector),
+            Credentials::default(),
+            Arc::new(SystemRandom),
+        ));
+        let channel_made = Instant::now();
+        let watch = |used, advertised: Option<&'static str>| {
+            router.watch_of(&Leader {
+                lane: (0, 0),
+                is_local: true,
+                address: address(used),
+                channel_made,
+                behind: None,
+                advertised: advertised.map(address),
+            })
+        };
+        // The test never yields, so no watch connects.
+        let first = watch("127.0.0.1:1", Some("localhost:1"));
+        assert!(Arc::ptr_eq(&first, &watch("127.0.0.1:1", None)));
+        assert!(!Arc::ptr_eq(&first, &watch("127.0.0.1:2", None)));
+    }
+}

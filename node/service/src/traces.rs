@@ -272,3 +272,21 @@ fn outcome_name(outcome: Outcome) -> &'static str {
         Outcome::Unspecified => "unspecified",
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    struct Discard;
+
+    impl Traces for Discard {
+        fn ended(&self, _span: Span) {}
+    }
+
+    #[test]
+    fn an_overlong_queue_name_is_not_kept_while_its_batch_awaits_the_refusal() {
+        let tracer = Tracer::new(Some(Arc::new(Discard)));
+        assert_eq!(tracer.find_traced("q", &[]).queue, "q");
+        assert_eq!(tracer.find_traced(&"q".repeat(1 << 20), &[]).queue, "");
+    }
+}

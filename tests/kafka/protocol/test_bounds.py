@@ -165,6 +165,22 @@ def test_a_share_group_records_many_new_subscriptions_with_few_writes(tenant):
     assert version() - before < len(names) / 2
 
 
+def test_a_share_fetch_on_a_paused_subscription_writes_few_entries(alone):
+    def version():
+        return int(alone.http("PUT", "kv/clock", {})["version"])
+
+    topic_id = alone.create("t")
+    alone.share("g", "t")
+    alone.write("t", batch(b"job"))
+    assert alone.run("sub", "pause", "t", "g").returncode == 0
+    before = version()
+    topics = [{"topic_id": topic_id, "partitions": [{"partition_index": 0}]}]
+    limits = {"max_wait_ms": 3000, "min_bytes": 1, "max_bytes": 1 << 20, "max_records": 1}
+    answer = alone.link.call("ShareFetch", 1, group_id="g", member_id="member", topics=topics, **limits)
+    assert answer.error_code == Code.NONE
+    assert version() - before < 30
+
+
 def test_a_costly_pattern_is_matched_once(alone):
     for nth in range(10):
         alone.create(f"{nth:a>200}")
