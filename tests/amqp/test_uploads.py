@@ -1,15 +1,20 @@
 """Messages that are still arriving, on each protocol that shares their memory."""
 
+import random
+import re
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, closing
+from urllib.request import urlopen
 
 import pytest
-from conformance.harness.common import PATIENCE
+from conformance.harness.common import PATIENCE, until
 from pika.frame import Header
 from pika.spec import Basic, BasicProperties, Channel, Confirm
 
+from harness.broker import running
+from harness.client import unique
 from harness.mqtt import Mqtt
 from harness.mqtt_packets import PUBACK, Message, publish_head
 from harness.stomp import Stomp
@@ -18,32 +23,51 @@ from harness.wire import Wire, framed, method, publish
 # No queue takes these messages.
 TOPIC = "uploads"
 LARGE = bytes(15 << 20)
+# This many large messages exceed the memory for uploads.
+MANY = 10
 
 
-def amqp(node, stack):
+def amqp(node, stack, topic=TOPIC, body=LARGE):
     wire = stack.enter_context(closing(Wire(node.port))).open()
     wire.call(Confirm.Select())
-    return wire.socket, publish(TOPIC, LARGE), lambda: wire.expect(Basic.Ack)
+    return wire.socket, publish(topic, body), lambda: wire.expect(Basic.Ack)
 
 
-def mqtt(node, stack):
+def mqtt(node, stack, topic=TOPIC, body=LARGE):
     client = stack.enter_context(closing(Mqtt(node.mqtt_port)))
-    head = publish_head(5, Message(TOPIC, LARGE, 1, id=1))
-    return client.socket, head + LARGE, lambda: client.acked(PUBACK, 1) < 0x80
+    head = publish_head(5, Message(topic, body, 1, id=1))
+    return client.socket, head + body, lambda: client.acked(PUBACK, 1) < 0x80
 
 
-def stomp(node, stack):
+def stomp(node, stack, topic=TOPIC, body=LARGE, is_sized=True):
     client = stack.enter_context(closing(Stomp(node.stomp_port)))
-    head = f"SEND\ndestination:/topic/{TOPIC}\nreceipt:1\ncontent-length:{len(LARGE)}\n\n"
-    return client.socket, head.encode() + LARGE + b"\0", lambda: client.read().command == "RECEIPT"
+    size = f"content-length:{len(body)}\n" if is_sized else ""
+    head = f"SEND\ndestination:/topic/{topic}\nreceipt:1\n{size}\n"
+    return client.socket, head.encode() + body + b"\0", lambda: client.read().command == "RECEIPT"
 
 
-def http(node, stack):
+def unsized_stomp(node, stack, topic, body):
+    return stomp(node, stack, topic, body, is_sized=False)
+
+
+def http(node, stack, topic=TOPIC, body=LARGE):
     host, port = node.http.split(":")
     link = stack.enter_context(socket.create_connection((host, int(port)), PATIENCE))
-    path = f"/v1/queues/{TOPIC}/messages"
-    head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(LARGE)}\r\n\r\n"
-    return link, head.encode() + LARGE, lambda: link.recv(12).endswith(b"404")
+    path = f"/v1/queues/{topic}/messages"
+    head = f"POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n"
+    expected = b"404" if topic == TOPIC else b"201"
+    return link, head.encode() + body, lambda: link.recv(12).endswith(expected)
+
+
+def spooled_bytes(node):
+    with urlopen(f"http://{node.http}/metrics", timeout=PATIENCE) as page:
+        return float(re.search(r"^quorate_upload_spool_bytes (.+)", page.read().decode(), re.MULTILINE)[1])
+
+
+def stall(uploads, sent):
+    for link, data, _ in uploads:
+        link.sendall(memoryview(data)[:sent])
+    return uploads
 
 
 def finish(upload, sent):
@@ -52,62 +76,62 @@ def finish(upload, sent):
     return is_answered()
 
 
-def shut_down(link):
-    """Unlike a close, this ends another thread's send."""
-    with suppress(OSError):
-        link.shutdown(socket.SHUT_RDWR)
-
-
 @pytest.mark.parametrize("protocol", [amqp, mqtt, stomp, http])
-def test_an_announced_size_holds_no_memory(node, protocol):
+@pytest.mark.parametrize("sent", [200_000, 3 << 20])
+def test_stalled_uploads_neither_block_another_nor_are_closed_for_it(node, protocol, sent):
     with ExitStack() as stack:
-        first, *_ = stalled = [protocol(node, stack) for _ in range(16)]
-        for link, data, _ in stalled:
-            link.sendall(data[:1000])
+        stalled = stall([protocol(node, stack) for _ in range(MANY)], sent)
+        until("the memory to be used up", lambda: spooled_bytes(node))
         assert finish(protocol(node, stack), 0)
-        assert finish(first, 1000), "it was not closed to make space"
+        assert finish(stalled[-1], sent) and finish(stalled[0], sent)
 
 
-@pytest.mark.parametrize("protocol", [amqp, mqtt, stomp])
-def test_uploads_that_exceed_the_budget_together_all_finish(node, protocol):
-    with ExitStack() as stack, ThreadPoolExecutor(8) as threads:
-        uploads = [protocol(node, stack) for _ in range(8)]
-        for link, data, _ in uploads:
-            link.sendall(data[: 1 << 20])
-        assert all(threads.map(lambda it: finish(it, 1 << 20), uploads))
+@pytest.mark.parametrize("protocol", [amqp, mqtt, stomp, unsized_stomp, http])
+def test_a_spooled_message_arrives_intact(node, client, protocol):
+    body = random.Random(1).randbytes(2_000_001).hex()
+    client.channel.queue_bind(queue := client.queue(unique().replace(".", "-")), "amq.topic", queue)
+    with ExitStack() as stack:
+        # They reserve all the memory that their namespace may hold.
+        stall([mqtt(node, stack) for _ in range(MANY)], 5000)
+        until("the memory to be used up", lambda: spooled_bytes(node))
+        stall([mqtt(node, stack, body=bytes(1_100_000)) for _ in range(15)], 5000)
+        uploads = stall([protocol(node, stack, queue, body.encode())], -1000)
+        until("the spool to grow", lambda: spooled_bytes(node) > len(body) / 2)
+        assert finish(uploads[0], -1000)
+    assert client.next(queue).body == body
+    until("the spool to be empty", lambda: not spooled_bytes(node))
 
 
-@pytest.mark.parametrize("protocol", [amqp, mqtt, stomp])
-def test_a_shorter_message_passes_uploads_that_fill_the_budget(node, protocol):
-    def send(upload):
-        with suppress(OSError):
-            upload[0].sendall(upload[1][: 14 << 20])
-
-    with ThreadPoolExecutor(8) as threads, ExitStack() as stack:
-        uploads = [protocol(node, stack) for _ in range(8)]
-        for link, _, _ in uploads:
-            stack.callback(shut_down, link)
-        send(first := uploads[0])
-        threads.map(send, uploads[1:])
-        with closing(Mqtt(node.mqtt_port)) as client:
-            for _ in range(20):
-                assert client.publish(TOPIC, bytes(100_000)) < 0x80
-        assert finish(first, 14 << 20), "it was not closed to make space"
+@pytest.mark.full
+@pytest.mark.parametrize("protocol", [amqp, mqtt, stomp, http])
+def test_stalled_uploads_are_ended_once_they_hold_half_of_the_spool(protocol):
+    with running(1) as cluster, ExitStack() as stack:
+        [node] = cluster.nodes
+        stalled = []
+        for _ in range(90):
+            stalled += stall([protocol(node, stack)], 14 << 20)
+        # HTTP's own deadline for these bytes is over a minute.
+        stalled[0][0].settimeout(45)
+        assert stalled[0][0].recv(1 << 16), "the client is told why"
+        assert finish(protocol(node, stack), 0)
 
 
-def test_connections_that_interleave_two_large_messages_all_finish(node):
+def test_connections_that_interleave_large_messages_all_finish(node):
+    channels = range(1, 5)
+
     def interleave(wire):
-        wire.call(Channel.Open(), 2)
-        for channel in 1, 2:
+        for channel in channels[1:]:
+            wire.call(Channel.Open(), channel)
+        for channel in channels:
             wire.call(Confirm.Select(), channel)
-        for channel in 1, 2:
+        for channel in channels:
             header = Header(channel, 7 << 20, BasicProperties()).marshal()
             wire.send(method(Basic.Publish(routing_key=TOPIC), channel) + header)
         for _ in range(7 << 4):
-            wire.send(framed(3, bytes(1 << 16), 1) + framed(3, bytes(1 << 16), 2))
+            wire.send(b"".join(framed(3, bytes(1 << 16), channel) for channel in channels))
             # Lets every connection begin before the first has finished.
             time.sleep(0.01)
-        return [wire.expect(Basic.Ack) for _ in range(2)]
+        return [wire.expect(Basic.Ack) for _ in channels]
 
     with ExitStack() as stack, ThreadPoolExecutor(12) as threads:
         wires = [stack.enter_context(closing(Wire(node.port))).open() for _ in range(12)]

@@ -5,7 +5,7 @@
 //! whatever is free. Requests of one owner wait in order, and never behind those of another.
 
 pub mod node;
-mod upload;
+pub mod upload;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -14,9 +14,6 @@ use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 use parking_lot::Mutex;
-
-use upload::UploadBudgets;
-pub use upload::UploadPermit;
 
 const HELD_PER_FREE: usize = 3;
 
@@ -44,8 +41,6 @@ struct State {
     held: BTreeMap<Arc<str>, usize>,
     waiting: BTreeMap<Arc<str>, VecDeque<Waiter>>,
     last_waiter: u64,
-    /// Created by the first upload.
-    uploads: Option<UploadBudgets>,
 }
 
 struct Waiter {
@@ -84,6 +79,13 @@ impl Budget {
     /// The bytes that all owners hold.
     pub fn used(&self) -> usize {
         self.0.lock().used
+    }
+
+    /// Changes the budget's size. Permits beyond it stay valid.
+    fn resize(&self, bytes: usize) {
+        let mut state = self.0.lock();
+        state.total = bytes;
+        state.wake();
     }
 }
 
@@ -176,12 +178,23 @@ impl Share {
         self.budget.0.lock().fits(&self.owner, bytes)
     }
 
-    /// Whether this owner waits for the budget or for that of its uploads, or one that holds less
-    /// of it does.
+    /// Whether this owner waits for the budget, or one that holds less of it does.
     pub fn is_contended(&self) -> bool {
+        self.budget.0.lock().is_contended(&self.owner)
+    }
+
+    /// Whether this owner holds at least as much as is free.
+    fn holds_most(&self) -> bool {
         let state = self.budget.0.lock();
-        state.is_contended(&self.owner)
-            || (state.uploads.as_ref()).is_some_and(|it| it.is_contended(&self.owner))
+        let held = state.held.get(&self.owner).copied().unwrap_or(0);
+        held >= state.total.saturating_sub(state.used)
+    }
+}
+
+impl Permit {
+    /// Takes over another permit of the same share.
+    fn merge(&mut self, mut other: Self) {
+        self.bytes += std::mem::take(&mut other.bytes);
     }
 }
 

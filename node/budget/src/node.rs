@@ -1,16 +1,15 @@
 //! The budgets of a node's protocol gateways. Each namespace gets a fair share of each.
 
 use crate::Budget;
+use crate::upload::Uploads;
 
 const MIB: usize = 1 << 20;
 const PATTERN_THREADS: usize = 2;
 
 /// Budgets for a protocol that calls the service once per request, such as Kafka's.
 pub struct RequestBudgets {
-    /// Requests being read or handled.
+    /// Requests being handled.
     pub requests: Budget,
-    /// Requests that carry no messages and are still being received.
-    pub uploads: Budget,
     /// Requests that wait for messages.
     pub waiting: Budget,
     /// Data that throttled connections send during their pauses.
@@ -30,7 +29,6 @@ impl RequestBudgets {
     pub fn new(workers: usize) -> Self {
         Self {
             requests: Budget::new(256 * MIB),
-            uploads: Budget::new(64 * MIB),
             waiting: Budget::new(512 * MIB),
             read_ahead: Budget::new(128 * MIB),
             responses: Budget::new(256 * MIB),
@@ -45,7 +43,9 @@ impl RequestBudgets {
 /// budgets.
 #[derive(Clone, Debug)]
 pub struct SessionBudgets {
-    /// Small publishes, from their first byte until they are stored.
+    /// Messages that are still arriving.
+    pub uploads: Uploads,
+    /// Small publishes, until they are stored.
     pub small: Budget,
     /// Large publishes.
     pub large: Budget,
@@ -63,6 +63,7 @@ impl SessionBudgets {
 impl Default for SessionBudgets {
     fn default() -> Self {
         Self {
+            uploads: Uploads::default(),
             small: Budget::new(96 * MIB),
             large: Budget::new(96 * MIB),
             transactions: Budget::new(256 * MIB),

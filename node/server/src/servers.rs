@@ -13,6 +13,7 @@ use quorate_net::{http, listen};
 use quorate_raft::service::{PeerApi, Port as PeerPort};
 use quorate_raft::transport::{BoxedIo, Listener};
 use quorate_service::Service;
+use quorate_service::budgets::spool::DiskSpool;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
@@ -50,6 +51,11 @@ pub(crate) async fn start(
         spare,
     };
     let forwarder = Forwarder::new(service.clone(), ports.peers.clone(), client_slots.clone());
+    service.uploads().set_spool(DiskSpool::new(
+        parts.disk.clone(),
+        config.data_dir.clone(),
+        config.disk_reserve_bytes,
+    ));
     let api = Api::new(service.clone());
     let half_read = api.half_read(config.half_read_bytes_max);
     let grpc = api.router(half_read.clone(), forwarder.clone()).await;

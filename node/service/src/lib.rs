@@ -40,6 +40,7 @@ use std::sync::{Arc, OnceLock};
 use futures::future::BoxFuture;
 use parking_lot::RwLock;
 use quorate_budget::node::{RequestBudgets, SessionBudgets};
+use quorate_budget::upload::Uploads;
 use quorate_machine::command::{Ask, Command, Measured, Op};
 use quorate_machine::read::ReadError;
 use quorate_machine::reply::{Refusal, Reply};
@@ -108,6 +109,8 @@ struct ServiceState {
     backups: Arc<Semaphore>,
     /// Owns the tasks of open streams.
     streams: TaskTracker,
+    /// Owns the other tasks that must end before the node closes its files.
+    background: TaskTracker,
 }
 
 /// Why a response stream ended.
@@ -161,6 +164,7 @@ impl Service {
             legacy_clients: splits::LegacyClients::default(),
             backups: Arc::new(Semaphore::new(BACKUPS_MAX)),
             streams: TaskTracker::new(),
+            background: TaskTracker::new(),
         };
         Self(Arc::new(state))
     }
@@ -188,6 +192,11 @@ impl Service {
     /// The memory budgets for gateways that are built on the client library, such as AMQP's.
     pub fn session_budgets(&self) -> &SessionBudgets {
         &self.0.session_budgets
+    }
+
+    /// The space for messages that are still arriving, on any protocol.
+    pub fn uploads(&self) -> &Uploads {
+        &self.0.session_budgets.uploads
     }
 
     /// Whether the node is a member with a recovered state.
@@ -233,10 +242,13 @@ impl Service {
         self.0.stopping.child_token()
     }
 
-    /// Waits for the tasks of all streams; they end once the node is stopping.
+    /// Waits for the service's tasks; they end once the node is stopping.
     pub async fn join(&self) {
-        self.0.streams.close();
-        self.0.streams.wait().await;
+        // Streams start background tasks, so they are awaited first.
+        for tasks in [&self.0.streams, &self.0.background] {
+            tasks.close();
+            tasks.wait().await;
+        }
     }
 
     /// Starts admitting requests.

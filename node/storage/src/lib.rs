@@ -48,6 +48,7 @@ mod preflight;
 pub mod shard_dirs;
 pub mod space;
 mod space_retry;
+pub mod spool;
 pub mod state;
 #[cfg(test)]
 mod testing;

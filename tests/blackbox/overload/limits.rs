@@ -22,7 +22,7 @@ use crate::harness::{Cluster, ports, runtime, s, until};
 
 const MIB: u64 = 1024 * 1024;
 
-async fn channel(address: &str) -> Channel {
+pub(super) async fn channel(address: &str) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{address}")).expect("an address");
     endpoint.connect().await.expect("a connection")
 }

@@ -5,4 +5,5 @@ pub(crate) mod hostile;
 pub(crate) mod limits;
 pub(crate) mod malformed;
 pub(crate) mod neighbours;
+pub(crate) mod publish_streams;
 pub(crate) mod refusals;

@@ -20,7 +20,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use quorate_service::Service;
 use quorate_service::access::credentials::Credentials;
-use quorate_service::metrics::table::{CERTIFICATE, CONNECTIONS};
+use quorate_service::metrics::table::{CERTIFICATE, CONNECTIONS, UPLOAD_SPOOL};
 use quorate_tls::Acceptor;
 use serde_json::{Value, json};
 
@@ -93,6 +93,8 @@ async fn metrics(State(state): State<HealthState>, headers: HeaderMap) -> Respon
     for (port, open) in state.connections.iter().map(Slots::open_now) {
         samples.add(&CONNECTIONS, &[port], open as u64);
     }
+    let spooled = state.service.uploads().spooled_bytes();
+    samples.add(&UPLOAD_SPOOL, &[], spooled as u64);
     samples.add(
         &CERTIFICATE,
         &[],

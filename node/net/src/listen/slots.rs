@@ -18,6 +18,9 @@ use tokio::time::Instant;
 
 /// A connection without a call is closed after this long. HTTP/2 pings do not count as activity.
 pub const IDLE_MAX: Duration = Duration::from_secs(300);
+/// How many gRPC messages of a connection may be collected as uploads at once. Each can hold a
+/// frame beyond the connection's flow-control window.
+const UPLOADS_MAX: usize = 8;
 /// The minimum interval between warnings about refused connections.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -62,14 +65,14 @@ pub struct Slot {
     pool: Arc<SlotPool>,
     id: u64,
     close_signal: Arc<CloseSignal>,
-    /// Whether one of the connection's messages is waiting for the memory budget.
-    waits: AtomicBool,
+    /// How many of the connection's messages are being collected as uploads.
+    uploads: AtomicUsize,
     /// The connection's new slot, if it was moved to another port's slots.
     moved: OnceLock<Arc<Slot>>,
 }
 
-/// Marks a connection as having a waiting message, until dropped.
-pub(super) struct WaitGuard(Arc<Slot>);
+/// Counts one of a connection's uploads, until dropped.
+pub(super) struct UploadGuard(Arc<Slot>);
 
 /// Marks a connection as busy with a call, until dropped.
 pub struct Call(Arc<Slot>);
@@ -141,13 +144,12 @@ impl Slots {
             },
         );
         table.idle.insert((now, id));
-        let waits = AtomicBool::new(false);
         let moved = OnceLock::new();
         Some(Arc::new(Slot {
             pool: Arc::clone(&self.0),
             id,
             close_signal,
-            waits,
+            uploads: AtomicUsize::new(0),
             moved,
         }))
     }
@@ -231,11 +233,10 @@ impl Slot {
         self.is_closing()
     }
 
-    /// Grants one message per connection permission to wait for the budget. A waiting message's
-    /// unread data fills half of the connection's flow-control window, so two waiting messages
-    /// would starve the connection's other calls.
-    pub(super) fn try_begin_wait(self: &Arc<Self>) -> Option<WaitGuard> {
-        (!self.waits.swap(true, Ordering::AcqRel)).then(|| WaitGuard(Arc::clone(self)))
+    /// `None` if the connection has [`UPLOADS_MAX`] already.
+    pub(super) fn try_begin_upload(self: &Arc<Self>) -> Option<UploadGuard> {
+        let guard = UploadGuard(Arc::clone(self));
+        (self.uploads.fetch_add(1, Ordering::Relaxed) < UPLOADS_MAX).then_some(guard)
     }
 
     pub(crate) fn begin_call(self: &Arc<Self>) -> Call {
@@ -257,9 +258,9 @@ impl Call {
     }
 }
 
-impl Drop for WaitGuard {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
-        self.0.waits.store(false, Ordering::Release);
+        self.0.uploads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

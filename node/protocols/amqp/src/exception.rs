@@ -1,6 +1,7 @@
 //! Errors that close a channel or a connection, with RabbitMQ's reply codes and phrases.
 
 use amq_protocol::protocol::{AMQPClass, channel, connection};
+use quorate_budget::upload::UploadError;
 use quorate_client::{Error, Reason};
 
 use crate::wire::table::short_string;
@@ -51,6 +52,12 @@ pub(crate) const PUBLISH: (u16, u16) = (60, 40);
 
 pub(crate) fn method_ids(method: &AMQPClass) -> (u16, u16) {
     (method.get_amqp_class_id(), method.get_amqp_method_id())
+}
+
+impl From<UploadError> for Exception {
+    fn from(why: UploadError) -> Self {
+        RESOURCE_ERROR.with(why.to_string())
+    }
 }
 
 impl Exception {

@@ -6,10 +6,8 @@ mod credentials;
 pub mod limits;
 mod memory;
 mod outbox;
-mod upload;
 
 pub use admission::Admission;
 pub use credentials::Credentials;
 pub use memory::Memory;
 pub use outbox::Outbox;
-pub use upload::{Upload, UploadDeadline};

@@ -13,11 +13,6 @@ pub const INBOX_BYTES: u32 = 8 << 20;
 pub const REQUEST_OVERHEAD_BYTES: usize = 512;
 /// Publishes up to this size are small, and do not wait behind large ones.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// While others wait for memory, a partly sent message may fall this far behind the rate
-/// [`UPLOAD_BYTES_PER_SECOND_MIN`].
-pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(10);
-/// See [`UPLOAD_TIMEOUT`].
-pub const UPLOAD_BYTES_PER_SECOND_MIN: u32 = 256 << 10;
 /// While others wait for memory, a client may read nothing for this long.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Deliveries pause while this many bytes are buffered for a client.

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use quorate_budget::node::SessionBudgets;
+use quorate_budget::upload::UploadShare;
 use quorate_budget::{Permit, Share};
 use quorate_client::BufferLimit;
 use tokio::time::sleep;
@@ -14,10 +14,11 @@ use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX, STALL_TIMEOUT};
 
 /// A connection that buffers less than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
-const CONTENTION_CHECK: Duration = Duration::from_secs(1);
 
 /// One connection's access to the budgets.
 pub struct Memory {
+    /// The space for messages that are still arriving.
+    pub uploads: UploadShare,
     small: Share,
     large: Share,
     /// The budget of open transactions.
@@ -37,6 +38,7 @@ impl Memory {
     /// A connection's access to its namespace's shares.
     pub fn new(budgets: &SessionBudgets, namespace: &str) -> Self {
         Self {
+            uploads: budgets.uploads.share(namespace),
             small: budgets.small.share(namespace),
             large: budgets.large.share(namespace),
             transactions: budgets.transactions.share(namespace),
@@ -57,13 +59,6 @@ impl Memory {
     /// Whether any of the namespace's publishers wait for memory.
     pub fn are_publishers_waiting(&self) -> bool {
         self.small.is_contended() || self.large.is_contended()
-    }
-
-    /// Returns when publishers wait for memory.
-    pub async fn wait_until_contended(&self) {
-        while !self.are_publishers_waiting() {
-            sleep(CONTENTION_CHECK).await;
-        }
     }
 
     /// Returns when the client has read nothing for a while, and other consumers wait for memory.

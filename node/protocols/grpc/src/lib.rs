@@ -180,6 +180,7 @@ impl Api {
         HalfRead::new(
             half_read_bytes_max,
             REQUEST_BYTES_MAX,
+            self.0.uploads().clone(),
             send_budget,
             |error| status::Failure::new(error).into(),
             move |answer| {

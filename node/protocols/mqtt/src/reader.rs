@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_budget::Permit;
+use quorate_budget::upload::{Upload, UploadError};
 use quorate_client::BoxedIo;
+use quorate_gateway::Memory;
 use quorate_gateway::limits::{INBOX_BYTES, OUTBOX_BYTES_MAX, REQUEST_OVERHEAD_BYTES};
-use quorate_gateway::{Memory, Upload};
 use tokio::io::{AsyncReadExt as _, ReadHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
@@ -36,6 +37,21 @@ impl From<Fault> for End {
     fn from(fault: Fault) -> Self {
         Self::Failed(fault)
     }
+}
+
+impl From<UploadError> for End {
+    fn from(why: UploadError) -> Self {
+        match why {
+            UploadError::Closed => Self::Lost,
+            UploadError::Silent => keep_alive_timeout(),
+            why => Fault::new(Code::QUOTA_EXCEEDED, why.to_string()).into(),
+        }
+    }
+}
+
+fn keep_alive_timeout() -> End {
+    let text = "the client sent nothing for one and a half times its keep alive";
+    Fault::new(Code::KEEP_ALIVE_TIMEOUT, text).into()
 }
 
 /// A packet, and the memory that it uses until it is dropped.
@@ -101,20 +117,26 @@ impl Reader {
             let share = share.await.ok();
             let length = header.remaining;
             let budget = memory.publish_budget(bytes);
-            let permit = if !header.is_publish() && length <= ACK_BYTES_MAX {
+            let (permit, body) = if length <= READ_BYTES_MAX {
                 self.fill_to(length).await?;
                 // Acknowledgements must not wait for memory, because they free it.
-                budget.charge(bytes)
-            } else if self.buffer.len() >= length {
-                budget.acquire(bytes).await
+                let permit = match !header.is_publish() && length <= ACK_BYTES_MAX {
+                    true => budget.charge(bytes),
+                    false => budget.acquire(bytes).await,
+                };
+                (permit, self.take(length))
             } else {
-                Box::pin(self.upload(length, bytes, memory)).await?
+                Box::pin(async {
+                    let upload = self.upload(length, memory).await?;
+                    let permit = budget.acquire(bytes).await;
+                    Ok::<_, End>((permit, Bytes::from(upload.finish().await?)))
+                })
+                .await?
             };
             let charge = Charge {
                 _of_node: permit,
                 _of_connection: share,
             };
-            let body = self.take(length);
             match decode(header, body, output.encoder.version)? {
                 Packet::Ping => drop(output.outbox.add(Encoder::pingresp)),
                 Packet::Disconnect(code, expiry) => return Err(End::Disconnected(code, expiry)),
@@ -133,26 +155,14 @@ impl Reader {
         }
     }
 
-    /// Reads a packet's `length` bytes, and returns the permit for its `bytes` of memory.
-    async fn upload(
-        &mut self,
-        length: usize,
-        bytes: usize,
-        memory: &Memory,
-    ) -> Result<Permit, End> {
-        let mut upload = Upload::begin(memory, bytes);
-        while self.buffer.len() < length {
-            (upload.prepare_read(&mut self.buffer, length, self.read_bytes)).await;
-            tokio::select! {
-                biased;
-                () = upload.deadline().wait_until_overdue(memory) => {
-                    let text = "a message is incomplete, and other publishers wait for memory";
-                    return Err(Fault::new(Code::QUOTA_EXCEEDED, text).into());
-                }
-                filled = self.fill() => filled?,
-            }
-        }
-        Ok(upload.finish(bytes).await)
+    /// Receives a packet that is too long for the read buffer.
+    async fn upload(&mut self, length: usize, memory: &Memory) -> Result<Upload, UploadError> {
+        let mut upload = memory.uploads.begin(length);
+        let buffered = self.buffer.len().min(length);
+        upload.append(&self.buffer[..buffered]).await?;
+        self.buffer.advance(buffered);
+        upload.read_rest(&mut self.io, self.silence_max).await?;
+        Ok(upload)
     }
 
     async fn fill_to(&mut self, length: usize) -> Result<(), End> {
@@ -184,10 +194,7 @@ impl Reader {
                 Ok(())
             }
             Ok(_) => Err(End::Lost),
-            Err(_) => {
-                let text = "the client sent nothing for one and a half times its keep alive";
-                Err(Fault::new(Code::KEEP_ALIVE_TIMEOUT, text).into())
-            }
+            Err(_) => Err(keep_alive_timeout()),
         }
     }
 

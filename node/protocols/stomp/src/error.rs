@@ -1,6 +1,7 @@
 //! The `ERROR` frame, after which the connection is closed.
 
 use quorate_amqp::Exception;
+use quorate_budget::upload::UploadError;
 
 use crate::frame::{Version, Writer};
 
@@ -70,6 +71,15 @@ impl std::fmt::Display for Error {
 impl From<Exception> for Error {
     fn from(why: Exception) -> Self {
         Self::of_reply(&why.to_string())
+    }
+}
+
+impl From<UploadError> for End {
+    fn from(why: UploadError) -> Self {
+        match why {
+            UploadError::Closed | UploadError::Silent => Self::Closed,
+            why => Exception::from(why).into(),
+        }
     }
 }
 

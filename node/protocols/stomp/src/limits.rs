@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const HEAD_BYTES_MAX: usize = 64 << 10;
 /// Maximum headers per frame.
 pub const HEADERS_MAX: usize = 1024;
-/// Maximum size of a body without `content-length`, whose memory is reserved in advance.
+/// Maximum size of a body without `content-length`.
 pub const UNSIZED_BODY_BYTES_MAX: usize = 4 << 20;
 /// Maximum size of a receipt's, subscription's or transaction's id.
 pub const ID_BYTES_MAX: usize = 1024;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use quorate_amqp::direct::{Session, Upload};
+use quorate_amqp::direct::Session;
 use quorate_amqp::limits::{REQUEST_OVERHEAD_BYTES, SMALL_BYTES_MAX};
 use quorate_budget::Permit;
+use quorate_budget::upload::Upload;
 use quorate_client::BoxedIo;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::io::{AsyncReadExt as _, ReadHalf};
@@ -54,11 +55,11 @@ impl Reader {
     pub(crate) async fn skip_body(&mut self, head: &Head) -> Result {
         let length = match head.number("content-length")? {
             Some(length) => Some(length),
-            None => self.find_end(SMALL_BYTES_MAX, &mut None).await?,
+            None => self.find_end().await?,
         };
         let length = length.filter(|it| *it <= SMALL_BYTES_MAX);
         let length = length.ok_or_else(|| too_large("only SEND has a body"))?;
-        self.take(length, &mut None).await.map(drop)
+        self.take(length).await.map(drop)
     }
 
     /// Reads a message's body, and reserves the memory for the message.
@@ -68,45 +69,82 @@ impl Reader {
                 return Err(too_large(format!("a body may have {BODY_BYTES_MAX} bytes")).into());
             }
             Some(length) => Some(length),
-            None => self.find_end(SMALL_BYTES_MAX, &mut None).await?,
+            None => self.find_end().await?,
         };
         let overhead = head.bytes + REQUEST_OVERHEAD_BYTES;
-        let total = overhead + known.unwrap_or(UNSIZED_BODY_BYTES_MAX);
-        let mut upload = session.begin_upload(total);
-        let budgeted = &mut Some((session, &mut upload));
-        let length = match known {
-            Some(length) => length,
-            None => self
-                .find_end(UNSIZED_BODY_BYTES_MAX, budgeted)
-                .await?
-                .ok_or_else(|| {
-                    too_large(format!(
-                        "a body of more than {UNSIZED_BODY_BYTES_MAX} bytes needs content-length"
-                    ))
-                })?,
-        };
-        let body = self.take(length, budgeted).await?;
-        Ok((body, upload.finish(overhead + length).await))
-    }
-
-    /// The length of a body that ends at its first NUL; `None` if it exceeds `limit`.
-    async fn find_end(&mut self, limit: usize, upload: &mut Budgeted<'_>) -> Result<Option<usize>> {
-        let mut scanned = 0;
-        loop {
-            if let Some(at) = self.buffer[scanned..].iter().position(|it| *it == 0) {
-                return Ok(Some(scanned + at).filter(|length| *length <= limit));
+        match known {
+            Some(length) if length <= SMALL_BYTES_MAX => {
+                let body = self.take(length).await?;
+                Ok((body, session.reserve(overhead + length).await))
             }
-            scanned = self.buffer.len();
-            if scanned > limit {
-                return Ok(None);
-            }
-            self.fill_in_time(limit, upload).await?;
+            _ => Box::pin(self.long_body(known, overhead, session)).await,
         }
     }
 
-    async fn take(&mut self, length: usize, upload: &mut Budgeted<'_>) -> Result<Bytes> {
+    async fn long_body(
+        &mut self,
+        length: Option<usize>,
+        overhead: usize,
+        session: &Session,
+    ) -> Result<(Bytes, Permit)> {
+        let mut upload = session.begin_upload(length.unwrap_or(0));
+        match length {
+            Some(length) => {
+                self.move_to(&mut upload, length.min(self.buffer.len()))
+                    .await?;
+                upload.read_rest(&mut self.io, self.silence_max).await?;
+            }
+            None => self.read_to_nul(&mut upload).await?,
+        }
+        // Only the NUL is left.
+        upload.unless_overdue(self.take(0)).await??;
+        let permit = session.reserve(overhead + upload.received()).await;
+        Ok((upload.finish().await?.into(), permit))
+    }
+
+    async fn read_to_nul(&mut self, upload: &mut Upload) -> Result {
+        loop {
+            let end = self.buffer.iter().position(|it| *it == 0);
+            let count = end.unwrap_or(self.buffer.len());
+            if upload.received() + count > UNSIZED_BODY_BYTES_MAX {
+                return Err(too_large(format!(
+                    "a body of more than {UNSIZED_BODY_BYTES_MAX} bytes needs content-length"
+                ))
+                .into());
+            }
+            self.move_to(upload, count).await?;
+            if end.is_some() {
+                return Ok(());
+            }
+            upload.unless_overdue(self.fill()).await??;
+        }
+    }
+
+    async fn move_to(&mut self, upload: &mut Upload, count: usize) -> Result {
+        upload.append(&self.buffer[..count]).await?;
+        self.buffer.advance(count);
+        Ok(())
+    }
+
+    /// The length of a body that ends at its first NUL; `None` if it is not small.
+    async fn find_end(&mut self) -> Result<Option<usize>> {
+        let mut scanned = 0;
+        loop {
+            if let Some(at) = self.buffer[scanned..].iter().position(|it| *it == 0) {
+                return Ok(Some(scanned + at).filter(|length| *length <= SMALL_BYTES_MAX));
+            }
+            scanned = self.buffer.len();
+            if scanned > SMALL_BYTES_MAX {
+                return Ok(None);
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// Reads a small body and its NUL.
+    async fn take(&mut self, length: usize) -> Result<Bytes> {
         while self.buffer.len() <= length {
-            self.fill_in_time(length, upload).await?;
+            self.fill().await?;
         }
         if self.buffer[length] != 0 {
             return Err(malformed("no NUL follows the body; check its content-length").into());
@@ -126,19 +164,6 @@ impl Reader {
             }
         };
         Ok(body)
-    }
-
-    /// Like [`Self::fill`], but within the memory and deadline of a body of at most `length` bytes.
-    async fn fill_in_time(&mut self, length: usize, upload: &mut Budgeted<'_>) -> Result {
-        let Some((session, upload)) = upload else {
-            return self.fill().await;
-        };
-        (upload.prepare_read(&mut self.buffer, length, READ_BYTES)).await;
-        tokio::select! {
-            biased;
-            why = session.wait_until_overdue(upload) => Err(why.into()),
-            filled = self.fill() => filled,
-        }
     }
 
     async fn fill(&mut self) -> Result {
@@ -161,6 +186,3 @@ impl Reader {
         }
     }
 }
-
-/// A message's upload and its session. `None` for bytes that are too few to need a budget.
-type Budgeted<'a> = Option<(&'a Session, &'a mut Upload)>;

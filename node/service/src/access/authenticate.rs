@@ -186,7 +186,7 @@ impl Service {
         let service = self.clone();
         let context = context.clone();
         let own = Arc::clone(&changed);
-        self.0.streams.spawn(
+        self.0.background.spawn(
             self.0
                 .stopping
                 .clone()

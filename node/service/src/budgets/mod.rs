@@ -7,3 +7,4 @@ pub(crate) mod rate_limit;
 pub mod send_budget;
 pub(crate) mod shares;
 pub(crate) mod space;
+pub mod spool;

@@ -99,7 +99,7 @@ impl Service {
     /// Runs a task that ends once the node is stopping. The node waits for the task before it
     /// closes its files.
     pub fn spawn_for_gateway(&self, task: impl Future<Output: Send + 'static> + Send + 'static) {
-        self.0.streams.spawn(task);
+        self.0.background.spawn(task);
     }
 
     /// Passes a call to this node's gateway, if it has one, and returns the response.

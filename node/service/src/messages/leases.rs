@@ -183,7 +183,7 @@ impl Service {
                 // The caller need not wait: its next command comes after this one in the log. But a
                 // command that nobody awaits is not proposed, so a background task awaits it.
                 if let Ok(pending) = self.submit(context, detach).await {
-                    self.0.streams.spawn(
+                    self.0.background.spawn(
                         self.0
                             .stopping
                             .clone()

@@ -79,6 +79,7 @@ metrics! {
     READY = "ready", Gauge, "", &["check"], "1 if this /readyz check passes, otherwise 0";
     STREAMS = "streams", Gauge, "", &[], "Open producer, consumer and transaction streams";
     CONNECTIONS = "connections", Gauge, "", &["port"], "Open connections on the client, peer and HTTP ports";
+    UPLOAD_SPOOL = "upload_spool", Gauge, "bytes", &[], "Partly received messages that are on disk because they do not fit in memory";
     RUNTIME_TASKS = "runtime_tasks", Gauge, "", &[], "Live tasks in the async runtime";
     RUNTIME_QUEUE = "runtime_queue", Gauge, "", &[], "Async tasks waiting for a worker thread";
 

@@ -11,12 +11,15 @@ use super::frames::{CONTINUATION, DATA, END_HEADERS, HEADERS, PREFACE, SETTINGS,
 use crate::drills::harness::ms;
 use crate::world::ClientHost;
 
+pub(super) const LARGE_BYTES: usize = 2_100_000;
 const END_STREAM: u8 = 1;
 const LIST: &str = "/quorate.v1.Queues/List";
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Abuse {
     UnfinishedRequests,
+    /// Enough to use up the memory for messages of [`LARGE_BYTES`].
+    UnfinishedLargeMessages,
     ByteByByte,
     ConnectionFlood,
     LongHeaders,
@@ -25,8 +28,9 @@ pub(super) enum Abuse {
 }
 
 impl Abuse {
-    pub(super) const ALL: [Self; 6] = [
+    pub(super) const ALL: [Self; 7] = [
         Self::UnfinishedRequests,
+        Self::UnfinishedLargeMessages,
         Self::ByteByByte,
         Self::ConnectionFlood,
         Self::LongHeaders,
@@ -51,6 +55,10 @@ impl Abuse {
                     &call_frames("/quorate.v1.Transactions/Transact", 16_000_000, &[0; 99]),
                 )
                 .await?
+            }
+            Self::UnfinishedLargeMessages => {
+                let path = "/quorate.v1.Transactions/Transact";
+                open(12, &call_frames(path, LARGE_BYTES, &[0; 99])).await?
             }
             Self::ByteByByte => {
                 let mut connections = open(500, &[]).await?;

@@ -14,7 +14,7 @@ use quorate_client::{Client, Error, QueueSettings};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::harness::{OPERATOR, Outcome, Stage, ms};
-use hostile::Abuse;
+use hostile::{Abuse, LARGE_BYTES};
 
 /// The publisher offers 500 messages a second for this long.
 const OFFERED_FOR: Duration = Duration::from_secs(2);
@@ -32,7 +32,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 // An error is a result too: it must not be retried.
                 Ok(tokio::select! {
                     biased;
-                    took = publish(client) => took.map_err(|error| error.to_string()),
+                    took = publish(client, abuse) => took.map_err(|error| error.to_string()),
                     ended = abuse.run(&host, leader) => Err(format!("the hostile client ended: {ended:?}")),
                 })
             }
@@ -67,11 +67,14 @@ async fn fill(client: Client) -> Result<(), Error> {
 }
 
 /// The time from connecting to the last receipt.
-async fn publish(client: Client) -> Result<Duration, Error> {
+async fn publish(client: Client, abuse: Abuse) -> Result<Duration, Error> {
     sleep(ms(500)).await; // the abuse comes first
     let begun = Instant::now();
     let producer = client.raw_queue("neighbour").producer().open().await?;
     let mut receipts = Vec::new();
+    if matches!(abuse, Abuse::UnfinishedLargeMessages) {
+        receipts.push(producer.send(Bytes::from(vec![b'x'; LARGE_BYTES])).await?);
+    }
     let mut next = begun;
     while next < begun + OFFERED_FOR {
         sleep_until(next).await;

@@ -9,7 +9,7 @@ use amq_protocol::types::AMQPValue;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use quorate_budget::Permit;
-pub use quorate_gateway::Upload;
+use quorate_budget::upload::Upload;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
@@ -139,7 +139,7 @@ pub struct Message {
     pub properties: Bytes,
     /// Its body.
     pub body: Bytes,
-    /// From [`Upload::finish`] or [`Session::reserve_for_transaction`].
+    /// From [`Session::reserve`] or [`Session::reserve_for_transaction`].
     pub memory: Permit,
 }
 
@@ -161,9 +161,15 @@ impl Session {
         self.shared.unique_name(prefix)
     }
 
-    /// See [`Upload::begin`].
-    pub fn begin_upload(&self, total: usize) -> Upload {
-        Upload::begin(&self.shared.memory, total)
+    /// Begins to receive a message of `expected` bytes, or 0 if its size is unknown.
+    pub fn begin_upload(&self, expected: usize) -> Upload {
+        self.shared.memory.uploads.begin(expected)
+    }
+
+    /// Waits for the memory to publish a complete message.
+    pub async fn reserve(&self, bytes: usize) -> Permit {
+        let budget = self.shared.memory.publish_budget(bytes);
+        budget.acquire(bytes).await
     }
 
     /// Takes the memory to keep a message of this size until its transaction is committed.
@@ -179,11 +185,6 @@ impl Session {
                     "the open transactions of this vhost use up its share of the node's memory",
                 )
             })
-    }
-
-    /// Returns when an incomplete message is late, and other publishers wait for memory.
-    pub async fn wait_until_overdue(&self, upload: &Upload) -> Exception {
-        supervise::wait_until_overdue(&self.shared, upload.deadline()).await
     }
 
     /// Sends a method other than `basic.publish`. `bytes` is the size of its texts.

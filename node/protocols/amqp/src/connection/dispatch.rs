@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use amq_protocol::protocol::{AMQPClass, basic, channel, connection};
-use quorate_gateway::UploadDeadline;
+use quorate_budget::upload::Deadline;
 use quorate_terms::limits::BODY_BYTES_MAX;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -13,11 +13,10 @@ use tokio::time::Instant;
 
 use super::partial::Partial;
 use super::reader::{End, Reader};
-use super::supervise;
 use crate::channel::{Channel, Command, Request};
 use crate::exception::{
-    CHANNEL_ERROR, COMMAND_INVALID, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED, PUBLISH,
-    RESOURCE_ERROR, Result, UNEXPECTED_FRAME, method_ids,
+    CHANNEL_ERROR, COMMAND_INVALID, Exception, NOT_ALLOWED, NOT_IMPLEMENTED, PRECONDITION_FAILED,
+    PUBLISH, RESOURCE_ERROR, Result, UNEXPECTED_FRAME, method_ids,
 };
 use crate::limits::{
     BUFFERED_BYTES_MAX, CHANNELS_MAX, CONSUMERS_MAX, INBOX_BYTES, OUTBOX_BYTES_MAX,
@@ -37,11 +36,8 @@ pub(super) struct Dispatcher {
     inbox_bytes: Arc<Semaphore>,
     /// The total announced size of the partly received messages.
     partial_bytes: usize,
-    /// How many of them hold the memory for their whole size.
-    fully_covered: usize,
-    /// When partly received messages become overdue, and may be aborted to free memory for other
-    /// connections.
-    partial_due: UploadDeadline,
+    /// When the partly received messages become overdue.
+    partial_due: Deadline,
     pub(super) barrier: Barrier,
 }
 
@@ -76,8 +72,7 @@ impl Dispatcher {
             tasks,
             inbox_bytes,
             partial_bytes: 0,
-            fully_covered: 0,
-            partial_due: UploadDeadline::start(),
+            partial_due: Deadline::start(),
             barrier,
         }
     }
@@ -104,7 +99,7 @@ impl Dispatcher {
                 (id, frame) => {
                     let request = match self.assemble(id, frame)? {
                         Some(request) => Some(request),
-                        None => self.reserve_memory(id).await?,
+                        None => self.store_partial(id).await?,
                     };
                     if let Some((request, bytes)) = request {
                         self.send_to_channel(id, request, bytes).await?;
@@ -114,9 +109,9 @@ impl Dispatcher {
         }
     }
 
-    /// Waits for the memory of what has arrived of a channel's message, and returns the message if
-    /// it is complete. Nothing is read meanwhile.
-    async fn reserve_memory(
+    /// Stores what has arrived of a channel's message, and returns the message if it is complete.
+    /// Nothing is read meanwhile.
+    async fn store_partial(
         &mut self,
         id: u16,
     ) -> std::result::Result<Option<(Request, usize)>, End> {
@@ -127,22 +122,15 @@ impl Dispatcher {
             return Ok(None);
         };
         let has_others = self.partial_bytes > partial.announced_bytes();
-        let was_whole = partial.is_fully_covered();
-        let holds_up_others = self.fully_covered > usize::from(was_whole);
         let began = Instant::now();
-        let shared = &self.shared;
         let message = tokio::select! {
             biased;
-            message = partial.reserve(has_others, holds_up_others) => message,
-            () = shared.outbox.wait_until_failed() => return Err(End::Lost),
-            // Connections that each hold part of the budget could otherwise deadlock.
-            why = supervise::wait_until_overdue(shared, UploadDeadline::start()), if holds_up_others => {
-                return Err(why.into());
+            stored = partial.store(&self.shared.memory, has_others) => {
+                stored.map_err(Exception::from)?
             }
+            () = self.shared.outbox.wait_until_failed() => return Err(End::Lost),
         };
         self.partial_due.excuse(began);
-        self.fully_covered -= usize::from(was_whole);
-        self.fully_covered += usize::from(partial.is_fully_covered());
         let Some(message) = message else {
             return Ok(None);
         };
@@ -155,14 +143,13 @@ impl Dispatcher {
         )))
     }
 
-    /// Returns when a partly sent message is late, and other publishers wait for memory.
+    /// Returns when a partly sent message is late, and its space is needed.
     async fn wait_until_overdue(&self) -> End {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
         }
-        supervise::wait_until_overdue(&self.shared, self.partial_due)
-            .await
-            .into()
+        let uploads = &self.shared.memory.uploads;
+        Exception::from(uploads.wait_until_overdue(self.partial_due).await).into()
     }
 
     /// Waits for the channels to process their requests and to requeue what is unacknowledged.
@@ -272,9 +259,9 @@ impl Dispatcher {
             }
             (Expects::Header(method), Frame::Header(size, properties)) => {
                 if self.partial_bytes == 0 {
-                    self.partial_due = UploadDeadline::start();
+                    self.partial_due = Deadline::start();
                 }
-                let partial = Partial::new(method, &properties, size as usize, &self.shared.memory);
+                let partial = Partial::new(method, &properties, size as usize);
                 self.partial_bytes += partial.announced_bytes();
                 if self.partial_bytes > BUFFERED_BYTES_MAX {
                     return Err(RESOURCE_ERROR.with(format!(

@@ -1,109 +1,96 @@
 //! A message whose frames are still arriving, and its memory.
 
-use std::time::Duration;
-
 use amq_protocol::protocol::basic;
 use bytes::Bytes;
-use quorate_budget::UploadPermit;
+use quorate_budget::upload::{Upload, UploadError};
 use quorate_gateway::Memory;
 
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
 
-/// An urgent message polls, because a place in a budget's queue would block those behind it.
-const URGENT_RETRY: Duration = Duration::from_millis(10);
-
 /// Its bytes are copied, so that they do not pin the read buffer.
 pub(super) struct Partial {
     method: basic::Publish,
+    /// The properties, until they have moved to the upload.
     properties: Bytes,
-    body: Vec<u8>,
-    /// The last frame's bytes, until there is memory for them.
-    unreserved: Bytes,
+    /// The last frame of the body, until it has moved to the upload.
+    part: Bytes,
+    /// The properties and the body. A message with one body frame needs none.
+    upload: Option<Box<Upload>>,
+    property_bytes: usize,
     /// The announced size of the body.
-    size: usize,
-    /// The memory that it needs beside its body.
-    overhead: usize,
-    permit: UploadPermit,
+    body_bytes: usize,
+    missing_bytes: usize,
 }
 
 impl Partial {
-    pub(super) fn new(
-        method: basic::Publish,
-        properties: &[u8],
-        size: usize,
-        memory: &Memory,
-    ) -> Self {
-        let overhead = properties.len() + REQUEST_OVERHEAD_BYTES;
+    pub(super) fn new(method: basic::Publish, properties: &[u8], body_bytes: usize) -> Self {
         Self {
             method,
             properties: Bytes::copy_from_slice(properties),
-            body: Vec::new(),
-            unreserved: Bytes::new(),
-            size,
-            overhead,
-            permit: memory
-                .publish_budget(overhead + size)
-                .upload(overhead + size),
+            part: Bytes::new(),
+            upload: None,
+            property_bytes: properties.len(),
+            body_bytes,
+            missing_bytes: body_bytes,
         }
     }
 
     /// The size of its properties and its whole body.
     pub(super) fn announced_bytes(&self) -> usize {
-        self.overhead - REQUEST_OVERHEAD_BYTES + self.size
-    }
-
-    pub(super) fn is_fully_covered(&self) -> bool {
-        self.permit.is_whole()
+        self.property_bytes + self.body_bytes
     }
 
     pub(super) fn fits(&self, part: &[u8]) -> bool {
-        self.body.len() + part.len() <= self.size
+        part.len() <= self.missing_bytes
     }
 
-    /// [`Self::reserve`] must follow.
+    /// [`Self::store`] must follow.
     pub(super) fn push(&mut self, part: Bytes) {
-        self.unreserved = part;
+        self.missing_bytes -= part.len();
+        self.part = part;
     }
 
-    /// Waits for the memory of what has arrived, and returns the message if that is all. The other
-    /// arguments say whether the connection has more such messages, and one that is fully covered.
-    pub(super) async fn reserve(&mut self, has_others: bool, is_urgent: bool) -> Option<Published> {
-        let arrived = self.body.len() + self.unreserved.len();
-        if arrived == self.size {
-            let memory = self.permit.finish(self.overhead + self.size).await;
-            self.append(self.size);
-            return Some(Published {
-                method: std::mem::take(&mut self.method),
-                properties: std::mem::take(&mut self.properties),
-                body: std::mem::take(&mut self.body).into(),
-                memory: Some(memory),
-            });
+    /// Stores what has arrived, and returns the message if that is all. `has_others` says whether
+    /// the connection has more partly received messages.
+    pub(super) async fn store(
+        &mut self,
+        memory: &Memory,
+        has_others: bool,
+    ) -> Result<Option<Published>, UploadError> {
+        let is_complete = self.missing_bytes == 0;
+        // A connection's only header counts as part of its read buffer.
+        let must_keep = !is_complete && (has_others || !self.part.is_empty());
+        if must_keep || self.upload.is_some() {
+            Box::pin(self.move_to_upload(memory)).await?;
         }
-        // A connection's only header counts as part of its read buffer. Usually the rest follows
-        // at once.
-        if arrived > 0 || has_others {
-            let covered = match is_urgent {
-                true => self.cover_urgently(self.overhead + arrived).await,
-                false => self.permit.cover(self.overhead + arrived).await,
-            };
-            self.append(covered - self.overhead);
+        if !is_complete {
+            return Ok(None);
         }
-        None
-    }
-
-    async fn cover_urgently(&mut self, needed: usize) -> usize {
-        loop {
-            match self.permit.try_cover_urgently(needed) {
-                Some(covered) => return covered,
-                None => tokio::time::sleep(URGENT_RETRY).await,
+        let bytes = self.announced_bytes() + REQUEST_OVERHEAD_BYTES;
+        let permit = memory.publish_budget(bytes).acquire(bytes).await;
+        let (properties, body) = match self.upload.take() {
+            Some(upload) => {
+                let mut whole = Bytes::from(Box::pin(upload.finish()).await?);
+                (whole.split_to(self.property_bytes), whole)
             }
-        }
+            None => (
+                std::mem::take(&mut self.properties),
+                Bytes::copy_from_slice(&self.part),
+            ),
+        };
+        Ok(Some(Published {
+            method: std::mem::take(&mut self.method),
+            properties,
+            body,
+            memory: Some(permit),
+        }))
     }
 
-    fn append(&mut self, capacity: usize) {
-        self.body.reserve_exact(capacity - self.body.len());
-        self.body
-            .extend_from_slice(&std::mem::take(&mut self.unreserved));
+    async fn move_to_upload(&mut self, memory: &Memory) -> Result<(), UploadError> {
+        let bytes = self.announced_bytes();
+        let upload = (self.upload).get_or_insert_with(|| Box::new(memory.uploads.begin(bytes)));
+        upload.append(&std::mem::take(&mut self.properties)).await?;
+        upload.append(&std::mem::take(&mut self.part)).await
     }
 }

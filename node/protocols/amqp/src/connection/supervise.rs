@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use quorate_client::{Error, Occupation, Reason};
-use quorate_gateway::UploadDeadline;
 use tokio::time::sleep;
 
 use super::{GatewayState, exclusive};
@@ -72,12 +71,6 @@ pub(super) async fn wait_until_ended(
             Some(RESOURCE_ERROR.with("the client does not read, and others wait for memory"))
         }
     }
-}
-
-/// Returns when a partly sent message is late, and other publishers wait for memory.
-pub(super) async fn wait_until_overdue(shared: &ConnectionState, due: UploadDeadline) -> Exception {
-    due.wait_until_overdue(&shared.memory).await;
-    RESOURCE_ERROR.with("a message is incomplete, and other publishers wait for memory")
 }
 
 /// Returns once the credentials no longer grant access. Quotas never close an open connection.

@@ -4,20 +4,20 @@ use std::borrow::Cow;
 use std::ops::Range;
 use std::time::Duration;
 
-use axum::body::HttpBody as _;
+use axum::body::{Body, HttpBody as _};
 use axum::extract::{FromRequest, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures::StreamExt as _;
-use quorate_net::http::port::{
-    BUDGET_TIMEOUT, BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT, SHORT_BYTES_MAX,
-};
+use quorate_budget::Permit;
+use quorate_budget::upload::UploadError;
+use quorate_net::http::port::{BYTES_PER_SECOND_MIN, MESSAGE_TIMEOUT};
 use quorate_service::error::reason::Reason;
 use quorate_terms::text;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
 use super::caller::Owner;
 use crate::problem::{Problem, Result};
@@ -27,9 +27,6 @@ const SETTINGS_BYTES_MAX: usize = 1024 * 1024;
 /// The body size limit for publishes, which fits the largest message in Base64.
 const MESSAGES_BYTES_MAX: usize = 24 * 1024 * 1024;
 
-/// How often a stalled upload checks whether others wait for memory.
-const CONTENTION_CHECK: Duration = Duration::from_secs(1);
-
 /// Bounds the total bytes parsed, since each rewritten number causes another pass.
 const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
@@ -37,7 +34,7 @@ const REPARSED_BYTES_MAX: usize = 32 * 1024 * 1024;
 pub struct RawBody<const MAX: usize> {
     pub headers: HeaderMap,
     pub bytes: Bytes,
-    _memory: Option<quorate_budget::Permit>,
+    _memory: Option<Permit>,
 }
 
 /// The body of a request that publishes no messages.
@@ -78,79 +75,62 @@ impl<const MAX: usize> FromRequest<Node> for RawBody<MAX> {
             );
             return Err(problem.status(StatusCode::UNSUPPORTED_MEDIA_TYPE));
         }
-        let too_large = || {
-            Problem::field("body", format!("exceeds the limit of {MAX} bytes"))
-                .status(StatusCode::PAYLOAD_TOO_LARGE)
-        };
         let owner = head.extensions.get().map_or("", |Owner(name)| name);
-        let overloaded = |_| {
-            let message = "this node's memory limit for partially received requests is reached";
-            Problem::new(Reason::Overloaded, message)
-        };
-        let length = body
-            .size_hint()
-            .exact()
-            .map(|length| usize::try_from(length).unwrap_or(usize::MAX));
-        if length.is_some_and(|length| length > MAX) {
-            return Err(too_large());
-        }
-        let mut total = length.unwrap_or(SHORT_BYTES_MAX);
-        let mut upload = node.half_read.upload(owner, total);
-        let mut bytes = Vec::new();
-        let mut chunks = body.into_data_stream();
-        let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
-        let mut pause_max = MESSAGE_TIMEOUT;
-        loop {
-            let check_at = deadline.min(Instant::now() + pause_max);
-            let chunk = match timeout_at(check_at, chunks.next()).await {
-                Ok(Some(chunk)) => chunk,
-                Ok(None) => break,
-                // A stalled sender must give its memory to those that wait.
-                Err(_) if check_at < deadline && !upload.is_contended() => {
-                    pause_max = CONTENTION_CHECK;
-                    continue;
-                }
-                Err(_) => return Err(timeout_error(bytes.len())),
-            };
-            pause_max = MESSAGE_TIMEOUT;
-            let chunk = chunk
-                .map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
-            if bytes.len() + chunk.len() > MAX {
-                return Err(too_large());
-            }
-            let needed = bytes.len() + chunk.len();
-            // A body of unknown length moves to the budget for large ones.
-            if needed > total {
-                total = MAX;
-                upload = node.half_read.upload(owner, total);
-            }
-            let began = Instant::now();
-            let capacity = match length {
-                Some(length) if length == needed => length,
-                _ => timeout(BUDGET_TIMEOUT, upload.cover(needed))
-                    .await
-                    .map_err(overloaded)?,
-            };
-            bytes.reserve_exact(capacity.min(total) - bytes.len());
-            // Only received bytes extend the deadline.
-            deadline += began.elapsed();
-            deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
-            bytes.extend_from_slice(&chunk);
-        }
-        let memory = match bytes.capacity() {
-            0 => None,
-            held => Some(
-                timeout(BUDGET_TIMEOUT, upload.finish(held))
-                    .await
-                    .map_err(overloaded)?,
-            ),
-        };
+        let (bytes, memory) = receive(body, MAX, owner, node).await?;
         Ok(Self {
             headers: head.headers,
-            bytes: bytes.into(),
+            bytes,
             _memory: memory,
         })
     }
+}
+
+async fn receive(
+    body: Body,
+    bytes_max: usize,
+    owner: &str,
+    node: &Node,
+) -> Result<(Bytes, Option<Permit>)> {
+    let too_large = || {
+        Problem::field("body", format!("exceeds the limit of {bytes_max} bytes"))
+            .status(StatusCode::PAYLOAD_TOO_LARGE)
+    };
+    let length = body.size_hint().exact().unwrap_or(0);
+    let length = usize::try_from(length).unwrap_or(usize::MAX);
+    if length > bytes_max {
+        return Err(too_large());
+    }
+    let mut upload = node.half_read.begin_upload(owner, length);
+    let mut chunks = body.into_data_stream();
+    let mut deadline = Instant::now() + MESSAGE_TIMEOUT;
+    loop {
+        let next = upload.unless_overdue(timeout_at(deadline, chunks.next()));
+        let chunk = match next.await {
+            Ok(Ok(Some(chunk))) => chunk,
+            Ok(Ok(None)) => break,
+            _ => return Err(timeout_error(upload.received())),
+        };
+        let chunk =
+            chunk.map_err(|error| Problem::invalid(format!("failed to read the body: {error}")))?;
+        if upload.received() + chunk.len() > bytes_max {
+            return Err(too_large());
+        }
+        let began = Instant::now();
+        upload.append(&chunk).await.map_err(overloaded)?;
+        // Only received bytes extend the deadline.
+        deadline += began.elapsed();
+        deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
+    }
+    if upload.received() == 0 {
+        return Ok((Bytes::new(), None));
+    }
+    let finished = node.half_read.finish_upload(owner, upload).await;
+    let (bytes, memory) = finished.map_err(overloaded)?;
+    Ok((bytes, Some(memory)))
+}
+
+fn overloaded(why: UploadError) -> Problem {
+    Problem::new(Reason::Overloaded, why.to_string())
 }
 
 fn timeout_error(received: usize) -> Problem {

@@ -17,6 +17,7 @@ use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use kafka_protocol::messages::ApiKey;
 use quorate_budget::Permit;
+use quorate_budget::upload::UploadError;
 use quorate_net::kafka::{Busy, KafkaConnection, Seat};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, oneshot};
@@ -37,9 +38,6 @@ use crate::state::transactions::Announcement;
 use crate::transactions::stalls;
 use input::Input;
 use sasl::Authentication;
-
-/// A request reserves this many times the bytes that have arrived. Each step copies them.
-const UPLOAD_GROWTH: usize = 4;
 
 /// A pending response. If it resolves to `None`, the connection closes.
 type Pending = (BoxFuture<'static, Option<Response>>, Busy);
@@ -227,39 +225,31 @@ impl Connection {
             tracing::debug!("closing a Kafka connection: its request has {length} bytes");
             return None;
         }
-        // A slow sender must not tie up the budget for decoded requests while it uploads.
-        let budget = if factor == 1 {
-            &self.gateway.budgets().requests
-        } else {
-            &self.gateway.budgets().uploads
+        let owner = owner.unwrap_or_default();
+        let reserve = async || {
+            let budget = self.gateway.budgets().requests.share(owner);
+            budget.acquire(length * factor).await
         };
-        let mut frame = BytesMut::with_capacity(length.min(SMALL_BYTES_MAX));
-        frame.extend_from_slice(key);
-        fill(from, &mut frame, length.min(SMALL_BYTES_MAX)).await?;
-        let mut permit = None;
-        if length > SMALL_BYTES_MAX {
-            let mut upload = budget.share(owner.unwrap_or_default()).upload(length);
-            while frame.len() < length {
-                let covered = upload.cover(UPLOAD_GROWTH * frame.len()).await;
-                let mut larger = BytesMut::with_capacity(covered);
-                larger.extend_from_slice(&frame);
-                frame = larger;
-                fill(from, &mut frame, covered).await?;
-            }
-            permit = Some(upload.finish(length).await);
+        if length <= SMALL_BYTES_MAX {
+            let mut frame = BytesMut::with_capacity(length);
+            frame.extend_from_slice(key);
+            fill(from, &mut frame, length).await?;
+            // Heartbeats and other tiny requests never wait.
+            let permit = match length * factor > SMALL_BYTES_MAX {
+                true => Some(reserve().await),
+                false => None,
+            };
+            return Some((frame.freeze(), permit));
         }
-        // Heartbeats and other tiny requests never wait.
-        if factor > 1 && length * factor > SMALL_BYTES_MAX {
-            permit = Some(
-                self.gateway
-                    .budgets()
-                    .requests
-                    .share(owner.unwrap_or_default())
-                    .acquire(length * factor)
-                    .await,
-            );
-        }
-        Some((frame.freeze(), permit))
+        let mut upload = self.gateway.service.uploads().share(owner).begin(length);
+        let received = Box::pin(async {
+            upload.append(key).await?;
+            upload.read_rest(from, TRANSFER_TIMEOUT).await?;
+            let permit = reserve().await;
+            Ok::<_, UploadError>((upload.finish().await?.into(), Some(permit)))
+        });
+        let log = |why: &UploadError| tracing::debug!("closing a Kafka connection: {why}");
+        received.await.inspect_err(log).ok()
     }
 
     /// Returns when all earlier responses are written.

@@ -2,10 +2,13 @@
 
 use futures::StreamExt as _;
 use futures::stream::{iter, pending};
-use http_body::Body as _;
 use http_body_util::StreamBody;
+use quorate_budget::upload::Uploads;
+use quorate_service::budgets::send_budget::SendBudget;
 
 use super::*;
+use crate::listen::request::SHORT_BYTES_MAX;
+use crate::listen::slots::Slots;
 
 const LONG: usize = 16 * 1024 * 1024;
 
@@ -34,6 +37,7 @@ fn body_on_connection(
         Body::new(StreamBody::new(pieces.chain(pending()))),
         budgets.clone(),
         slot,
+        None,
     )
 }
 
@@ -41,6 +45,7 @@ fn budgets() -> HalfRead {
     HalfRead::new(
         3 * LONG,
         LONG + 1024,
+        Uploads::default(),
         SendBudget::default(),
         to_status,
         |_| {},
@@ -52,10 +57,14 @@ fn to_status(error: Description) -> Status {
 }
 
 async fn next_frame_size(body: &mut BudgetedBody) -> Result<usize, Status> {
+    next_frame(body).await.map(|data| data.len())
+}
+
+async fn next_frame(body: &mut BudgetedBody) -> Result<Bytes, Status> {
     let frame = std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx))
         .await
         .expect("it goes on");
-    frame.map(|frame| frame.into_data().expect("data").len())
+    frame.map(|frame| frame.into_data().expect("data"))
 }
 
 /// The sizes of the frames that are available immediately.
@@ -79,7 +88,7 @@ async fn wait_for_error(body: &mut BudgetedBody) -> (Duration, String) {
 }
 
 fn free_bytes(budgets: &HalfRead) -> usize {
-    3 * LONG - budgets.0.long.used()
+    3 * LONG - budgets.0.reserved.long.used()
 }
 
 #[tokio::test(start_paused = true)]
@@ -118,13 +127,7 @@ async fn partly_received_message_reserves_memory_for_its_full_length_until_compl
 async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     let budgets = budgets();
     let half = || vec![message(LONG)[..99].to_vec()];
-    let mut others = [
-        budgeted_body(half(), &budgets),
-        budgeted_body(half(), &budgets),
-    ];
-    for other in &mut others {
-        assert_eq!(ready_frame_sizes(other).await, [99]);
-    }
+    let _stalled = stall(&budgets).await;
     let mut third = budgeted_body(vec![[message(10), half().concat()].concat()], &budgets);
     assert_eq!(
         ready_frame_sizes(&mut third).await,
@@ -141,56 +144,57 @@ async fn exhausted_memory_budget_blocks_only_large_partly_received_requests() {
     assert_eq!(ready_frame_sizes(&mut smaller).await, [99]);
     drop(smaller);
     assert_eq!(ready_frame_sizes(&mut stranger).await, [99]);
-    drop(others);
-    assert_eq!(
-        next_frame_size(&mut third)
-            .await
-            .expect("its turn has come"),
-        99
-    );
+}
+
+/// Two messages that have stopped after 99 bytes, and hold all that their sender may reserve.
+async fn stall(budgets: &HalfRead) -> [BudgetedBody; 2] {
+    let half = || vec![message(LONG)[..99].to_vec()];
+    let mut stalled = [(); 2].map(|()| budgeted_body(half(), budgets));
+    for body in &mut stalled {
+        assert_eq!(ready_frame_sizes(body).await, [99]);
+    }
+    stalled
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_for_memory_budget_times_out() {
-    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
-    let half = || vec![message(LONG)[..99].to_vec()];
-    let mut first = budgeted_body(half(), &budgets);
-    assert_eq!(ready_frame_sizes(&mut first).await, [99]);
-    let (took, says) = wait_for_error(&mut budgeted_body(half(), &budgets)).await;
-    assert!(
-        took >= BUDGET_TIMEOUT && took < 2 * BUDGET_TIMEOUT,
-        "{took:?}"
-    );
-    assert!(says.contains("partially received"), "{says}");
+async fn stalled_messages_do_not_delay_another_of_the_same_sender_and_size() {
+    let budgets = budgets();
+    let _stalled = stall(&budgets).await;
+    let sent = [message(10), message(LONG), message(LONG), message(10)].concat();
+    // The first long message's header is split between two pieces.
+    let pieces = [&sent[..17]]
+        .into_iter()
+        .chain(sent[17..].chunks(1_000_003));
+    let mut body = budgeted_body(pieces.map(Vec::from).collect(), &budgets);
+    let began = Instant::now();
+    let mut received = Vec::new();
+    while received.len() < sent.len() {
+        received.extend_from_slice(&next_frame(&mut body).await.expect("data"));
+    }
+    assert!(received == sent);
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_one_message_per_connection_may_wait_for_the_memory_budget() {
-    let budgets = HalfRead::new(LONG, LONG, SendBudget::default(), to_status, |_| {});
-    let half = || vec![message(LONG)[..99].to_vec()];
-    let mut first = budgeted_body(half(), &budgets);
-    assert_eq!(ready_frame_sizes(&mut first).await, [99]);
-    let slots = super::super::slots::Slots::new("tests", 2);
-    let one = slots.take();
-    let other = slots.take();
-    let mut waits = body_on_connection(half(), &budgets, one.clone());
-    assert!(ready_frame_sizes(&mut waits).await.is_empty());
-    let (took, says) = wait_for_error(&mut body_on_connection(half(), &budgets, one.clone())).await;
-    assert!(
-        took < Duration::from_millis(10) && says.contains("partially received"),
-        "{took:?}: {says}"
-    );
-    let (took, _) = wait_for_error(&mut body_on_connection(half(), &budgets, other)).await;
-    assert!(took >= BUDGET_TIMEOUT, "another connection's: {took:?}");
-    drop(waits);
-    let mut next = body_on_connection(half(), &budgets, one);
-    assert!(ready_frame_sizes(&mut next).await.is_empty());
-    drop(first);
-    assert_eq!(
-        ready_frame_sizes(&mut next).await,
-        [99],
-        "its turn has come"
-    );
+async fn a_connection_has_a_limited_number_of_uploads_and_each_has_a_deadline() {
+    let budgets = budgets();
+    let _stalled = stall(&budgets).await;
+    let slots = Slots::new("tests", 2);
+    let (one, other) = (slots.take(), slots.take());
+    let begin = |slot: &Option<_>| {
+        body_on_connection(vec![message(LONG)[..99].to_vec()], &budgets, slot.clone())
+    };
+    let mut uploads = Vec::from_iter((0..8).map(|_| begin(&one)));
+    for upload in &mut uploads {
+        assert!(ready_frame_sizes(upload).await.is_empty());
+    }
+    let (took, says) = wait_for_error(&mut begin(&one)).await;
+    assert!(took.is_zero() && says.contains("too many"), "{says}");
+    uploads.pop();
+    for slot in [&one, &other] {
+        let (took, says) = wait_for_error(&mut begin(slot)).await;
+        assert!(took >= MESSAGE_TIMEOUT && says.contains("94 of"), "{says}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

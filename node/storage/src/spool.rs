@@ -1,0 +1,153 @@
+//! A temporary file that holds many growing byte strings, such as messages that are still arriving.
+//!
+//! One file serves them all, so they need no file descriptors. It has no name and is never synced,
+//! so a crash leaves nothing behind.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+
+/// The file and its blocks. All methods block.
+pub struct SpoolFile {
+    directory: PathBuf,
+    block_bytes: usize,
+    /// `None` while nothing is stored.
+    file: Option<File>,
+    entries: BTreeMap<u64, Vec<u32>>,
+    /// The unused blocks before `end`.
+    free: BTreeSet<u32>,
+    end: u32,
+}
+
+impl SpoolFile {
+    /// The file is created in `directory` when it is needed.
+    pub fn new(directory: PathBuf, block_bytes: usize) -> Self {
+        Self {
+            directory,
+            block_bytes,
+            file: None,
+            entries: BTreeMap::new(),
+            free: BTreeSet::new(),
+            end: 0,
+        }
+    }
+
+    /// Appends whole blocks to an entry, which is created if necessary.
+    ///
+    /// # Errors
+    /// The file cannot be created or written. The entry must then be removed.
+    pub fn append(&mut self, id: u64, mut data: &[u8]) -> io::Result<()> {
+        let file = match self.file.take() {
+            Some(file) => file,
+            None => tempfile::tempfile_in(&self.directory)?,
+        };
+        let file = self.file.insert(file);
+        let blocks = self.entries.entry(id).or_default();
+        let first_new = blocks.len();
+        // The lowest blocks are used first, so that the file can shrink.
+        for _ in 0..data.len() / self.block_bytes {
+            let block = self.free.pop_first().unwrap_or(self.end);
+            self.end = self.end.max(block + 1);
+            blocks.push(block);
+        }
+        for (offset, bytes) in extents(&blocks[first_new..], self.block_bytes) {
+            let (part, rest) = data.split_at(bytes);
+            file.write_all_at(part, offset)?;
+            data = rest;
+        }
+        Ok(())
+    }
+
+    /// Appends an entry's bytes to `buffer`.
+    ///
+    /// # Errors
+    /// There is no such entry, or the file cannot be read.
+    pub fn read(&self, id: u64, buffer: &mut Vec<u8>) -> io::Result<()> {
+        let (Some(file), Some(blocks)) = (&self.file, self.entries.get(&id)) else {
+            return Err(io::ErrorKind::NotFound.into());
+        };
+        for (offset, bytes) in extents(blocks, self.block_bytes) {
+            let at = buffer.len();
+            buffer.resize(at + bytes, 0);
+            file.read_exact_at(&mut buffer[at..], offset)?;
+        }
+        Ok(())
+    }
+
+    /// Removes an entry, and shortens the file as far as possible.
+    ///
+    /// # Errors
+    /// The file cannot be shortened. The entry is removed anyway.
+    pub fn remove(&mut self, id: u64) -> io::Result<()> {
+        self.free
+            .extend(self.entries.remove(&id).unwrap_or_default());
+        let old_end = self.end;
+        while self.end > 0 && self.free.remove(&(self.end - 1)) {
+            self.end -= 1;
+        }
+        if self.entries.is_empty() {
+            self.file = None;
+        }
+        match &self.file {
+            Some(file) if self.end < old_end => {
+                file.set_len(u64::from(self.end) * self.block_bytes as u64)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The offset and length of each run of consecutive blocks.
+fn extents(blocks: &[u32], block_bytes: usize) -> impl Iterator<Item = (u64, usize)> {
+    blocks
+        .chunk_by(|block, next| block + 1 == *next)
+        .map(move |run| {
+            let offset = u64::from(run[0]) * block_bytes as u64;
+            (offset, run.len() * block_bytes)
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const BLOCK: usize = 4;
+
+    proptest! {
+        /// A step appends some blocks to an entry, or removes the entry if that number is 0.
+        #[test]
+        fn entries_keep_their_bytes_and_the_file_reuses_its_space(
+            steps in prop::collection::vec((0..5u64, 0..4usize), 1..60),
+        ) {
+            let directory = tempfile::tempdir().unwrap();
+            let mut spool = SpoolFile::new(directory.path().into(), BLOCK);
+            let mut model = BTreeMap::<u64, Vec<u8>>::new();
+            let mut peak = 0;
+            for (nth, (id, blocks)) in steps.into_iter().enumerate() {
+                if blocks == 0 {
+                    model.remove(&id);
+                    spool.remove(id).unwrap();
+                } else {
+                    let data = Vec::from_iter((0..blocks * BLOCK).map(|at| (nth * 7 + at) as u8));
+                    spool.append(id, &data).unwrap();
+                    model.entry(id).or_default().extend(data);
+                }
+                for (id, expected) in &model {
+                    let mut found = Vec::new();
+                    spool.read(*id, &mut found).unwrap();
+                    prop_assert_eq!(&found, expected);
+                }
+                peak = peak.max(model.values().map(Vec::len).sum::<usize>() as u64);
+                let size = spool.file.as_ref().map(|file| file.metadata().unwrap().len());
+                let last = spool.entries.values().flatten().max();
+                prop_assert_eq!(size, last.map(|last| u64::from(last + 1) * BLOCK as u64));
+                prop_assert!(size <= Some(peak));
+            }
+            prop_assert_eq!(directory.path().read_dir().unwrap().count(), 0);
+        }
+    }
+}
