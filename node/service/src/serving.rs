@@ -78,7 +78,7 @@ impl Service {
 
     fn spawn_for_replica(&self, served: &Served, task: impl Future<Output = ()> + Send + 'static) {
         self.0
-            .streams
+            .background
             .spawn(served.stop.clone().run_until_cancelled_owned(task));
     }
 }

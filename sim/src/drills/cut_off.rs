@@ -92,7 +92,9 @@ async fn consume(client: Client, step: &Cell<Step>) -> Result<(), Box<dyn std::e
     let mut consumer = queue.consumer().attach().await?;
     step.set(Step::Attached);
     reach(Step::Isolated).await;
-    queue.publish(Bytes::new()).await?;
+    let producer = queue.producer().open().await?;
+    producer.publish(Bytes::new()).await?;
+    producer.close().await?;
     let delivery = consumer.next().await.ok_or("the consumer has ended")??;
     step.set(Step::Received);
     reach(Step::Healed).await;

@@ -45,7 +45,7 @@ impl Service {
         let (reply, stored) = oneshot::channel();
         if context.served()?.lanes.add(&key, (message, reply))? {
             self.0
-                .streams
+                .background
                 .spawn(self.clone().write_lane(context.clone(), key));
         }
         let positions = vec![stored.await.unwrap_or(Err(CommandError::Unknown))?];
