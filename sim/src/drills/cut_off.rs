@@ -38,10 +38,13 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     })?;
     let step = Rc::<Cell<Step>>::default();
     let (progress, books) = (Rc::clone(&step), Rc::clone(&stage.books));
+    let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.assign(OPERATOR, move |client| {
+        // On the consumer's own client, a publish would reveal the new leader.
+        let publisher = host.builders()().build().expect("valid settings");
         let (step, books) = (Rc::clone(&progress), Rc::clone(&books));
         async move {
-            if let Err(error) = consume(client, &step).await {
+            if let Err(error) = consume(client, publisher, &step).await {
                 let problem = format!("after {:?}: {error}", step.get());
                 books.broken.replace(Some(problem));
             }
@@ -82,17 +85,20 @@ fn without_peers(
     outcome
 }
 
-async fn consume(client: Client, step: &Cell<Step>) -> Result<(), Box<dyn std::error::Error>> {
+async fn consume(
+    client: Client,
+    publisher: Client,
+    step: &Cell<Step>,
+) -> Result<(), Box<dyn std::error::Error>> {
     let reach = async |wanted| {
         while step.get() != wanted {
             sleep(ms(10)).await;
         }
     };
-    let queue = client.raw_queue(QUEUE);
-    let mut consumer = queue.consumer().attach().await?;
+    let mut consumer = client.raw_queue(QUEUE).consumer().attach().await?;
     step.set(Step::Attached);
     reach(Step::Isolated).await;
-    let producer = queue.producer().open().await?;
+    let producer = publisher.raw_queue(QUEUE).producer().open().await?;
     producer.publish(Bytes::new()).await?;
     producer.close().await?;
     let delivery = consumer.next().await.ok_or("the consumer has ended")??;
