@@ -37,12 +37,14 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         client.queues().create(QUEUE, settings).await
     })?;
     let step = Rc::<Cell<Step>>::default();
-    let (progress, books) = (Rc::clone(&step), Rc::clone(&stage.books));
+    let progress = Rc::clone(&step);
+    let books = Rc::clone(&stage.books);
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.assign(OPERATOR, move |client| {
         // On the consumer's own client, a publish would reveal the new leader.
         let publisher = host.builders()().build().expect("valid settings");
-        let (step, books) = (Rc::clone(&progress), Rc::clone(&books));
+        let step = Rc::clone(&progress);
+        let books = Rc::clone(&books);
         async move {
             if let Err(error) = consume(client, publisher, &step).await {
                 let problem = format!("after {:?}: {error}", step.get());

@@ -179,7 +179,8 @@ impl BudgetedBody {
         let mut body = std::mem::take(&mut self.body);
         let budgets = self.budgets.clone();
         let turn = self.slot.as_ref().map(Slot::try_begin_upload);
-        let (length, deadline) = (self.message.length, self.deadline);
+        let length = self.message.length;
+        let deadline = self.deadline;
         let mut missing = std::mem::take(&mut self.message.missing);
         self.message.header_bytes = 0;
         async move {

@@ -180,7 +180,8 @@ async fn a_connection_has_a_limited_number_of_uploads_and_each_has_a_deadline() 
     let budgets = budgets();
     let _stalled = stall(&budgets).await;
     let slots = Slots::new("tests", 2);
-    let (one, other) = (slots.take(), slots.take());
+    let one = slots.take();
+    let other = slots.take();
     let begin = |slot: &Option<_>| {
         body_on_connection(vec![message(LONG)[..99].to_vec()], &budgets, slot.clone())
     };
