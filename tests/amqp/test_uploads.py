@@ -83,7 +83,8 @@ def test_stalled_uploads_neither_block_another_nor_are_closed_for_it(node, proto
         stalled = stall([protocol(node, stack) for _ in range(MANY)], sent)
         until("the memory to be used up", lambda: spooled_bytes(node))
         assert finish(protocol(node, stack), 0)
-        assert finish(stalled[-1], sent) and finish(stalled[0], sent)
+        assert finish(stalled[-1], sent)
+        assert finish(stalled[0], sent)
 
 
 @pytest.mark.parametrize("protocol", [amqp, mqtt, stomp, unsized_stomp, http])
