@@ -33,11 +33,11 @@ thread_local! {
 
 struct Chain {
     accepts: Accepts,
-    /// Holds each task at most once.
+    /// The woken tasks that this thread will poll next. Each is queued at most once.
     ready: VecDeque<Arc<Task>>,
     /// The number of [`Blocking`] guards on this thread.
     blockers: u32,
-    /// The current poll has called [`blocking`].
+    /// Whether the task being polled has called [`blocking`] during this poll.
     has_blocked: bool,
 }
 
@@ -45,22 +45,22 @@ struct Chain {
 #[derive(Clone, Copy)]
 enum Accepts {
     Nothing,
-    /// On a worker of this runtime.
+    /// The thread is a worker of this runtime, and accepts that runtime's tasks.
     Runtime(runtime::Id),
-    /// On a [lent](lend_thread) thread.
+    /// The thread is inside [`lend_thread`], and accepts only tasks that have never blocked.
     NonBlocking,
 }
 
 struct Task {
     runtime: Handle,
-    /// Wakes the Tokio task that owns this one.
+    /// Wakes the ordinary Tokio task that wraps this chained task, so that Tokio schedules it.
     owner: AtomicWaker,
     /// The task is queued in a chain, or its owning Tokio task was woken.
     is_scheduled: AtomicBool,
     /// The task has called [`blocking`] in some poll.
     may_block: AtomicBool,
     slot: Mutex<Slot>,
-    /// Held during a poll.
+    /// Held while the future is polled, so that dropping the task can wait for that poll to end.
     polling: Mutex<()>,
 }
 
@@ -68,7 +68,7 @@ struct Task {
 struct Slot {
     /// `None` during a poll and after completion.
     future: Option<BoxFuture<'static, ()>>,
-    /// The task's turn in a chain came while another thread was polling it.
+    /// Another thread tried to poll the task during a poll, so it must be woken again afterwards.
     missed_turn: bool,
     is_cancelled: bool,
 }
@@ -80,7 +80,8 @@ struct Owner(Arc<Task>);
 pub fn spawn<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     let (done, mut output) = oneshot::channel();
     let owner = Owner::new(Box::pin(async move {
-        // A panic belongs to this task's handle, not to the task whose chain polls it.
+        // Catch a panic, so that it reaches this task's `JoinHandle` and does not fail the
+        // unrelated task that happens to be polling it.
         let result = AssertUnwindSafe(future).catch_unwind().await;
         drop(done.send(result));
     }));
@@ -102,14 +103,15 @@ pub fn lend_thread(wake: impl FnOnce(), is_idle: impl Fn() -> bool) {
     run_chain(Accepts::NonBlocking, wake, is_idle);
 }
 
-/// While the guard lives, no task waits in this thread's chain.
+/// Call this before code that may block the thread. Hands the tasks queued on this thread back to
+/// Tokio, and keeps others from being queued here until the guard is dropped.
 pub fn blocking() -> Blocking {
     CHAIN.with_borrow_mut(|chain| (chain.blockers, chain.has_blocked) = (chain.blockers + 1, true));
     return_tasks_to_tokio();
     Blocking(PhantomData)
 }
 
-/// See [`blocking`].
+/// A guard that keeps tasks from being queued on a thread that may block. See [`blocking`].
 #[must_use]
 pub struct Blocking(PhantomData<*const ()>);
 
@@ -119,7 +121,7 @@ impl Drop for Blocking {
     }
 }
 
-/// Runs the chain that `start` begins.
+/// Calls `start`, then polls on this thread the tasks that it wakes, and those that they wake.
 fn run_chain(accepts: Accepts, start: impl FnOnce(), may_continue: impl Fn() -> bool) {
     CHAIN.with_borrow_mut(|chain| chain.accepts = accepts);
     start();
@@ -138,7 +140,7 @@ fn pop_ready_task() -> Option<Arc<Task>> {
     CHAIN.with_borrow_mut(|chain| chain.ready.pop_front())
 }
 
-/// Returns the waiting tasks to Tokio.
+/// Hands the tasks queued on this thread back to Tokio's scheduler.
 fn return_tasks_to_tokio() {
     while let Some(task) = pop_ready_task() {
         task.owner.wake();
@@ -160,7 +162,7 @@ impl Owner {
         }))
     }
 
-    /// Runs a chain that starts with this owner's task.
+    /// Polls the owned task, and then the chained tasks that it wakes.
     fn poll(&self, cx: &Context<'_>) {
         let first = &self.0;
         first.owner.register(cx.waker());
@@ -188,7 +190,8 @@ impl Drop for Owner {
 
 impl Task {
     fn poll(self: &Arc<Self>) {
-        // A swap, so that the poll sees the writes of a waker that found the flag set.
+        // Use a swap, not a store: a waker that finds the flag set schedules nothing, so this poll
+        // must see that waker's writes.
         self.is_scheduled.swap(false, Ordering::AcqRel);
         let mut slot = self.slot.lock();
         let Some(mut future) = slot.future.take() else {

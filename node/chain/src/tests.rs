@@ -10,7 +10,7 @@ use tokio::task::yield_now;
 
 use super::*;
 
-/// Only a broken test waits this long.
+/// A timeout so generous that only a failing test reaches it.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Wakes an ordinary task and then a chained one from a chained task. Returns the order in which
@@ -141,8 +141,8 @@ async fn task_woken_during_its_poll_on_another_thread_is_polled_again() {
     let waker = told.recv().await.unwrap();
     spawn(async move {
         waker.wake();
-        // Queue behind the other task in the chain, so that it has missed its turn when this
-        // resumes.
+        // Yield to the task that was just woken, so that this thread tries to poll it while its
+        // first poll is still blocked on the other thread.
         poll_fn(|cx| Poll::Ready(cx.waker().clone())).await.wake();
         futures::pending!();
         resume.send(()).unwrap();

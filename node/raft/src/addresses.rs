@@ -63,7 +63,8 @@ impl Addresses {
         }
     }
 
-    /// Takes the unverified claims. A member whose claim fails verification announces it again.
+    /// Takes the addresses that members announced and that are not verified yet. If verification
+    /// fails, the member announces its addresses again.
     pub(crate) fn take_claims(&self) -> BTreeMap<u64, Place> {
         std::mem::take(&mut *self.claims.lock())
     }
@@ -75,7 +76,8 @@ impl Addresses {
         }
     }
 
-    /// Updates `written` with the member's actual addresses. Returns whether they changed.
+    /// Overwrites the addresses in the membership record `written` if the member has moved. Returns
+    /// whether they changed.
     pub(crate) fn update_addresses(&self, id: u64, written: &mut Peer) -> bool {
         let moved = self.moved.lock();
         let found = moved

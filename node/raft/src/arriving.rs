@@ -13,7 +13,8 @@ use twox_hash::XxHash3_128;
 /// How long a sender tries to resume after losing its stream.
 pub(crate) const RESUME_WITHIN: Duration = Duration::from_secs(15);
 
-/// Identifies a sequence of chunks: nodes with equal digests have the same rows so far.
+/// A running hash of a snapshot's chunks. If sender and receiver have the same digest, the receiver
+/// has exactly the rows sent so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Digest(u128);
 
@@ -113,7 +114,7 @@ impl IncomingSnapshot {
             .inspect_err(|_| *slot = None)
     }
 
-    /// Takes the snapshot after the stream's last chunk.
+    /// Takes the received snapshot and its digest, once the stream has delivered the last chunk.
     pub async fn end(&self, ticket: &Ticket) -> Result<(Installer, Digest), ReceiveError> {
         let part = self
             .0

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct Clocks(Mutex<BTreeMap<u64, (u64, Instant)>>);
 
-/// The time according to a majority of the voters.
+/// The wall-clock time that a majority of the voters has reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AgreedTime {
     /// The latest time that a majority has reached, in milliseconds since 1970; 0 if too few clocks

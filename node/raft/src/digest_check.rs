@@ -36,7 +36,7 @@ const DISPUTE_TTL: Duration = Duration::from_secs(10);
 
 type Digest = [u8; 16];
 
-/// The digest of a state after an entry.
+/// The digest of a replica's state at one log index, for comparison with other replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Checkpoint {
     /// The entry's index.
@@ -113,8 +113,8 @@ impl Checkpoints {
         kept.push_back(checkpoint);
     }
 
-    /// The checkpoint at the requested index, or else the newest one. `now` is the state's current
-    /// index and digest.
+    /// The checkpoint to report to the leader: the one at the index that it `asked` for, or else
+    /// the newest. `now` is the state's current index and digest.
     pub(crate) fn checkpoint_for_response(
         &self,
         asked: Option<Checkpoint>,
@@ -161,7 +161,8 @@ struct Findings {
     /// The latest checkpoint at which each other replica's digest matched.
     agreed: BTreeMap<u64, u64>,
     dispute: Option<Dispute>,
-    /// The state's index and digest at the previous request.
+    /// The state's index and digest when a checkpoint was last requested from the followers. If
+    /// they have not changed since, the shard is idle.
     previous: Option<Checkpoint>,
 }
 
@@ -198,7 +199,8 @@ impl Comparison {
         self.mine.newest()
     }
 
-    /// The correct checkpoint to send to `node`, if it has diverged.
+    /// If `node` was found to have diverged, the checkpoint with the correct digest. Receiving it
+    /// makes that node stop.
     pub(crate) fn verdict_on(&self, node: u64) -> Option<Checkpoint> {
         let found = self.found.lock();
         let dispute = found.dispute.as_ref()?;

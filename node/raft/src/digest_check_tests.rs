@@ -67,7 +67,7 @@ fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     assert_eq!(cluster.answered(3, 7, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
     assert_eq!(cluster.0.verdict_on(3), None);
-    // The follower stops when it receives the verdict.
+    // The diverged follower stops when the leader sends it the correct digest.
     let its = applied(8);
     assert_matches!(
         its.check_divergence(checkpoint(7), None),

@@ -22,14 +22,16 @@ use tonic::{Response, Status};
 use crate::peers::{self, PEER_MESSAGE_BYTES_MAX};
 use crate::transport::Transport;
 
-/// How long the leader delays its response to a report if nothing has changed.
+/// How long the leader of shard 0 delays its response to a node's status report if nothing has
+/// changed.
 pub const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The timeout of calls whose response may be large or need a quorum.
 const SLOW_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for each part of a backup.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A relay's timeout grows by one second per this many bytes, since its link may be slow.
+/// The timeout for relaying a command to another shard grows by one second per this many bytes,
+/// since the link may be slow.
 const RELAY_BYTES_PER_SECOND: usize = 32 << 10;
 /// The size at which the connection cache is cleared. Addresses change over time, so it would
 /// otherwise keep growing.
@@ -50,7 +52,7 @@ impl Links {
         }
     }
 
-    /// Reports to the leader of shard 0.
+    /// Sends this node's status report to the leader of shard 0.
     pub async fn report(&self, addr: &str, report: NodeReport) -> Result<ReportResponse, String> {
         self.call_with_timeout(
             addr,
@@ -114,7 +116,7 @@ impl Links {
             .namespaces)
     }
 
-    /// Hands an encoded relay command to a shard's leader.
+    /// Sends an encoded command that relays data between partitions to the target shard's leader.
     pub async fn relay(&self, addr: &str, request: RelayRequest) -> Result<RelayResponse, String> {
         let transfer = Duration::from_secs((request.command.len() / RELAY_BYTES_PER_SECOND) as u64);
         self.call_with_timeout(
@@ -125,7 +127,7 @@ impl Links {
         .await
     }
 
-    /// Hands an encoded import command to the leader of a split's target.
+    /// Sends an encoded import command to the leader of the shard that receives data in a split.
     pub async fn import(
         &self,
         addr: &str,

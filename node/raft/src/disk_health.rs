@@ -27,7 +27,7 @@ pub struct Health {
 #[derive(Debug, Default)]
 struct Progress {
     durable: Option<u64>,
-    /// The number of housekeeping steps that the log had finished when last checked; see
+    /// How many segment files and summaries the log had written at the last check; see
     /// [`Log::chores`].
     chores: u64,
     /// When pending writes stopped making progress.
@@ -38,8 +38,9 @@ struct Progress {
 }
 
 impl Progress {
-    /// Restarts the stall timer if the log has finished another housekeeping step. A batch may wait
-    /// for several such steps on a slow disk, and each one shows that the disk is not hung.
+    /// Restarts the stall timer if the log has created a segment or written a summary since the
+    /// last check. An append may wait for several such writes, and each shows that the disk is not
+    /// hung.
     fn record_housekeeping(&mut self, chores: u64) {
         if std::mem::replace(&mut self.chores, chores) != chores {
             self.since = None;
@@ -85,7 +86,7 @@ impl Health {
         }
     }
 
-    /// The current disk report.
+    /// Reports this node's current free space, write stalls and drain status.
     pub fn report(&self) -> Report {
         let index = |id: Option<quorate_storage::log::LogId>| id.map(|id| id.index);
         let durable = index(self.log.durable());

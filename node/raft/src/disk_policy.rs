@@ -44,8 +44,8 @@ pub enum Level {
     Short,
     /// Free space is close to the reserve, so a leader tries to hand over.
     Low,
-    /// Enough space to lead, but not to take over from a `Low` leader, which may recover a moment
-    /// later.
+    /// Enough space to keep leading, but not to take over from a `Low` leader, whose free space may
+    /// rise to this level a moment later.
     Fair,
     /// Enough space to lead, and to take over from a leader that is low on space.
     Roomy,
@@ -185,14 +185,15 @@ impl Voters<'_> {
         if !stands_still && !own.is_in_need(self.stall_after) {
             return None;
         }
-        // A drained leader is better than none.
+        // A leader that cannot write may hand over even to a drained node.
         let is_last_choice = stands_still || own.level() == Level::Short;
         let is_better = |other: &Report| match stands_still || own.drained {
             _ if other.drained && (own.drained || !is_last_choice) => false,
             true => other.level() > Level::Short,
             false => other.level() as u8 >= own.level() as u8 + 2,
         };
-        // A node whose disk is as slow as the blocked leader's would be blocked next.
+        // Skip voters whose disks have stalled as long as this leader's: they would block writes
+        // too.
         let too_long = self
             .blocked
             .map_or(self.stall_after, |after| after.min(self.stall_after));

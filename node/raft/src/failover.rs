@@ -39,15 +39,15 @@ const RECONNECT_INTERVAL_FIRST: Duration = Duration::from_millis(1);
 const UNREACHABLE_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// How often to look up the leader's address while the members are unknown.
 const MEMBERS_INTERVAL: Duration = Duration::from_millis(50);
-/// The campaign delay of the candidate with the lowest id.
+/// How long the follower with the lowest id waits before it starts an election.
 const STAGGER_FIRST: Duration = Duration::from_millis(2);
 /// Each further candidate campaigns this much later, so that votes are not split.
 const STAGGER: Duration = Duration::from_millis(15);
-/// Time between two rounds of a campaign.
+/// The time between two election attempts after the leader has exited.
 const ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// The extra campaign delay of a candidate that is unfit to lead.
 const UNFIT_CANDIDATE_DELAY: Duration = Duration::from_millis(250);
-/// After this many rounds, the normal election timers take over.
+/// After this many election attempts, the normal election timers take over.
 const ROUNDS_MAX: u32 = 20;
 
 /// Watches each successive leader until the replica stops.
@@ -87,7 +87,8 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
                     tokio::time::sleep(UNFIT_CANDIDATE_DELAY).await;
                 }
                 campaign(&replica, &led).await;
-                // Whatever the outcome, each leadership is challenged only once.
+                // Wait for the next term or leader, so that each one triggers at most one early
+                // election.
                 if leadership.wait_for(|l| *l != led).await.is_err() {
                     return;
                 }
@@ -96,7 +97,7 @@ pub async fn run(replica: Replica, transport: Arc<dyn Transport>) {
     }
 }
 
-/// Returns when a connection is refused.
+/// Stays connected to `addr`, and returns once a reconnect is refused: the process has exited.
 async fn wait_until_refused(transport: &dyn Transport, addr: &str) {
     let mut unreachable = RECONNECT_INTERVAL;
     loop {

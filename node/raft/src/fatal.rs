@@ -94,12 +94,12 @@ impl End {
         });
     }
 
-    /// The reason, if the stop was signalled.
+    /// Why the replica must stop; `None` if no stop was signalled.
     pub fn why(&self) -> Option<Fatal> {
         self.0.borrow().clone()
     }
 
-    /// Waits for the signal and returns the reason.
+    /// Waits until the replica must stop, and returns the reason.
     pub async fn reached(&self) -> Fatal {
         let mut ending = self.0.subscribe();
         loop {

@@ -77,23 +77,23 @@ pub enum FormationError {
     AlreadyFormed {
         /// This node.
         name: String,
-        /// The node that reported it.
+        /// The node that already belongs to the cluster.
         at: String,
         /// The cluster, in hexadecimal.
         cluster: String,
     },
-    /// A half-formed cluster whose founder lost its data.
+    /// The founding node lost its data before the cluster had started.
     #[error(
         "{at} joined cluster {cluster}, but its founding node was lost before the cluster started; nothing was \
          stored. Empty the data directories of all nodes and start again"
     )]
     FounderLost {
-        /// The node that reported it.
+        /// The node that had already received its identity from the founder.
         at: String,
         /// The cluster, in hexadecimal.
         cluster: String,
     },
-    /// The responses are inconsistent.
+    /// The bootstrap nodes gave inconsistent responses.
     #[error("cannot form the cluster: {0}")]
     Confused(String),
 }
@@ -121,8 +121,8 @@ impl Formation {
         }
     }
 
-    /// Waits until this node is adopted or may found the cluster. Retries forever, because waiting
-    /// for other nodes to start is not an error.
+    /// Waits until the founder assigns this node an identity, it finds an existing cluster, or it
+    /// may found one. Retries forever, because waiting for other nodes to start is not an error.
     pub async fn decide(
         &self,
         adoptions: &mut mpsc::Receiver<wire::AdoptRequest>,
@@ -354,8 +354,8 @@ mod tests {
         Some(Answer::default())
     }
 
-    /// A node that has an identity but reports no members. `None` means that its log is not open
-    /// yet.
+    /// The hello response of a node that has an identity but reports no members. `entries` is
+    /// `None` if its log is not open yet.
     fn node(node_id: u64, entries: Option<u64>) -> Option<Answer> {
         let last = |index| {
             (index > 0).then_some(wire::LogId {

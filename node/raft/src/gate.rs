@@ -12,7 +12,8 @@ use quorate_proto::peer::v1 as wire;
 use crate::fatal::{End, Fatal};
 use crate::types::{Entry, Unreadable, entry_from_wire};
 
-/// The version gate of one replica. Clones share it.
+/// Stops a replica when it meets data in a format version that this build cannot read. Clones share
+/// their state.
 #[derive(Clone, Debug)]
 pub struct Gate(Arc<GateState>);
 
@@ -24,7 +25,7 @@ struct GateState {
 }
 
 impl Gate {
-    /// A gate for a build that supports `versions`, with the first version active.
+    /// Creates a gate for a build that supports `versions`. The active version starts as the first.
     pub fn new(versions: Versions) -> Self {
         Self(Arc::new(GateState {
             versions,

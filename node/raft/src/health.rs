@@ -58,7 +58,8 @@ impl HealthMonitor {
         let own = replica.health().report();
         let settings = replica.settings();
         self.log_health_change(replica, &own);
-        // An unfit node does not stand for election while there is, or may soon be, another leader.
+        // A drained node, or one with a full or stalled disk, does not stand for election while
+        // there is, or may soon be, another leader.
         let others_first = replica
             .heard()
             .within(3 * Duration::from_millis(settings.election_ms_max));
@@ -84,7 +85,7 @@ impl HealthMonitor {
         let membership = replica.membership();
         let leads_for = leads_since.elapsed();
         let unconfirmed_for = replica.time_since_quorum().unwrap_or(leads_for);
-        // A single voter needs no confirmation, even after its process was paused.
+        // A sole voter is its own majority, so it is never cut off, even after a process pause.
         let has_peers = membership.voters.iter().any(|set| set.len() > 1);
         let is_cut_off = has_peers && unconfirmed_for > settings.cut_off_after();
         replica.set_cut_off(is_cut_off && !planted(Bug::CutOffLeaderKeepsStreams));
@@ -163,7 +164,8 @@ impl HealthMonitor {
     }
 }
 
-/// Updates the set of paused followers and resets the streams to newly paused ones.
+/// Recomputes the nearly full followers to which replication is paused, and resets the replication
+/// streams of those that are newly paused.
 fn update_paused_followers(replica: &Replica, voters: &Voters<'_>) {
     let before = replica.reports().paused_followers();
     let fits = |report: &Report| {

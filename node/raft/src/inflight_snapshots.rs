@@ -58,7 +58,8 @@ impl InflightSnapshots {
         }
     }
 
-    /// The last index of the oldest snapshot in flight. The entries after it are needed soon.
+    /// The last log index in the oldest snapshot being sent. The log must keep the entries after
+    /// it.
     pub fn oldest(&self) -> Option<u64> {
         let mut sending = self.0.lock();
         let now = Instant::now();

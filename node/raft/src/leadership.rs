@@ -80,8 +80,8 @@ pub(crate) async fn watch(
         let stopped = tokio::select! {
             biased;
             changed = metrics.changed() => changed.is_err(),
-            // The sender of `heard` lives as long as the replica, and this task ends with the
-            // replica.
+            // No error check is needed: the sender of `heard` is dropped only with the replica,
+            // which also ends this task.
             _ = heard.changed() => false,
         };
         if stopped {

@@ -86,8 +86,8 @@ impl Membership {
     }
 
     /// The learners that a newer member with the same name has replaced. An interrupted join can
-    /// leave them behind. Nothing waits for them, because the newer member was admitted only after
-    /// they were gone.
+    /// leave them behind. They never catch up, because their nodes were already gone when the newer
+    /// member was admitted.
     pub fn leftovers(&self) -> BTreeSet<u64> {
         let later = |one: &Member| self.named(&one.peer.name).any(|other| other.id > one.id);
         self.learners()
@@ -122,7 +122,7 @@ pub enum NotChanged {
     Unknown,
 }
 
-/// Prepends the removal of `gone` to `change`, as one step.
+/// Combines the removal of the learners in `gone` with `change`, into one membership change.
 fn with_removed(gone: BTreeSet<u64>, change: ChangeMembers<u64, Node>) -> ChangeMembers<u64, Node> {
     match gone.is_empty() {
         true => change,
@@ -154,7 +154,7 @@ impl Replica {
         }
     }
 
-    /// Records the addresses that a member announces.
+    /// Records the addresses that a member announces in its handshake, for later verification.
     pub fn claim(&self, id: u64, incarnation: &[u8], place: Place) {
         if let Some(written) = self
             .recorded_peer(id)
@@ -265,7 +265,8 @@ impl Replica {
             last_membership_log_id: based_on.log_id,
         };
         let changing = self.raft().change_membership_if(change, false, [unchanged]);
-        // A timeout between the two steps of a voter change leaves a joint membership.
+        // Fault injection: a timeout between the two steps of a voter change leaves a joint
+        // membership.
         let timeout = if quorate_simpoint::buggify("raft/membership/time_out") {
             Duration::ZERO
         } else {

@@ -102,7 +102,7 @@ pub struct Network {
     pub under_way: Arc<InflightSnapshots>,
     /// The followers' disk reports.
     pub reports: Arc<Reports>,
-    /// Resets streams that prevent log purging.
+    /// Resets the replication streams that keep the log from being purged.
     pub resets: Arc<Resets>,
     /// How long a disk report stays valid, and how long a log may make no progress before it counts
     /// as stalled.
@@ -119,7 +119,8 @@ pub struct Network {
 }
 
 impl Network {
-    /// Adds the digest request, and any divergence verdict, to a heartbeat.
+    /// Adds to a heartbeat the request for the follower's state digest. If the follower has
+    /// diverged, also adds the correct digest, which makes it stop.
     fn ask_for_digest(&self, target: u64, request: &mut wire::AppendRequest) {
         request.checkpoint = self
             .comparison
@@ -498,8 +499,8 @@ impl RaftNetworkV2<Types> for Connection {
             );
         }
         match answer_from_wire(answer)? {
-            // A heartbeat names only an acknowledged entry. openraft must not learn of its loss,
-            // which the handshake reports.
+            // A heartbeat refers only to an entry that the follower has acknowledged, so a conflict
+            // means data loss. Hide it from openraft; the hello handshake reports it.
             Err(AppendError::Conflict { .. }) => {
                 Err(network_error("the follower has lost entries"))
             }

@@ -32,7 +32,7 @@ pub const PEER_MESSAGE_BYTES_MAX: usize =
 const _: () = assert!(READ_ENTRIES_MAX as usize * ENTRY_HEAD_BYTES <= MESSAGE_HEAD_BYTES_MAX);
 // Snapshots send whole rows in chunks of 256 KiB. The largest row is a batch of messages.
 const _: () = assert!(PUBLISH_BYTES_MAX + MESSAGE_HEAD_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
-/// Deadline of a hello, and of opening a connection.
+/// The timeout of a hello handshake, and of opening a connection.
 pub const HELLO_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long, and how often, to retry a member that is still opening its log. Retrying at once
 /// matters because that member is not ready until it receives entries.
@@ -72,7 +72,7 @@ pub struct Me {
 }
 
 impl Me {
-    /// Addresses a request to a peer.
+    /// Builds the routing header of a request to the peer `to`.
     pub fn route(&self, to: u64) -> wire::Route {
         wire::Route {
             cluster_id: Bytes::copy_from_slice(&self.cluster_id),
@@ -319,7 +319,7 @@ pub async fn hello(
         problem,
     };
     if buggify("raft/peers/hello_twice") {
-        // Only the second response is used.
+        // Fault injection: send a duplicate hello and ignore its response.
         let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
     }
     // Read the acknowledged log id before the call: an acknowledgement that arrives during the call

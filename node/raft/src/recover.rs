@@ -34,7 +34,8 @@ pub struct Survivor {
     pub note: RecordAudit,
     /// Its wall clock, in milliseconds since 1970.
     pub wall_ms: u64,
-    /// Commands that follow the start of the epoch, in the same entry.
+    /// Extra commands to apply right after the one that starts the data-loss epoch, in the same
+    /// entry.
     pub then: Vec<Op>,
 }
 

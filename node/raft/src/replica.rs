@@ -306,7 +306,7 @@ impl Replica {
         &self.0.network.meters
     }
 
-    /// The latest checkpoint at which each other replica's digest matched, while this node led.
+    /// For each other replica, the last index at which its state digest matched this leader's.
     pub fn agreed(&self) -> BTreeMap<u64, u64> {
         self.0.network.comparison.matched_checkpoints()
     }
@@ -434,7 +434,7 @@ impl Replica {
     }
 }
 
-/// Converts openraft's result for an entry that holds `commands` commands.
+/// Converts openraft's write result into one outcome for each of the entry's `commands` commands.
 fn to_outcomes(result: Option<WriteResult>, commands: usize) -> Result<Vec<Outcome>, NotDone> {
     match result {
         Some(Ok(answer)) if answer.data.0.len() == commands => Ok(answer.data.0),

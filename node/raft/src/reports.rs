@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::disk_policy::{Level, Report};
 use crate::types::Vote;
 
-/// The last report of each peer.
+/// The last disk report of each peer.
 #[derive(Default)]
 pub struct Reports {
     by_peer: Mutex<BTreeMap<u64, (Instant, Report)>>,
@@ -47,7 +47,7 @@ impl Reports {
         self.news.subscribe()
     }
 
-    /// The reports received within the last `age`.
+    /// The peers' disk reports that were received within the last `age`.
     pub fn within(&self, age: Duration) -> BTreeMap<u64, Report> {
         self.within_at(age, Instant::now())
     }

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// One reset signal per follower.
+/// One signal per follower, which ends the replication streams to that follower.
 #[derive(Default)]
 pub struct Resets(Mutex<BTreeMap<u64, watch::Sender<()>>>);
 
@@ -22,7 +22,7 @@ impl Resets {
             .is_some_and(|switch| switch.send(()).is_ok())
     }
 
-    /// Resolves at the follower's next reset.
+    /// Resolves the next time that the replication streams to this follower are reset.
     pub fn next_reset(&self, follower: u64) -> impl Future<Output = ()> + Send + use<> {
         let mut switched = self.0.lock().entry(follower).or_default().subscribe();
         async move {

@@ -89,8 +89,9 @@ impl PausedFollowers {
         {
             return Ok(());
         }
-        // A new leader cannot probe the log of a paused follower. openraft ends the probe only when
-        // everything that the leader had at its election is purged.
+        // Purge at least through `began`, the start of this leader's term. A new leader cannot
+        // probe a paused follower's log, and openraft sends a snapshot instead only once every
+        // entry from before the election is purged.
         let lacks = |id| {
             replica
                 .matched(id)
@@ -209,7 +210,8 @@ fn reset_lagging_followers(
     let Some(asked) = asked else { return Ok(()) };
     let log = replica.log();
     let first_bytes = log.index_leaving(log.bytes().saturating_sub(bytes_max));
-    // This index is below `asked` if the entries awaiting the purge exceed the limit.
+    // `first_bytes` ends the log's first `bytes_max` bytes. If it reaches `asked`, the entries that
+    // still await the purge are within the limit.
     if first_bytes.is_none_or(|id| id.index >= asked) || planted(Bug::LaggardHoldsLog) {
         return Ok(());
     }

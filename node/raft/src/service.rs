@@ -94,13 +94,13 @@ fn has_removed(replica: &Replica, asking: &wire::HelloRequest) -> bool {
     index >= asking.joined_at && !members.is_empty() && !members.contains(&asking.node_id)
 }
 
-/// Stops the replica if a leader announces an active version that this build cannot read.
+/// Stops the replica if a leader announces an active format version that this build cannot read.
 fn stop_if_incompatible(replica: &Replica, asking: &wire::HelloRequest) {
     let is_member = replica
         .incarnation_of(asking.node_id)
         .is_some_and(|it| it == asking.incarnation[..]);
     if asking.active_version != 0 && is_member {
-        // The gate reports the failure itself.
+        // On failure, `check` itself logs the reason and stops the replica.
         let _ = replica
             .gate()
             .check(asking.active_version, "the cluster's data");
@@ -179,7 +179,8 @@ impl Peer for PeerApi {
                 Err(refusal())
             };
         }
-        // Respond before the identity is persisted: the founder retries until a hello shows it.
+        // Respond without waiting for the assigned identity to be persisted: the founding node
+        // resends it until this node's hello response shows it.
         self.0
             .adoptions
             .try_send(request)
@@ -299,7 +300,7 @@ impl Peer for PeerApi {
             ));
         }
         response.report = Some(report_to_wire(&report, replica.wall_ms()));
-        // Exchange digests only with a current leader, and stop if its verdict shows that this
+        // Exchange state digests only with a current leader. Stop if the leader reports that this
         // replica has diverged.
         if !matches!(response.result, Some(Answer::HigherVote(_))) {
             let now = digest_check::current_checkpoint(replica.state());

@@ -31,10 +31,11 @@ pub use receive::receive;
 const CHUNKS_IN_FLIGHT: usize = 1;
 /// The delay with which [`Bug::SnapshotClaimsTooMuch`] reads the applied index.
 const LATE: Duration = Duration::from_millis(100);
-/// How many recent chunks a transfer can resume from: four times what fits in a stream's window.
+/// How many recent chunks a transfer can resume from: four times what fits in an HTTP/2 stream's
+/// flow-control window.
 const RESUME_POINTS_MAX: usize = 256;
-/// How long a transfer stays resumable after its last chunk. A lost connection is detected within 4
-/// s.
+/// How long a transfer stays resumable after its last chunk. This exceeds the 4 s that it takes to
+/// detect a lost connection.
 const LINGER: Duration = Duration::from_secs(5);
 /// How often to retry an unreachable receiver.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -263,7 +264,8 @@ impl Sending {
         }
     }
 
-    /// Rewinds to the end of what the receiver has.
+    /// Rewinds the snapshot to just after the last chunk that the receiver has. `arrived` is the
+    /// receiver's digest of its chunks.
     async fn rewind(&mut self, arrived: Bytes) -> Result<(), NotSent> {
         let at = self
             .marks

@@ -41,7 +41,7 @@ pub struct Applied {
     pub effects: Vec<quorate_machine::effect::Effect>,
     /// The ids of the queues that the entry may have changed, including their subscriptions.
     pub queues: Vec<u64>,
-    /// When the next tick is due, by replicated time.
+    /// When time-driven work, such as expiry, is next due, in milliseconds of replicated time.
     pub next_deadline_ms: Option<u64>,
 }
 
@@ -138,7 +138,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Notes the digest of a checkpoint, and lets a simulation see what was applied.
+    /// Records the state's digest if this index is a checkpoint, and reports the applied entry to
+    /// the simulator.
     fn record_applied(&self, id: &LogId, entry: Option<&bytes::Bytes>) {
         self.checkpoints.record_if_due(id.index, || {
             quorate_machine::read::digest(&self.state.read()).ok()
@@ -154,7 +155,7 @@ impl StateMachine {
         });
     }
 
-    /// What a snapshot of the flushed state would hold.
+    /// The snapshot of the state as of its last flush. No rows are read until it is sent.
     fn current_snapshot(&self) -> io::Result<SnapshotOf<Types, SnapshotData>> {
         let _blocking = quorate_chain::blocking();
         let snapshot = self.gate.check_storage_result(self.state.as_flushed())?;
@@ -253,7 +254,8 @@ impl RaftStateMachine<Types> for StateMachine {
                 quorate_machine::read::next_deadline(&state).map_err(io::Error::other)?,
             )
         };
-        // Check again, in case the snapshot's header was wrong.
+        // Check the format version again, now from the installed rows, in case the snapshot's
+        // header was wrong.
         self.gate
             .check(active, "the snapshot")
             .map_err(io::Error::other)?;

@@ -14,11 +14,11 @@ use crate::transport::Transport;
 pub struct ReplicaStatus {
     /// Its shard.
     pub shard: u32,
-    /// Its member id in the shard; 0 if its node's release does not report it.
+    /// Its member id in the shard. 0 means that the node's release does not report it.
     pub id: u64,
     /// Whether the replica is a voter, according to its own view of the membership.
     pub voter: bool,
-    /// The number of voters in the shard; 0 if its node's release does not report it.
+    /// The number of voters in the shard. 0 means that the node's release does not report it.
     pub voters: u32,
     /// `leader`, `follower`, `learner` or `candidate`.
     pub role: String,
@@ -54,8 +54,8 @@ pub struct ReplicaStatus {
     pub clock_ms: u64,
     /// How many times the cluster has recovered from losing a majority.
     pub data_loss_epoch: u64,
-    /// The number from which positions and tokens continued after the last recovery from a lost
-    /// majority, or 0.
+    /// The number at which message positions and lease tokens resumed after the last recovery from
+    /// a lost majority. 0 means that there was none.
     pub numbers_from: u64,
     /// The size of its state file, in bytes.
     pub state_bytes: u64,

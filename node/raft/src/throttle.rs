@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_terms::limits::RATE_MIN;
 use tokio::time::Instant;
 
-/// How much unused time carries over, to compensate for late timers.
+/// How far the throttle may fall behind its schedule and still catch up, as after a late timer.
 const SLACK: Duration = Duration::from_millis(50);
 
 /// Limits a task to a number of bytes per second.
@@ -24,7 +24,7 @@ impl Throttle {
         }
     }
 
-    /// Waits as long as `bytes` take at this rate.
+    /// Sleeps for the time that `bytes` take at the throttle's rate.
     pub async fn pass(&mut self, bytes: u64) {
         if self.bytes_per_second == 0 {
             return;

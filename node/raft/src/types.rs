@@ -51,10 +51,11 @@ pub struct Peer {
     pub versions: Versions,
 }
 
-/// A [`Peer`] inside openraft, where each turn of a follower's loop copies the leader's.
+/// A [`Peer`] as openraft stores it. It is an `Arc` because a follower clones the leader's record
+/// in every iteration of openraft's main loop.
 pub type Node = Arc<Peer>;
 
-/// openraft's view of Quorate.
+/// The type configuration that Quorate instantiates openraft with.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Types;
 
@@ -290,7 +291,7 @@ impl From<Unreadable> for std::io::Error {
     }
 }
 
-/// A membership as the log and the state keep it. Tags are frozen.
+/// A membership as it is stored in the log and the state. Its Protobuf tags must never change.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct MembershipRecord {
     /// One set of voters, or two while the membership changes.

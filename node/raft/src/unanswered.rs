@@ -11,12 +11,12 @@ use parking_lot::Mutex;
 use quorate_simpoint::{Bug, planted};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The request side of a stream's byte budget.
+/// Reserves part of a replication stream's byte budget for each incoming request.
 #[derive(Clone)]
 pub(crate) struct Requests(Arc<ByteBudget>);
 
-/// The response side, which releases the budget in request order. Dropping it rejects further
-/// requests.
+/// Releases a request's part of the byte budget when it is answered, oldest first. Dropping this
+/// rejects further requests.
 pub(crate) struct Answers(Arc<ByteBudget>);
 
 struct ByteBudget {
@@ -25,8 +25,8 @@ struct ByteBudget {
     held: Mutex<VecDeque<OwnedSemaphorePermit>>,
 }
 
-/// Creates the two sides for a stream with at most `bytes_max` unacknowledged bytes. A larger
-/// request is admitted alone.
+/// Creates the budget of a replication stream that may have at most `bytes_max` unacknowledged
+/// bytes. A larger request is admitted once no other is in flight.
 pub(crate) fn byte_budget(bytes_max: u64) -> (Requests, Answers) {
     let bytes_max = u32::try_from(bytes_max).unwrap_or(u32::MAX).max(1);
     let budget = Arc::new(Semaphore::new(bytes_max as usize));

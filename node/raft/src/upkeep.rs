@@ -71,7 +71,8 @@ pub(crate) fn to_response(outcome: Result<SoFar, String>) -> wire::UpkeepRespons
 
 /// Starts or polls a maintenance job on another member.
 ///
-/// # Errors The reason for the failure, worded so that the caller can prefix the member's name.
+/// # Errors
+/// The reason for the failure, worded so that the caller can prefix the member's name.
 pub async fn ask_for_upkeep(
     transport: &Arc<dyn Transport>,
     me: &Me,

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How long one handshake covers further streams. A handshake expires because it also carries the
-/// follower's versions and addresses.
+/// How long new replication streams may skip the handshake after a successful one. It must be
+/// repeated, because it also carries the follower's versions and addresses.
 const FRESH_FOR: Duration = Duration::from_millis(200);
 
 /// The last handshake with one follower.
@@ -19,7 +19,7 @@ const FRESH_FOR: Duration = Duration::from_millis(200);
 pub(super) struct Greeting {
     /// The number of connection attempts that the channel has made.
     connects: Arc<AtomicU64>,
-    /// The connection number and time of the last successful handshake.
+    /// The value of `connects` at the last successful handshake, and that handshake's time.
     answered: Option<(u64, Instant)>,
 }
 

@@ -1,6 +1,6 @@
 //! Deduplicates log messages about a failing peer, which is retried many times a second.
 
-/// The problem that was logged last.
+/// The last error that was logged about a peer, kept so that it is not logged again.
 #[derive(Default)]
 pub(super) struct Problem(Option<String>);
 

@@ -12,7 +12,7 @@ use crate::progress::{Progress, Stalled};
 use crate::snapshot::{self, NotSent};
 use crate::types::{LogId, Types};
 
-/// How long to wait after a follower rejects a snapshot, since each offer costs a flush.
+/// How long to wait after a follower rejects a snapshot, since each attempt flushes the state.
 const REFUSED_INTERVAL: Duration = Duration::from_secs(1);
 /// The stall timeout of a snapshot transfer while local disk space is low.
 const LOW_SPACE_STALL: Duration = Duration::from_secs(5);

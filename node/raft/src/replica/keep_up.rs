@@ -10,8 +10,8 @@ use super::{HAND_OVER_TIMEOUT, Replica};
 use crate::throttle::Throttle;
 use crate::upkeep::{Last, SoFar, Upkeep, Work};
 
-/// How long a poll waits for completion. This must be shorter than the delay after which a client
-/// also tries another node.
+/// How long a progress request waits for the compaction or scrub to finish. This must be shorter
+/// than the delay after which a client also tries another node.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(200);
 /// A scrub that has not been polled for this long may be replaced by another job. At a low rate, a
 /// scrub would otherwise block other jobs for days.
@@ -25,10 +25,11 @@ fn running_job(last: &Last) -> Option<Upkeep> {
 }
 
 impl Replica {
-    /// Starts the job `asked`, or only polls it if it is already the latest job. Waits briefly,
-    /// then returns its progress.
+    /// Starts the compaction or scrub `asked`, unless it is already the latest job. Waits briefly
+    /// for it to finish, then returns its progress.
     ///
-    /// # Errors The reason for the failure, worded so that the caller can prefix this node's name.
+    /// # Errors
+    /// The reason for the failure, worded so that the caller can prefix this node's name.
     pub async fn upkeep(&self, asked: Upkeep) -> Result<SoFar, String> {
         self.0.upkeep.send_if_modified(|last| {
             let mut asked_at = self.0.upkeep_asked_at.lock();
@@ -56,7 +57,7 @@ impl Replica {
         outcome.ok_or("is busy with another compaction or scrub")?.1
     }
 
-    /// Runs the requested work until the replica stops.
+    /// Runs the requested compactions and scrubs until the replica stops.
     pub(super) async fn run_maintenance(self) {
         let mut last = self.0.upkeep.subscribe();
         while last

@@ -104,7 +104,8 @@ impl Replica {
             resets,
             refusal: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
-            // The watcher is a chained task, because on a follower every append wakes it.
+            // Run the leadership watcher on the thread that wakes it, which is cheaper: on a
+            // follower, every append wakes it.
             tasks: Mutex::new(vec![quorate_chain::spawn(watcher)]),
             is_shut_down: watch::Sender::new(false),
             under_way,

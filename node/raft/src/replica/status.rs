@@ -192,7 +192,7 @@ impl Replica {
 
     /// Returns once [`Self::is_cut_off`] holds.
     pub async fn await_cut_off(&self) {
-        // This replica has the sender.
+        // Cannot fail: `self` owns the sender.
         let _ = self.0.is_cut_off.subscribe().wait_for(|it| *it).await;
     }
 

@@ -28,8 +28,8 @@ pub(super) fn new_node_from_wire(request: wire::JoinRequest) -> Result<NewNode, 
     })
 }
 
-/// Converts a vote request from the wire format. Candidates of older releases do not name the
-/// leader that handed over to them, so the voter's `own` vote is used instead.
+/// Converts a vote request from the wire format. In a leadership transfer, older releases omit the
+/// previous leader's vote, so this node's `own` vote stands in for it.
 pub(super) fn vote_request_from_wire(
     request: wire::VoteRequest,
     own: Option<Vote>,

@@ -20,11 +20,11 @@ use crate::replica::Replica;
 
 /// Requests up to this size never wait, because they may carry settles, which free space.
 const SHORT_BYTES: usize = 64 << 10;
-/// The length of a pause, in heartbeats. One heartbeat carries the report; the others allow for
-/// delays.
+/// How long a nearly full follower pauses, in heartbeat intervals. One heartbeat response carries
+/// the disk report to the leader; the others allow for delays.
 const HEARTBEATS: u64 = 3;
 
-/// The pause state of one replication stream.
+/// Delays the large requests of one replication stream when the disk becomes nearly full.
 #[derive(Clone)]
 pub(super) struct LowDiskPause {
     replica: Replica,
@@ -42,7 +42,8 @@ impl LowDiskPause {
         }
     }
 
-    /// Waits until the request may be processed.
+    /// Delays a large request that would leave the disk nearly full, so that the leader can stop
+    /// sending.
     pub(super) async fn wait_for_admission(&self, request: &wire::AppendRequest) {
         let bytes = request.encoded_len();
         if bytes <= SHORT_BYTES || planted(Bug::FullFollowerHurries) {
@@ -50,8 +51,8 @@ impl LowDiskPause {
         }
         let unappended = self.record_admitted(request, bytes as u64);
         let mut then = self.replica.health().report();
-        // The leader learns of the shortage only if the disk report shows it during a pause, so
-        // requests keep pausing until that has happened.
+        // The disk report ignores requests that are not appended yet. Keep pausing until the report
+        // itself shows the shortage, because only then does the leader learn of it.
         let is_reported = then.is_nearly_full(false);
         then.free_bytes = then.free_bytes.saturating_sub(unappended);
         let is_nearly_full = then.is_nearly_full(false);

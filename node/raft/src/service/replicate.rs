@@ -37,7 +37,7 @@ impl PeerApi {
         let first = append_request_from_wire(first, &gate)?;
         replica.heard().record_leader_message(&first.vote);
         // An unreadable request ends the stream, and the leader reopens it from the last
-        // acknowledged entry. If this build is too old for the request, the gate has stopped the
+        // acknowledged entry. If this build is too old for the request, decoding it has stopped the
         // replica. While the disk is stalled, backpressure keeps further requests on the leader or
         // in the network.
         let rest = requests

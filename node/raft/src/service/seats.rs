@@ -64,7 +64,8 @@ impl PeerApi {
         }))
     }
 
-    /// Starts answering for a data shard whose directory has this incarnation.
+    /// Starts answering peer requests for a data shard. `incarnation` is the unique id of the
+    /// shard's directory.
     pub fn open_shard(&self, shard: u32, incarnation: [u8; 16], joins: mpsc::Sender<Join>) {
         self.0.seats.write().insert(
             shard,
@@ -165,8 +166,8 @@ impl PeerApi {
         }
     }
 
-    /// Like [`replica`](Self::replica), for Raft messages. Also rejects senders excluded by a
-    /// recovery, whose messages would mix two histories.
+    /// Like [`replica`](Self::replica), for Raft messages. Also rejects former members that a
+    /// forced recovery excluded, because their logs have diverged from this one.
     pub(super) fn replica_for_raft_message(
         &self,
         route: Option<wire::Route>,
@@ -182,9 +183,9 @@ impl PeerApi {
     }
 }
 
-/// Whether a recovery may have excluded this sender, which is not a known member. The sender could
-/// also be a member that this node has not heard of yet. But such a member would have a higher id
-/// than all known ones, and cannot be leading if this node is the only voter.
+/// Whether a forced recovery may have excluded `sender`, which is not a known member. It could
+/// instead be a newly added member, but then its id would be higher than all known ones, and this
+/// node would not be the only voter.
 fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let membership = replica.membership();
     let is_sole_voter =
@@ -192,7 +193,8 @@ fn is_excluded_by_recovery(replica: &Replica, sender: u64) -> bool {
     let (_, applied) = replica.applied_membership();
     let was_recovered =
         quorate_machine::read::data_loss_epoch(&replica.state().read()).is_ok_and(|it| it > 0);
-    // A data node keeps its id when it becomes a member.
+    // A data node keeps its id when it joins shard 0, so its low id does not mark it as a former
+    // member.
     let is_data_node = || {
         let layout = quorate_machine::read::layout(&replica.state().read()).unwrap_or_default();
         let is_sender = |node: &NodeEntry| node.is_data_node && node.id == sender;

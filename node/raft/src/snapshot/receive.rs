@@ -56,7 +56,7 @@ pub async fn receive(
             arrived,
         });
     }
-    // The installation would queue behind the write that is waiting for disk space.
+    // Refuse the snapshot: installing it would queue behind a flush that waits for disk space.
     if replica.state().room().waiting {
         return Err(Status::resource_exhausted(
             "the receiver's state store is waiting for disk space",

@@ -27,7 +27,7 @@ use tempfile::TempDir;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
-/// What each node keeps in reserve, in bytes.
+/// The disk space that each node reserves for operations that free space, in bytes.
 pub const RESERVE: u64 = 64 << 20;
 /// The size of each node's log write buffer, in bytes.
 const QUEUE: u64 = 4 << 20;
@@ -52,8 +52,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Suspends or resumes the log actor. Waits until the actor is idle first; otherwise it would
-    /// continue with the writes after the current one.
+    /// Suspends or resumes the log writer. Waits until the writer is idle first, because a busy one
+    /// would go on to its queued writes without being suspended.
     pub fn hang(&self, hangs: bool) {
         let mut waiting = self.waiting.lock();
         self.hangs.store(hangs, Ordering::SeqCst);
@@ -100,8 +100,8 @@ impl DiskRunner for Runner {
     }
 }
 
-/// Like the production handler, but ignores a missing directory, because an actor may outlive its
-/// test.
+/// A fatal-error handler that aborts, as in production. It ignores a missing directory, because a
+/// disk actor may outlive its test.
 fn on_fatal() -> OnFatal {
     let abort = abort_process();
     Arc::new(move |error| {

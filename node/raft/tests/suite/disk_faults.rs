@@ -81,7 +81,8 @@ async fn leader_with_a_stalled_log_transfers_leadership() {
     );
 }
 
-/// P8: a full write buffer blocks writes, so the leader must hand over before the stall timeout.
+/// Guarantee P8: a full write buffer blocks writes, so the leader must hand over before the stall
+/// timeout.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_with_a_full_log_write_queue_transfers_leadership_before_the_stall_timeout() {
     let log_stall_after = Duration::from_secs(4);
@@ -152,8 +153,8 @@ async fn follower_with_a_hung_disk_does_not_block_log_purging() {
         most = most.max(nodes[lead].replica.log().bytes());
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    // Allows four times the limit during a snapshot transfer, once more while waiting for the
-    // follower, and the writes between two retention checks.
+    // The log may reach four times its limit during a snapshot transfer, plus one limit while
+    // waiting for the follower, plus the writes between two retention checks.
     assert!(most < 7 * BOUND, "{most} of {written}");
     nodes[slow].disk.hang(false);
     until("it has caught up", || {
@@ -350,8 +351,8 @@ async fn requests_wait_while_a_majority_of_disks_hangs_and_then_complete() {
     until_some_leader_commits(&nodes).await;
 }
 
-/// A leader that lost its quorum falls silent, so the followers may replace it once their disks
-/// work.
+/// Retries until any leader commits an entry. A leader that lost its quorum stops sending
+/// heartbeats, so the followers may replace it once their disks work again.
 async fn until_some_leader_commits(nodes: &[Node]) {
     for _ in 0..500 {
         if nodes[leader(nodes).await].commit(100).await.is_ok() {
@@ -381,7 +382,8 @@ async fn followers_with_slow_disks_count_for_quorum_until_they_stall() {
         drop(nodes[lead].propose(100).await);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
-    // By then the leader's lease has expired, unless the followers' heartbeat responses renew it.
+    // Outlast the leader's lease, so that it holds only if the followers' heartbeat responses renew
+    // it.
     tokio::time::sleep(Duration::from_secs(2)).await;
     let reads = || nodes[lead].replica.read_barrier(Duration::from_millis(500));
     let mut read = 0;
