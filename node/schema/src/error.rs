@@ -1,4 +1,4 @@
-//! Errors. Their texts can quote a schema or a field's name, so their length is limited.
+//! This crate's errors. Their texts can quote a schema or a field name, so their length is limited.
 
 use std::fmt::{self, Display};
 
@@ -48,7 +48,7 @@ impl Violation {
         Self::new("validating it would take too long: simplify the schema or the body")
     }
 
-    /// Moves the error into a field or an element of the enclosing value.
+    /// Prepends a field name or array index to the error's path.
     pub(crate) fn within(mut self, segment: impl Display) -> Self {
         self.field = prepend(segment, &self.field);
         self
@@ -67,7 +67,7 @@ pub struct Incompatible {
     /// The field, such as `/items/*/price`, where `*` stands for any element. In Protobuf, it
     /// starts with a message's name. It is empty for the whole schema.
     pub field: String,
-    /// The difference, in terms of "the reader" and "the writer".
+    /// What differs. The text calls the two schemas "the reader" and "the writer".
     pub problem: String,
 }
 
@@ -83,7 +83,7 @@ impl Incompatible {
         Self::new("the schemas are too complex to compare")
     }
 
-    /// Moves the error into a field of the enclosing type.
+    /// Prepends a field name to the error's path.
     pub(crate) fn within(mut self, segment: impl Display) -> Self {
         self.field = prepend(segment, &self.field);
         self

@@ -20,7 +20,7 @@ pub struct Conflict {
     pub version: u32,
     /// Which of the two is the reader.
     pub direction: Direction,
-    /// Why it cannot read the other's data.
+    /// Why the reading version cannot read the other version's data.
     pub cause: Incompatible,
 }
 

@@ -151,7 +151,8 @@ impl Schema {
         }
     }
 
-    /// Validates a body without a prefix. For Protobuf, it must be the file's first message.
+    /// Validates a body that has no schema id prefix. For Protobuf, the body must be of the file's
+    /// first message type.
     ///
     /// # Errors
     /// The first field that does not fit, or a limit that the body exceeds.
@@ -163,7 +164,7 @@ impl Schema {
         }
     }
 
-    /// Validates a body whose prefix names this schema.
+    /// Validates a body in Confluent's wire format, whose prefix holds this schema's id.
     ///
     /// # Errors
     /// As [`Self::validate`].
@@ -174,7 +175,7 @@ impl Schema {
         }
     }
 
-    /// Converts a body without a prefix to JSON, for display. Bytes become Base64.
+    /// Converts a body that has no schema id prefix to JSON, for display. Bytes become Base64.
     ///
     /// # Errors
     /// The body is malformed, or too large to show.
@@ -186,7 +187,7 @@ impl Schema {
         }
     }
 
-    /// Converts a body whose prefix names this schema to JSON.
+    /// Converts a body in Confluent's wire format to JSON. Its prefix holds this schema's id.
     ///
     /// # Errors
     /// As [`Self::decode`].

@@ -1,10 +1,10 @@
-//! Numbers as Avro and Protobuf both encode and show them.
+//! Number decoding and JSON conversion that Avro and Protobuf share.
 
 use std::fmt::LowerExp;
 
 use serde_json::{Number, Value};
 
-/// Reads a signed integer of variable length, and advances `bytes`.
+/// Reads a zigzag-encoded varint, and advances `bytes`.
 pub(crate) fn read_zigzag(bytes: &mut &[u8]) -> Option<i64> {
     let encoded = prost::encoding::decode_varint(bytes).ok()?;
     Some((encoded >> 1).cast_signed() ^ -(encoded & 1).cast_signed())

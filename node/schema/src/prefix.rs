@@ -12,7 +12,7 @@ pub struct Prefixed<'a> {
 }
 
 impl<'a> Prefixed<'a> {
-    /// Splits a body.
+    /// Splits a body into its schema id and its payload.
     ///
     /// # Errors
     /// The body has no such prefix.

@@ -8,21 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::Incompatible;
 use crate::limits::COMPARISON_STEPS_MAX;
 
-/// References can form a chain that is far deeper than the text's nesting.
+/// The maximum recursion depth of a schema comparison. References can nest types far deeper than
+/// the schema's text does.
 const NESTED_CLAIMS_MAX: usize = 200;
-/// The cost of a new claim, which may be stored with an error. This also bounds the memory.
+/// The steps charged for each new pair of types to compare. The pair may be stored with an error,
+/// so this charge also bounds memory.
 const CLAIM_STEPS: usize = 16;
 
 pub(crate) struct Proofs<Claim> {
     held: BTreeSet<Claim>,
-    /// The same claims, oldest first.
+    /// The claims in `held`, oldest first, so that those after a failed one can be forgotten.
     trail: Vec<Claim>,
     refuted: BTreeMap<Claim, Incompatible>,
     depth: usize,
     steps: usize,
 }
 
-/// A claim that is being checked, by its position in the trail.
+/// A handle to a compatibility claim that is being checked: its index in `Proofs::trail`.
 pub(crate) struct Attempt(usize);
 
 impl<Claim> Default for Proofs<Claim> {
@@ -38,14 +40,15 @@ impl<Claim> Default for Proofs<Claim> {
 }
 
 impl<Claim: Clone + Ord> Proofs<Claim> {
-    /// Counts work. Once the bound is exceeded, every call fails.
+    /// Adds `steps` to the comparison's work. Once the limit is exceeded, every call fails.
     pub(crate) fn charge(&mut self, steps: usize) -> Result<(), Incompatible> {
         self.steps = self.steps.saturating_add(steps);
         (self.steps <= COMPARISON_STEPS_MAX).ok_or_else(Incompatible::too_costly)
     }
 
-    /// Returns `None` if the claim is proved or assumed. Otherwise the caller checks it, and passes
-    /// the verdict to [`Self::end`].
+    /// Starts checking a claim, such as "this type reads that one". Returns `None` if it is already
+    /// proved or being checked. Otherwise the caller checks it, and passes the verdict to
+    /// [`Self::end`].
     pub(crate) fn begin(&mut self, claim: Claim) -> Result<Option<Attempt>, Incompatible> {
         self.charge(1)?;
         if let Some(failure) = self.refuted.get(&claim) {
@@ -80,7 +83,8 @@ impl<Claim: Clone + Ord> Proofs<Claim> {
         verdict
     }
 
-    /// The verdict of the whole comparison. A failure may be due to the bound alone.
+    /// Returns the comparison's final verdict. If the work limit was exceeded, reports that
+    /// instead, because any other failure may only be a consequence.
     pub(crate) fn conclude(
         mut self,
         verdict: Result<(), Incompatible>,

@@ -1,4 +1,4 @@
-//! The checks of a text that precede parsing it.
+//! Cleans a schema's text and checks its size, before it is parsed.
 
 use serde_json::Value;
 
@@ -7,7 +7,7 @@ use crate::limits::{
 };
 use crate::{InvalidSchema, Reference};
 
-/// A reference whose text is [clean].
+/// A referenced schema whose text has passed through [clean].
 pub(crate) struct Import<'a> {
     pub(crate) name: &'a str,
     pub(crate) text: String,
@@ -69,7 +69,8 @@ pub(crate) fn parse_json(text: &str) -> Result<Value, InvalidSchema> {
         .map_err(|error| InvalidSchema::new(format!("the schema is not JSON: {error}")))
 }
 
-/// The size of a JSON text, which is found without allocating. The text need not be valid.
+/// The value count and nesting depth of a JSON text, measured without allocating. The text need not
+/// be valid.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct JsonExtent {
     /// The number of values. An empty object or array counts twice.

@@ -1,4 +1,5 @@
-//! The specification's rules of schema resolution, applied to every value that a writer can write.
+//! Checks that a reader's Avro schema can read every value of a writer's, by the specification's
+//! rules of schema resolution.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -98,7 +99,8 @@ impl Checker<'_> {
                 matching.push(*branch);
             }
         }
-        // Libraries read a named type with the branch of the same full name, or else the first.
+        // Pick the union branch as Avro libraries do: the one with the writer's full type name, or
+        // else the first that matches.
         let full_name = |of: &Type| of.name.as_ref().map(|name| name.full.clone());
         let exact =
             (matching.iter()).find(|it| full_name(&self.reader.types[**it]) == full_name(writer));
@@ -117,7 +119,8 @@ impl Checker<'_> {
         let kept = BTreeSet::from_iter(reader.iter().map(|it| &it.name));
         for field in reader {
             self.proofs.charge(1 + field.aliases.len())?;
-            // A written value goes to only one field.
+            // Ignore an alias that is also the name of a reader's field: that field takes the
+            // writer's value.
             let aliases = field.aliases.iter().filter(|it| !kept.contains(it));
             let mut names = once(&field.name).chain(aliases);
             let verdict = match names.find_map(|name| written.get(name)) {

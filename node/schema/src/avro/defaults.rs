@@ -53,7 +53,8 @@ impl Checker<'_> {
             | (Kind::Boolean, Value::Bool(_))
             | (Kind::Float | Kind::Double, Value::Number(_))
             | (Kind::Bytes | Kind::String, Value::String(_)) => true,
-            // Java writes these, because JSON has no such numbers.
+            // Java's Avro library writes these defaults as strings, because JSON has no such
+            // numbers.
             (Kind::Float | Kind::Double, Value::String(text)) => {
                 matches!(text.as_str(), "NaN" | "Infinity" | "-Infinity")
             }

@@ -1,4 +1,4 @@
-//! Avro.
+//! Avro schemas: parsing, compatibility checks and validation of message bodies.
 //!
 //! `apache-avro` parses the text. Its decoder does not name the field that failed, and its
 //! compatibility check does not follow references to named types, so both work on [`Schema`] here.
@@ -58,7 +58,7 @@ enum Kind {
 #[derive(Debug)]
 struct Name {
     full: String,
-    /// Full names, too.
+    /// The type's alternative names, each qualified with its namespace.
     aliases: Vec<String>,
 }
 

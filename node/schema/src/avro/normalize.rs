@@ -9,7 +9,8 @@ use crate::InvalidSchema;
 const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
 ];
-/// Every name is expanded to a full name, so a long namespace would multiply the schema's size.
+/// The maximum length of a full name. Every name is expanded to include its namespace, so a long
+/// namespace would multiply the schema's size.
 const NAME_BYTES_MAX: usize = 256;
 
 /// Replaces all names with full names, and `{"type": T}` with `T`. Leaves malformed parts for the
@@ -93,7 +94,8 @@ pub(super) fn elements_mut<'a>(
         .flatten()
 }
 
-/// A name without a namespace gets a leading dot, which keeps it from inheriting one.
+/// Qualifies `name` with its namespace. A name that has none gets a leading dot, which keeps it
+/// from inheriting an enclosing namespace.
 fn full_name(name: &str, namespace: &str) -> Result<String, InvalidSchema> {
     let full = match name.contains('.') {
         true => name.to_owned(),

@@ -12,12 +12,13 @@ use super::{Field, Kind, Name, Schema, Type, TypeId, defaults};
 use crate::InvalidSchema;
 use crate::text::{Import, parse_json};
 
-/// The record that holds the references and the schema while they are parsed.
+/// The name of a synthetic record that wraps a schema and its references, so that they are parsed
+/// together.
 const WRAPPER: &str = "QuorateSchemaWithReferences";
 const HIDDEN_ALIASES: &str = "quorate.aliases";
 const HIDDEN_DEFAULT: &str = "quorate.default";
 
-/// Returns the canonical text and the schema.
+/// Parses an Avro schema. Returns its canonical text and the parsed schema.
 pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schema), InvalidSchema> {
     let mut parts = Vec::new();
     let mut seen = BTreeSet::new();
@@ -29,8 +30,9 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
     let canonical = root.to_string();
     parts.push(root);
 
-    // As fields of one record, the parts are parsed in order. The library's function for lists
-    // takes them in hash order, and accepts no unions.
+    // Wrap the references and the schema as fields of one record, so that they are parsed in order.
+    // `apache-avro`'s own function for several schemas parses them in hash order, and rejects
+    // unions.
     let fields = parts.into_iter().enumerate().map(|(index, mut part)| {
         hide_costly_attributes(&mut part);
         json!({ "name": format!("part{index}"), "type": part })
@@ -59,8 +61,8 @@ fn normalized(text: &str) -> Result<Value, InvalidSchema> {
     Ok(schema)
 }
 
-/// Turns aliases and defaults into custom attributes, which the library only carries. It would copy
-/// a whole type for each alias, and expand nested defaults, which takes exponential time.
+/// Renames aliases and defaults to custom attributes, which `apache-avro` does not interpret. It
+/// would copy a whole type for each alias, and expand nested defaults in exponential time.
 fn hide_costly_attributes(schema: &mut Value) {
     let object = match schema {
         Value::Array(branches) => return branches.iter_mut().for_each(hide_costly_attributes),
@@ -68,7 +70,8 @@ fn hide_costly_attributes(schema: &mut Value) {
         _ => return,
     };
     rename(object, "aliases", HIDDEN_ALIASES);
-    // The library also copies the type that a logical type annotates, at every level of nesting.
+    // Drop logical types, except on the types that can be decimals: `apache-avro` would copy the
+    // annotated type at every level of nesting.
     let annotated = object.get("type").and_then(Value::as_str);
     if !matches!(annotated, Some("bytes" | "fixed")) {
         object.remove("logicalType");

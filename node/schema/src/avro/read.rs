@@ -17,11 +17,13 @@ pub(crate) fn decode(schema: &Schema, body: &[u8]) -> Result<Value, Violation> {
     Reader::<true>::read_body(schema, body, BODY_VALUES_MAX)
 }
 
-/// Without `BUILDS`, it allocates nothing and returns meaningless values.
+/// Decodes an Avro body. If `BUILDS` is false, it only validates: it allocates nothing, and the
+/// JSON values that it returns are placeholders.
 struct Reader<'a, const BUILDS: bool> {
     schema: &'a Schema,
     rest: &'a [u8],
-    /// Nulls and empty records take no bytes, so the body's size does not bound the work.
+    /// How many more values may be read. Nulls and empty records take no bytes, so the body's size
+    /// does not bound the work.
     values_left: usize,
 }
 
@@ -45,7 +47,8 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
         Ok(())
     }
 
-    /// Copies a name from the schema. Its length is charged, because each copy needs memory.
+    /// Copies a field name or enum symbol for the JSON output. Its length counts against
+    /// `values_left`, because each copy needs memory.
     fn copy_name(&mut self, name: &str) -> Result<String, Violation> {
         if !BUILDS {
             return Ok(String::new());
@@ -204,7 +207,7 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
     }
 }
 
-/// A decimal of up to 128 bits becomes its digits, as a string.
+/// Converts Avro bytes to a JSON string: the digits of a decimal of up to 128 bits, or else Base64.
 fn bytes_to_json(bytes: &[u8], decimal: Option<(usize, usize)>) -> Value {
     let (Some((_, scale @ ..=38)), [first, rest @ ..], ..=16) = (decimal, bytes, bytes.len())
     else {

@@ -14,7 +14,8 @@ use super::{Graph, Schema};
 use crate::Incompatible;
 use crate::proofs::Proofs;
 
-/// The keywords without a rule, in groups that only have a meaning together.
+/// The keywords whose changes cannot be checked, so they must stay the same. Each group is compared
+/// as a whole, and applies to the given JSON types.
 const UNJUDGED: [(Types, &[&str]); 5] = [
     (Types::ALL, &["if", "then", "else"]),
     (Types::ARRAY, &["contains", "minContains", "maxContains"]),
@@ -22,7 +23,7 @@ const UNJUDGED: [(Types, &[&str]); 5] = [
     (Types::OBJECT, &["dependentRequired"]),
     (Types::OBJECT, &["dependentSchemas"]),
 ];
-/// How many levels of fields are searched for one that tells two variants apart.
+/// How many levels of nested fields are searched for one that tells two union branches apart.
 const DISCRIMINATOR_DEPTH: usize = 2;
 
 type Verdict = Result<(), Incompatible>;
@@ -52,7 +53,8 @@ impl<'a> Checker<'a> {
         let Some(attempt) = self.proofs.begin((reader, writer.clone()))? else {
             return Ok(());
         };
-        // The rules cannot prove that every schema reads itself, and are slow for large unions.
+        // Accept an unchanged subschema, which `compare` cannot always prove compatible with
+        // itself. For a union, test that first, because `compare` is slow on large ones.
         let node = &self.reader.nodes[reader];
         let is_union = node.has("anyOf") || node.has("oneOf");
         let mut verdict = Ok(());
@@ -66,7 +68,8 @@ impl<'a> Checker<'a> {
     }
 
     fn compare(&mut self, reader: &'a Node, id: NodeId, writer: &Writer<'a>) -> Verdict {
-        // Following references first lets an unchanged union be recognised as a whole.
+        // Check `$ref` and `allOf` before splitting the writer into cases, so that an unchanged
+        // union behind a reference is recognised as a whole.
         reader
             .conjuncts()
             .try_for_each(|it| self.check(it, writer))?;
@@ -141,7 +144,8 @@ impl<'a> Checker<'a> {
             }
             _ => return Ok(()),
         };
-        // Its meaning depends on all other keywords, so the whole subschema must be unchanged.
+        // An `unevaluated*` keyword depends on all the other keywords, so it passes only if the
+        // whole subschema is unchanged, which `check` tests.
         (!reader.has(unevaluated)).ok_or_else(|| cannot_judge(unevaluated))
     }
 
@@ -236,7 +240,8 @@ impl<'a> Checker<'a> {
         Ok(())
     }
 
-    /// Checks the fields that neither schema names, and the names themselves.
+    /// Checks the fields that neither schema lists in `properties`, and the reader's
+    /// `propertyNames`.
     fn check_other_fields(&mut self, reader: &Node, parts: &[&Node]) -> Verdict {
         let graph = self.writer;
         if let Some(names) = reader.child("propertyNames") {
@@ -244,7 +249,8 @@ impl<'a> Checker<'a> {
             self.check(names, &Writer::of(graph, written).with_types(Types::STRING))
                 .map_err(|error| error.within("(names)"))?;
         }
-        // Such a field matches one of this part's patterns, or its `additionalProperties`.
+        // If a writer's subschema has `additionalProperties`, each unlisted field satisfies either
+        // that or one of the same subschema's `patternProperties`.
         let limiting = parts.iter().find(|part| part.has("additionalProperties"));
         let patterns = limiting.map_or(&[][..], |part| part.named("patternProperties"));
         let additional = limiting.and_then(|part| part.child("additionalProperties"));
@@ -342,7 +348,8 @@ impl<'a> Checker<'a> {
         if writer.types != Types::OBJECT || depth == 0 {
             return Ok(false);
         }
-        // A value of both would have each field that either requires.
+        // An object that fits both schemas has every field that either requires, so one such field
+        // with disjoint values makes the schemas disjoint.
         for name in writer.nodes(graph).chain([reader]).flat_map(Node::required) {
             let written = self.written_field(writer, name)?;
             for schema in self.field_of(self.reader, reader, name)? {
@@ -354,7 +361,8 @@ impl<'a> Checker<'a> {
         Ok(false)
     }
 
-    /// Requires that one part of the writer has the same keywords as the reader.
+    /// Fails unless one of the writer's subschemas has the same values for `keywords` as the
+    /// reader.
     fn check_unchanged(
         &mut self,
         reader: &Node,
@@ -380,7 +388,7 @@ impl<'a> Checker<'a> {
         (writer.parts.iter()).any(|part| self.are_equal(vec![(reader, *part)]))
     }
 
-    /// Whether each of the reader's subschemas is the same as its counterpart, at every depth.
+    /// Whether, in each pair, the reader's subschema equals the writer's at every depth.
     fn are_equal(&mut self, mut pairs: Vec<(NodeId, NodeId)>) -> bool {
         let mut compared = BTreeSet::new();
         while let Some(pair) = pairs.pop() {
@@ -409,14 +417,14 @@ fn has_only_conjuncts(node: &Node) -> bool {
         && (node.subschemas.keys()).all(|keyword| matches!(*keyword, "$ref" | "allOf"))
 }
 
-/// The steps to compare a node with another.
+/// The cost of comparing this subschema with another, in steps of the comparison's work limit.
 fn size_of_node(node: &Node) -> usize {
     let values = node.values.as_ref().map_or(0, |values| values.len());
     let children: usize = node.subschemas.values().map(Vec::len).sum();
     1 + (values + children + node.required().count()) / 8
 }
 
-/// Adds the subschemas to `pairs`, if both lists have the same names.
+/// Zips two lists of named subschemas into `pairs`. Returns whether the lists have the same names.
 fn pair_up(
     one: &[(String, NodeId)],
     other: &[(String, NodeId)],

@@ -1,21 +1,24 @@
-//! Bounds the validator that the library builds, which can be far larger than a schema's text.
+//! Limits the size of the validator that `jsonschema` compiles, which can be far larger than the
+//! schema's text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::node::{Node, NodeId};
 use crate::InvalidSchema;
 
-/// The length of a chain of subschemas. Dropping a validator recurses along it.
+/// The maximum length of a path of nested or referenced subschemas. Dropping a validator recurses
+/// along it, and could overflow the stack.
 const CHAIN_MAX: usize = 2000;
-/// The number of compiled subschemas, beyond four copies of each.
+/// How many subschemas `jsonschema` may compile in addition to four copies of each.
 const COPIES_MAX: usize = 20_000;
 
 fn children(node: &Node) -> impl Iterator<Item = NodeId> {
     node.subschemas.values().flatten().map(|(_, id)| *id)
 }
 
-/// Removes the leaves until only the subschemas that lead to a cycle remain. A chain has at most
-/// all of those, and one from each round.
+/// Rejects a schema in which a path of subschemas could exceed `CHAIN_MAX`. The bound comes from
+/// removing all leaves in rounds: a path has at most one subschema from each round, plus all that
+/// remain because they lead to a cycle.
 pub(super) fn check_depth(nodes: &[Node]) -> Result<(), InvalidSchema> {
     let mut parents = vec![Vec::new(); nodes.len()];
     let mut pending = vec![0_usize; nodes.len()];
@@ -50,8 +53,8 @@ struct Resource {
     next: BTreeSet<usize>,
 }
 
-/// The library compiles a resource once for each path of resources that leads to it. `uris` has the
-/// base URI of each node.
+/// Counts the subschemas that `jsonschema` will compile, and fails if there are too many. It
+/// compiles a resource once for each path of resources to it. `uris` has each node's base URI.
 pub(super) fn count(
     nodes: &[Node],
     uris: impl Iterator<Item = impl Ord>,

@@ -9,12 +9,13 @@ use serde_json::Value;
 use crate::InvalidSchema;
 use crate::text::{Import, parse_json};
 
-/// The URI of a schema without an `$id`. Under the library's default, it does not follow relative
-/// references.
+/// The base URI of a schema without an `$id`. With its own default URI, `jsonschema` does not
+/// follow relative references.
 pub(super) const ROOT_URI: &str = "schema://registry/";
-/// The library stores the whole location with each keyword, so a long one multiplies its memory.
+/// The maximum total length of the keys and ids on one path through a schema. `jsonschema` stores
+/// that path with every keyword, so a long one multiplies memory use.
 const LOCATION_BYTES_MAX: usize = 2048;
-/// Many URIs can end in one reference's name, and each gets a copy of it.
+/// The maximum number of URIs that may resolve to one referenced schema. Each gets its own copy.
 const COPIES_MAX: usize = 4;
 /// The drafts that are tried for a schema without `$schema`. Pydantic omits it and means the first,
 /// while Confluent assumes the second.
@@ -34,7 +35,8 @@ const MODERN_KEYWORDS: [&str; 7] = [
     "unevaluatedProperties",
 ];
 
-/// Returns the canonical text, and the document with an explicit `$schema`.
+/// Parses and checks a JSON Schema. Returns its canonical text, and the document with an explicit
+/// `$schema`.
 pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
     let mut document = parse_json(text)?;
     check_locations(&document, 0)?;
@@ -43,7 +45,8 @@ pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
         check_against_draft(&document)?;
         return Ok((canonical, document));
     }
-    // An older draft would ignore these keywords, and so hide a mistake in one.
+    // Try only the newest draft if the schema uses `MODERN_KEYWORDS`. An older draft would ignore
+    // them, and so hide a mistake in one.
     let is_modern = (MODERN_KEYWORDS.iter()).any(|it| canonical.contains(&format!("\"{it}\":")));
     let drafts = if is_modern { 1 } else { DEFAULT_DRAFTS.len() };
     let mut first_failure = None;
@@ -100,7 +103,7 @@ fn check_locations(value: &Value, bytes: usize) -> Result<(), InvalidSchema> {
     }
 }
 
-/// Indexes the root and the documents that it refers to.
+/// Builds the registry in which `$ref` is resolved, from the root schema and its imports.
 pub(super) fn link<'a>(
     root: &'a Value,
     imports: &[Import<'_>],
@@ -129,7 +132,8 @@ struct Document {
 struct References(Vec<Document>);
 
 impl Document {
-    /// A relative name is resolved against the `$id` of whichever document uses it.
+    /// Whether `uri` refers to this document, by its `$id` or by ending in its name. A suffix is
+    /// enough, because a relative name is resolved against the `$id` of whichever document uses it.
     fn is_at(&self, uri: &str) -> bool {
         let name = self.name.rsplit("./").next().unwrap_or_default();
         let base = uri.strip_suffix(name.trim_start_matches('/'));

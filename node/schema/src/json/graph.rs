@@ -14,11 +14,13 @@ use super::pattern::Patterns;
 use crate::InvalidSchema;
 use crate::limits::DEPTH_MAX;
 
-/// The number of subschemas that may apply to one value. References can make it exponential.
+/// The maximum number of subschemas that apply to one JSON value. With references, that number can
+/// grow exponentially.
 const WIDTH_MAX: usize = 10_000;
-/// How deeply those may be nested.
+/// How deeply the subschemas that apply to one JSON value may be nested, as through `allOf`.
 const HEIGHT_MAX: usize = 32;
-/// The bound on a body's depth times the schema's height, which determines the stack's size.
+/// The limit on a body's nesting depth times the schema's nesting per value. That product
+/// determines the validator's stack use.
 const RECURSION_MAX: usize = 512;
 
 const ASSERTIONS: [&str; 19] = [
@@ -67,11 +69,11 @@ const NAMED_SUBSCHEMAS: [&str; 4] = [
 
 #[derive(Debug)]
 pub(super) struct Graph {
-    /// The root is first.
+    /// All subschemas, starting with the root.
     pub(super) nodes: Vec<Node>,
     pub(super) patterns: Arc<Patterns>,
     pub(super) costs: Costs,
-    /// The number of subschemas that the library compiles, at most.
+    /// An upper bound on the number of subschemas that `jsonschema` compiles.
     pub(super) compiled: usize,
 }
 
@@ -118,7 +120,7 @@ impl Graph {
     }
 }
 
-/// What a subschema's references and keywords mean.
+/// The context of a subschema: how its `$ref` is resolved, and which draft defines its keywords.
 #[derive(Clone)]
 struct Scope<'r> {
     resolver: Resolver<'r>,
@@ -184,7 +186,8 @@ impl<'r> Builder<'r> {
                 resolver,
                 draft: target_draft,
             };
-            // The check of a document skips what is under keywords that its draft does not know.
+            // Check the `$ref` target against the meta-schema. The check of its document skipped it
+            // if it is under a keyword that the draft does not know.
             if !self.ids.contains_key(&std::ptr::from_ref(target)) {
                 check_subschema(target, target_draft).map_err(|it| it.in_reference(uri))?;
             }
@@ -275,7 +278,8 @@ fn values_of(listed: Option<&Value>, only: Option<&Value>) -> Option<BTreeMap<St
 
 /// Replaces keywords with their more common equivalents.
 fn simplify(node: &mut Node, keywords: &Map<String, Value>) {
-    // In draft 4, these are flags that make the other keyword exclusive.
+    // In draft 4, `exclusiveMinimum` and `exclusiveMaximum` are booleans that modify `minimum` and
+    // `maximum`. Convert them to the numeric bounds of later drafts.
     for (exclusive, inclusive) in [
         ("exclusiveMinimum", "minimum"),
         ("exclusiveMaximum", "maximum"),
@@ -300,7 +304,8 @@ fn simplify(node: &mut Node, keywords: &Map<String, Value>) {
     }
 }
 
-/// The subschemas that apply to one value, with each counted as often as it is evaluated.
+/// How many subschemas are evaluated for one JSON value (`width`, counting repeats), and how deeply
+/// they are nested (`height`).
 #[derive(Clone, Copy)]
 struct Extent {
     width: usize,
@@ -332,7 +337,8 @@ fn measure(
         extent.width += child.width;
         extent.height = extent.height.max(child.height + 1);
     }
-    // These keywords evaluate the subschemas again, to learn what each covers.
+    // The `unevaluated*` keywords evaluate the subschemas again, to find the fields or items that
+    // those cover.
     if node.has("unevaluatedProperties") || node.has("unevaluatedItems") {
         extent.width *= 3;
     }

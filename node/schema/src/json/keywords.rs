@@ -8,16 +8,16 @@ use serde_json::{Number, Value};
 use super::node::{Node, Types};
 use crate::Incompatible;
 
-/// Values of a single type, all of which satisfy `parts`.
+/// The values of one JSON type that the writer may send. They satisfy every subschema in `parts`.
 pub(super) struct Written<'a> {
     pub(super) parts: Vec<&'a Node>,
     pub(super) of: Types,
-    /// Set if there is only one.
+    /// The value, if the writer can send only this one.
     pub(super) value: Option<&'a Value>,
 }
 
 impl Written<'_> {
-    /// Checks every keyword of `reader` for this type, except `pattern`.
+    /// Checks that these values satisfy the reader's keywords for their type, except `pattern`.
     pub(super) fn check(&self, reader: &Node) -> Result<(), Incompatible> {
         match self.of {
             Types::NULL | Types::BOOLEAN => Ok(()),
@@ -59,7 +59,8 @@ impl Written<'_> {
             })
     }
 
-    /// The largest length, by the keyword `maxLength`, `maxItems` or `maxProperties`.
+    /// The greatest length that these values can have. `keyword` is `maxLength`, `maxItems` or
+    /// `maxProperties`.
     pub(super) fn most(&self, keyword: &str) -> f64 {
         let given = self.given(keyword).filter_map(Value::as_f64);
         given.chain(self.length()).fold(f64::INFINITY, f64::min)
@@ -88,7 +89,8 @@ impl Written<'_> {
         }
     }
 
-    /// Checks a lower or an upper bound. Allowed values compare to the bound as `inside`.
+    /// Checks that these values meet the reader's minimum or maximum. `inside` is how a valid value
+    /// compares to that bound: `Greater` for a minimum.
     fn check_bound(
         &self,
         reader: &Node,
@@ -144,7 +146,7 @@ fn stricter(keyword: &str, wanted: &Value) -> Incompatible {
     ))
 }
 
-/// Compares exactly, also beyond the 53 bits of a float.
+/// Compares two JSON numbers exactly, even integers beyond the 53 bits of a float.
 fn compare(one: &Number, other: &Number) -> Option<Ordering> {
     let whole = |number: &Number| number.as_i128().or_else(|| Some(number.as_f64()? as i128));
     match one.as_f64()?.partial_cmp(&other.as_f64()?)? {

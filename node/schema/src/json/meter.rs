@@ -13,15 +13,17 @@ use serde_json::{Number, Value};
 
 use crate::Violation;
 
-/// Each error holds the path of its value.
+/// The longest path into a body that is followed while building errors. Each error stores a copy of
+/// its value's path.
 const ERROR_PATH_BYTES_MAX: usize = 1024;
 
-/// What a schema's validator may do with a value without touching the body.
+/// The steps to charge for each access to a body. They cover the work that the validator does in
+/// between, which the meter cannot see.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Costs {
     pub(super) per_value: usize,
     pub(super) per_key_byte: usize,
-    /// What the body's longest number adds to the cost of reading one.
+    /// The extra steps for reading a number, based on the longest number in the body.
     pub(super) per_number: usize,
     pub(super) per_error: usize,
     pub(super) depth_max: usize,
@@ -44,7 +46,8 @@ impl Meter {
         }
     }
 
-    /// A meter for a validation that builds errors.
+    /// Creates a meter for the second validation of an invalid body, which finds the field at
+    /// fault.
     pub(super) fn for_errors(costs: Costs, steps: usize) -> Self {
         Self {
             path_bytes_max: ERROR_PATH_BYTES_MAX,
@@ -61,7 +64,7 @@ impl Meter {
         }
     }
 
-    /// Fails if the validation was cut short.
+    /// Fails if the validation was cut short by the limit on work or on nesting.
     pub(super) fn finish(&self) -> Result<(), Violation> {
         match self.steps_left.get() {
             0 if self.is_too_deep.get() => Err(Violation::new(format!(
@@ -74,7 +77,7 @@ impl Meter {
     }
 }
 
-/// The representation of JSON that [`MeteredNode`] belongs to.
+/// The marker type that makes `jsonschema` read a body through [`MeteredNode`].
 #[derive(Debug)]
 pub(super) struct Metered;
 
@@ -88,7 +91,7 @@ pub(super) struct MeteredNode<'a> {
 }
 
 impl<'a> MeteredNode<'a> {
-    /// Counts work, and returns whether the validation may go on.
+    /// Deducts `steps` from the work budget, and returns whether the validation may continue.
     pub(super) fn charge(&self, steps: usize) -> bool {
         self.meter.is_none_or(|meter| {
             meter.steps_left.update(|left| left.saturating_sub(steps));
@@ -105,7 +108,8 @@ impl<'a> MeteredNode<'a> {
         self.charge(1 + meter.map_or(0, |meter| meter.costs.per_number))
     }
 
-    /// Wraps a member or an element, unless the validation must end.
+    /// Wraps an object member or array element, and charges for visiting it. `None` once a limit is
+    /// exceeded.
     fn child(&self, key: &str, value: JsonTextNode<'a>) -> Option<Self> {
         let meter = self.meter?;
         let child = Self {
@@ -215,7 +219,7 @@ impl<'a> Node<'a, Metered> for MeteredNode<'a> {
         }
     }
 
-    /// The library copies values to compare them.
+    /// Copies the value and charges for the copy. `jsonschema` calls this to compare values.
     fn to_value(&self) -> Cow<'a, Value> {
         self.charge(16);
         Cow::Owned(match self.json_type() {
@@ -231,7 +235,8 @@ impl<'a> Node<'a, Metered> for MeteredNode<'a> {
         })
     }
 
-    /// Called once for each error. Errors do not quote the value.
+    /// `jsonschema` calls this once per error, so the error's cost is charged here. Returns null,
+    /// because errors must not quote the body.
     fn lazy_value(&self) -> LazyInstance<'a> {
         self.charge_error();
         LazyInstance::Ready(Cow::Owned(Value::Null))
@@ -252,7 +257,7 @@ impl<'a> Object<'a, Metered> for Within<'a, TextObject<'a>> {
     }
 
     fn get(&self, key: &String) -> Option<MeteredNode<'a>> {
-        // A lookup scans the members.
+        // A lookup is a linear scan, so charge in proportion to the number of members.
         let steps = 1 + self.len() * (1 + key.len() / 32) / 4;
         let value = self.parent.charge(steps).then(|| self.inner.get(key))??;
         self.parent.child(key, value)
@@ -265,7 +270,7 @@ impl<'a> Object<'a, Metered> for Within<'a, TextObject<'a>> {
         })
     }
 
-    /// Keeps the meter while `propertyNames` checks a key.
+    /// Overridden so that the work of checking keys against `propertyNames` is metered too.
     fn try_for_each_name_node<B>(
         &self,
         buffer: &mut <Metered as Json>::StringBuffer,

@@ -1,4 +1,4 @@
-//! JSON Schema.
+//! JSON Schema: parsing, compatibility checks and validation of message bodies.
 //!
 //! `jsonschema` validates bodies, but does not limit its work. So [`graph`] bounds the work that
 //! one value can cause, and [`meter`] counts the values that the library visits.
@@ -28,8 +28,8 @@ use crate::limits::{BODY_VALUES_MAX, validation_steps_max};
 use crate::text::{Import, JsonExtent};
 use crate::{InvalidSchema, Violation};
 
-/// The work to find the field at fault. It is lower than that for validating, because errors take
-/// memory.
+/// The work limit for finding the field at fault in an invalid body. It is lower than the limit for
+/// validation, because building errors takes memory.
 const EXPLANATION_STEPS_MAX: usize = 4_000_000;
 
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(crate) struct Schema {
     validator: Validator<Metered>,
 }
 
-/// Returns the canonical text and the schema.
+/// Parses a JSON Schema. Returns its canonical text and the compiled schema.
 pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schema), InvalidSchema> {
     let (canonical, root) = documents::read(text)?;
     let registry = documents::link(&root, imports)?;
@@ -48,7 +48,8 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
         .backtrack_limit(pattern::FEW_BACKTRACKS)
         .size_limit(pattern::PROGRAM_BYTES_MAX)
         .dfa_size_limit(pattern::CACHE_BYTES_MAX);
-    // Only drafts 6 and 7 assert these, and a new draft must not change what is valid.
+    // Turn off the checks of `contentEncoding` and `contentMediaType`. Only drafts 6 and 7 have
+    // them, and moving a schema to another draft must not change which bodies are valid.
     let encodings = ["base16", "base32", "base32hex", "base64", "base64url"].into_iter();
     let options = encodings.fold(jsonschema::options_for::<Metered>(), |options, name| {
         options.without_content_encoding_support(name)
@@ -58,8 +59,8 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
         .offline()
         .with_base_uri(documents::ROOT_URI)
         .with_registry(&registry)
-        // Generated schemas give formats that their own models violate, such as `date-time` for a
-        // time without a zone.
+        // Do not check `format`: schemas generated from data models declare formats that their own
+        // data violates, such as `date-time` for a time without a zone.
         .should_validate_formats(false)
         .with_pattern_options(key_patterns)
         .with_keyword("pattern", move |_, text, _| patterns.keyword(text))
@@ -108,8 +109,8 @@ fn check_size(body: &[u8]) -> Result<&[u8], Violation> {
     Ok(body)
 }
 
-/// The longest run of digits outside strings, or 0 if all are short. The library parses a number
-/// again for each keyword.
+/// The length of the body's longest run of digits outside strings, or 0 if all are short. Long
+/// numbers are costly, because `jsonschema` parses a number again for each keyword.
 fn longest_number(body: &[u8]) -> usize {
     let is_number = |bytes: &[u8; 32]| bytes.iter().all(u8::is_ascii_digit);
     match body.as_chunks().0.iter().any(is_number) {
@@ -122,8 +123,8 @@ fn not_json(error: serde_json::Error) -> Violation {
     Violation::new(format!("the body is not JSON: {error}"))
 }
 
-/// When no branch of a union matches, picks the error of the branch that came closest. Models
-/// write each optional field as a union with null, so this is the usual case.
+/// When no branch of a union matches, picks the error of the branch that came closest. This is
+/// common, because schema generators write each optional field as a union with null.
 fn most_specific<'a, 'i>(error: &'a ValidationError<'i>) -> &'a ValidationError<'i> {
     let (ValidationErrorKind::AnyOf { context } | ValidationErrorKind::OneOfNotValid { context }) =
         error.kind()
@@ -163,7 +164,8 @@ fn describe(error: &ValidationError<'_>) -> Violation {
     Violation::at(field.as_str().to_owned(), problem)
 }
 
-/// An exhausted meter changes what the body looks like, which the library does not expect.
+/// Once the work budget is spent, the body's values appear empty in mid-validation. `jsonschema`
+/// does not expect that, and must not panic.
 #[test]
 fn validation_may_be_cut_short_at_any_step() {
     let text = r##"{

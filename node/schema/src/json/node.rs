@@ -27,7 +27,7 @@ pub(super) struct Node {
     pub(super) types: Types,
     /// The values of `enum` and `const`, by their [`canonical`] text.
     pub(super) values: Option<BTreeMap<String, Value>>,
-    /// The other keywords that have no subschema.
+    /// The keywords without a subschema, such as `minimum`, other than `type`, `enum` and `const`.
     pub(super) assertions: BTreeMap<&'static str, Value>,
     /// The subschemas of each keyword. Named ones are sorted, and the others have an empty name.
     pub(super) subschemas: BTreeMap<&'static str, Vec<(String, NodeId)>>,
@@ -56,7 +56,7 @@ impl Node {
         Some(all[index].1)
     }
 
-    /// The subschemas that a value must also satisfy.
+    /// The subschemas from `$ref` and `allOf`, all of which a value must also satisfy.
     pub(super) fn conjuncts(&self) -> impl Iterator<Item = NodeId> {
         self.children("$ref").chain(self.children("allOf"))
     }
@@ -110,7 +110,7 @@ impl Types {
     pub(super) const OBJECT: Self = Self(1 << 7);
     pub(super) const ALL: Self = Self(u8::MAX);
 
-    /// The types of the values that equal this one.
+    /// The types that a value equal to `value` can have. For example, 1 equals 1.0.
     pub(super) fn of(value: &Value) -> Self {
         match value {
             Value::Null => Self::NULL,
@@ -123,14 +123,14 @@ impl Types {
         }
     }
 
-    /// The members, each as a set of one.
+    /// Splits the set into its individual types.
     pub(super) fn each(self) -> impl Iterator<Item = Self> {
         (0..8)
             .map(|bit| Self(1 << bit))
             .filter(move |one| self & *one != Self::NONE)
     }
 
-    /// Describes a set of one.
+    /// Names the type for an error message. The set must hold exactly one type.
     pub(super) fn describe(self) -> &'static str {
         match self {
             Self::NULL => "null",

@@ -13,16 +13,16 @@ use serde_json::Value;
 use super::meter::{Metered, MeteredNode};
 use crate::InvalidSchema;
 
-/// The engine does not report its work. So a match is tried with this limit first, and is charged
-/// for each of [`MORE_BACKTRACKS`] only if that was not enough.
+/// The backtracking limit of a first match attempt. The regex engine does not report its work, so
+/// the limits in [`MORE_BACKTRACKS`] are tried, and charged for, only if this one is exceeded.
 pub(super) const FEW_BACKTRACKS: usize = 256;
 const MORE_BACKTRACKS: [usize; 2] = [4096, 16_384];
 pub(super) const PROGRAM_BYTES_MAX: usize = 16 << 20;
 pub(super) const CACHE_BYTES_MAX: usize = 256 << 10;
 const TEXT_BYTES_MAX: usize = 4096;
-/// The [`Size::weight`] of all patterns of a schema.
+/// The limit on the total [`Size::weight`] of a schema's patterns, which bounds their memory.
 const WEIGHT_MAX: usize = 100_000;
-/// The weight of a compiled pattern, whatever it matches.
+/// The base memory cost of every compiled pattern, in the units of `WEIGHT_MAX`.
 const FIXED_WEIGHT: usize = 200;
 
 /// The patterns of one schema, by their text.
@@ -37,7 +37,7 @@ pub(super) struct Pattern {
     text: String,
     positions: usize,
     quick: Regex,
-    /// Empty unless the pattern needs backtracking.
+    /// The same regex with successively higher backtracking limits. Empty if it never backtracks.
     thorough: Vec<Regex>,
     is_quadratic: bool,
 }
@@ -66,7 +66,7 @@ impl Patterns {
             })
             .map_err(|()| invalid)?;
         let size = Size::of(&Expr::parse_tree(&translated).map_err(|_| invalid)?.expr);
-        // With backtracking, each part of the pattern may become a program of its own.
+        // A backtracking regex may compile each of its parts separately, which takes more memory.
         let copies = if size.backtracks { 8 } else { 1 };
         self.weight += FIXED_WEIGHT + size.weight * copies;
         (self.weight <= WEIGHT_MAX).ok_or(costly)?;
@@ -98,7 +98,7 @@ impl Patterns {
         self.compiled.get(text)
     }
 
-    /// Replaces the library's `pattern` keyword with one that is metered.
+    /// Builds a replacement for `jsonschema`'s `pattern` keyword that counts its work.
     pub(super) fn keyword<'a>(
         &self,
         text: &Value,
@@ -111,13 +111,15 @@ impl Patterns {
 }
 
 impl Pattern {
-    /// Returns `None` if the search is too costly. `charge` says whether the steps are available.
+    /// Whether `text` matches, or `None` if finding out is too costly. `charge` deducts steps from
+    /// the work budget, and returns false once that is spent.
     pub(super) fn is_match(
         &self,
         text: &str,
         mut charge: impl FnMut(usize) -> bool,
     ) -> Option<bool> {
-        // An automaton follows all positions at once, but rarely has more than a few active.
+        // Estimate the cost of one pass over the text. At worst it grows with the pattern's size,
+        // but few automaton states are usually active at once, so that part is scaled down.
         let scan = 1 + text.len() * (16 + self.positions.min(text.len())) / 128;
         if self.thorough.is_empty() {
             return charge(scan).then(|| self.quick.is_match(text).ok())?;
@@ -132,7 +134,8 @@ impl Pattern {
             .find_map(|(regex, _)| regex.is_match(text).ok())
     }
 
-    /// The cost as a key of `patternProperties`, which the library matches itself.
+    /// The steps to charge per byte of an object key if this pattern is in `patternProperties`.
+    /// `jsonschema` runs those matches itself, so they cannot be metered.
     pub(super) fn steps_per_key_byte(&self) -> usize {
         1 + self.positions / 128 + if self.thorough.is_empty() { 0 } else { 16 }
     }
@@ -162,14 +165,15 @@ impl<'i> Keyword<'i, Metered> for PatternKeyword {
 struct Size {
     /// The number of characters and classes.
     positions: usize,
-    /// The same, with Unicode classes counted by their much larger automata.
+    /// Like `positions`, but a Unicode class counts more, because its automaton is much larger.
     weight: usize,
     backtracks: bool,
-    /// It can match a text of any length.
+    /// Whether the pattern can match a text of any length.
     is_unbounded: bool,
-    /// It has a lookaround that is unbounded.
+    /// Whether the pattern has a lookaround that can scan a text of any length.
     rescans: bool,
-    /// It repeats such a lookaround.
+    /// Whether an unbounded lookaround is inside a repetition, so that matching takes quadratic
+    /// time.
     is_quadratic: bool,
 }
 

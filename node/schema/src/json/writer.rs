@@ -1,4 +1,4 @@
-//! The values that a writer's schema allows at one place.
+//! The set of values that a writer's schema allows at one location in a JSON body.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +11,13 @@ use super::node::{Node, NodeId, Types};
 /// keywords only enlarges it, and so never makes an incompatible change look compatible.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Writer<'a> {
-    /// The subschemas that all hold.
+    /// The writer's subschemas that every value in the set satisfies.
     pub(super) parts: BTreeSet<NodeId>,
-    /// The unions, by node and keyword, of which one branch is in `parts`.
+    /// The unions that were already split into cases, by node and keyword. The branch chosen for
+    /// this case is in `parts`.
     resolved: BTreeSet<(NodeId, &'static str)>,
     pub(super) types: Types,
-    /// Narrows the set to one listed value: its node, and its key in [`Node::values`].
+    /// Narrows the set to one `enum` or `const` value: its node, and its key in [`Node::values`].
     value: Option<(NodeId, &'a str)>,
 }
 
@@ -58,8 +59,8 @@ impl<'a> Writer<'a> {
         Some((text, graph.nodes[id].values.as_ref()?.get(text)?))
     }
 
-    /// Divides the set by a union's branches, by listed values or by type. Returns `None` once it
-    /// has one type and at most one listed value.
+    /// Splits the set into cases: by union branch, by `enum` value or by type. Returns `None` once
+    /// it has one type and at most one `enum` value.
     pub(super) fn cases<'s>(
         &'s self,
         graph: &'a Graph,

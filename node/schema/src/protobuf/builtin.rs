@@ -3,7 +3,7 @@
 /// The source text of a built-in file. It has only the declarations that affect the encoding.
 pub(super) fn source(path: &str) -> Option<String> {
     let (package, declarations) = match path.strip_suffix(".proto")? {
-        // It declares only custom options, which are ignored.
+        // This file declares only custom options, which are ignored, so it can be empty.
         "confluent/meta" => ("confluent", ""),
         "confluent/type/decimal" | "confluent/types/decimal" => (
             "confluent.type",

@@ -101,7 +101,7 @@ fn check_type(
             pending.push((reader, writer));
             is_same && read.is_group() == written.is_group()
         }
-        // The reverse fails for bytes that are not UTF-8.
+        // A `bytes` field can read a `string`. The reverse fails for bytes that are not UTF-8.
         (Kind::Bytes, Kind::String) => true,
         (reader, writer) => encoding_of(&reader) == encoding_of(&writer),
     };
@@ -112,7 +112,7 @@ fn check_type(
             written.kind()
         )));
     }
-    // In proto2, an unknown value leaves its field unset.
+    // In proto2, an unknown enum value leaves its field unset, which is an error if it is required.
     if let (Kind::Enum(known), Kind::Enum(all)) = (read.kind(), written.kind())
         && read.is_required()
         && let Some(lost) = (all.values()).find(|it| known.get_value(it.number()).is_none())
@@ -132,7 +132,7 @@ fn check_type(
     Ok(())
 }
 
-/// The first of the types that share an encoding.
+/// Maps the types that share a wire encoding to one representative, so that they compare equal.
 fn encoding_of(kind: &Kind) -> Kind {
     match kind {
         Kind::Int64 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int32,
@@ -153,7 +153,8 @@ fn check_oneofs(
         let Some((oneof, written)) = oneof_of(&read).zip(writer.get_field(read.number())) else {
             continue;
         };
-        // Fields and oneofs share their message's names, so this is unique.
+        // Identify the writer's oneof by its name, or the field if it is in none. These cannot
+        // collide, because a message's fields and oneofs share one namespace.
         let source = oneof_of(&written).map_or_else(|| written.name().into(), name_of);
         if *sources
             .entry(name_of(oneof))
@@ -173,7 +174,7 @@ fn name_of(oneof: OneofDescriptor) -> String {
     oneof.name().into()
 }
 
-/// An `optional` field of proto3 is in a oneof of its own, which does not count.
+/// The field's declared oneof. Ignores the synthetic one that wraps a proto3 `optional` field.
 fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|it| !it.is_synthetic())
 }

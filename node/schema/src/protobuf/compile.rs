@@ -1,4 +1,5 @@
-//! Compiles source text, and refuses what would make the reflection library panic or run long.
+//! Compiles `.proto` source text, and rejects input that would make `prost-reflect` panic or run
+//! for too long.
 
 use prost_reflect::{DescriptorPool, FileDescriptor, Kind, MessageDescriptor};
 use prost_types::{
@@ -10,9 +11,11 @@ use super::builtin;
 use crate::InvalidSchema;
 use crate::text::Import;
 
-/// The path of the schema itself. It is not a valid path in an `import`.
+/// The file name given to the schema being compiled. It cannot collide with an import, whose path
+/// must be relative.
 const ROOT: &str = "/schema.proto";
-/// Each declaration stores its full name, so a long package would multiply the schema's size.
+/// The maximum length of a full name. Each declaration stores its own, so a long package name would
+/// multiply the schema's size.
 const NAME_BYTES_MAX: usize = 512;
 
 pub(super) fn compile(text: &str, imports: &[Import<'_>]) -> Result<FileDescriptor, InvalidSchema> {
@@ -43,7 +46,7 @@ fn add_source(pool: &mut DescriptorPool, path: &str, source: &str) -> Result<(),
         let (before, rest) = source.split_at_checked(start).unwrap_or_default();
         let line = Some(before.matches('\n').count());
         match error.to_string().as_str() {
-            // The parser has the wrong text for this error.
+            // The parser misreports an invalid import path as an invalid group name.
             "invalid group name" if rest.starts_with(['"', '\'']) => {
                 at_line(line, "an import's path must be relative, and without `..`")
             }
@@ -80,8 +83,8 @@ fn at_line(index: Option<usize>, error: impl std::fmt::Display) -> InvalidSchema
     }
 }
 
-/// Keeps only the standard options with plain values. The library parses other values recursively
-/// and without a limit, and none of them affects the encoding.
+/// Keeps only the standard options with plain values. `prost-reflect` parses other values with
+/// unlimited recursion, and none of them affects the encoding.
 macro_rules! drop_custom_options {
     ($declaration:expr) => {
         if let Some(options) = &mut $declaration.options {
@@ -159,14 +162,16 @@ fn qualify(scope: &str, name: &str) -> Result<String, InvalidSchema> {
             "a name with its package may have {NAME_BYTES_MAX} bytes: {full}"
         )));
     }
-    // The library would interpret options with the replaced type.
+    // Forbid redefining a built-in options type: `prost-reflect` would use the new definition to
+    // interpret all options.
     if scope == "google.protobuf" && name.ends_with("Options") {
         return Err(InvalidSchema::new(format!("{full} is built in")));
     }
     Ok(full)
 }
 
-/// Confluent's clients declare the entry types of maps explicitly, so these can be malformed.
+/// Checks that a map's entry type has a valid key and value. Confluent's clients declare these
+/// types explicitly, so they can be malformed.
 fn check_map_entry(entry: &MessageDescriptor) -> Result<(), InvalidSchema> {
     let is_key = |kind| {
         !matches!(

@@ -1,4 +1,4 @@
-//! Protobuf.
+//! Protobuf schemas: parsing, compatibility checks and validation of message bodies.
 //!
 //! A file descriptor from a client is printed and compiled again, so that the reflection library,
 //! which trusts its input, sees only what the parser has produced.
@@ -28,8 +28,8 @@ pub(crate) struct Schema {
     file: FileDescriptor,
 }
 
-/// Returns source text unchanged, and prints a file descriptor in Base64. No source text is valid
-/// Base64, because each statement has a semicolon or a brace.
+/// Converts a Base64 file descriptor to `.proto` source text, and returns source text unchanged.
+/// Source text is never valid Base64, because each statement has a semicolon or a brace.
 pub(crate) fn source_of(text: String) -> Result<String, InvalidSchema> {
     let Ok(encoded) = STANDARD.decode(text.trim()) else {
         return Ok(text);
@@ -45,7 +45,7 @@ pub(crate) fn source_of(text: String) -> Result<String, InvalidSchema> {
     text::clean(&print::print(&file))
 }
 
-/// Returns the canonical text and the schema.
+/// Compiles `.proto` source text. Returns its canonical text and the parsed schema.
 pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schema), InvalidSchema> {
     let file = compile::compile(text, imports)?;
     let canonical = print::print(file.file_descriptor_proto());
@@ -67,10 +67,12 @@ impl Schema {
         first.ok_or_else(|| Violation::new("the schema defines no message"))
     }
 
-    /// Finds the type that a payload's indexes name, and validates the message that follows them.
+    /// Finds the message type that the indexes at the start of a Confluent payload select, and
+    /// validates the message that follows them.
     ///
-    /// Clients disagree about the indexes. Python's count the entry types of maps, and Java's do
-    /// not. The library for kafkajs writes none. The payload is valid if any reading of it is.
+    /// Clients disagree about the indexes: Python counts the entry types of maps, Java does not,
+    /// and the library for kafkajs writes no indexes. The payload is valid if any of these
+    /// interpretations is.
     pub(crate) fn find_valid_message<'a>(
         &self,
         payload: &'a [u8],
@@ -82,7 +84,8 @@ impl Schema {
             }
             readings.dedup_by(|one, other| one.0 == other.0);
         }
-        // A smaller byte cannot start a field.
+        // Also try the payload as a message without indexes, unless its first byte is below 8,
+        // which is never a field tag.
         if payload.first().is_none_or(|byte| *byte >= 8) {
             readings.push((self.first_message()?, payload));
         }
@@ -112,7 +115,8 @@ impl Schema {
     }
 }
 
-/// Reads a count and that many indexes. A count of 0 is short for the file's first message.
+/// Splits off Confluent's message indexes: a count, then that many indexes. A count of 0 means the
+/// file's first message.
 fn split_indexes(mut payload: &[u8]) -> Option<(Vec<usize>, &[u8])> {
     let mut next = || usize::try_from(read_zigzag(&mut payload)?).ok();
     let indexes = match next()? {

@@ -108,8 +108,8 @@ impl Printer {
         self.reserved_names(&message.reserved_name);
     }
 
-    /// A map or a group declares a nested type. Bodies name their type by its index, so the nested
-    /// types before that one are printed first.
+    /// Prints the nested types that precede the one that a map or group in `fields` declares
+    /// implicitly. The order must be kept, because bodies identify their type by its index.
     fn messages_declared_before(
         &mut self,
         fields: &[FieldDescriptorProto],
@@ -237,7 +237,7 @@ fn field_options(field: &FieldDescriptorProto) -> Vec<String> {
     if let Some(default) = &field.default_value {
         options.push(match field.r#type() {
             Type::String => format!("default = {}", quote(default)),
-            // A descriptor has it escaped already.
+            // A descriptor stores a `bytes` default already escaped, so only add the quotes.
             Type::Bytes => format!("default = \"{default}\""),
             _ => format!("default = {default}"),
         });

@@ -24,7 +24,8 @@ pub(crate) fn validate(message: &MessageDescriptor, mut body: &[u8]) -> Result<(
 }
 
 pub(crate) fn decode(message: MessageDescriptor, body: &[u8]) -> Result<Json, Violation> {
-    // Each value gets a copy of its field's name, and perhaps of an enum's.
+    // The JSON repeats a field name, and perhaps an enum name, for each value. Allow fewer values
+    // if the schema has long names, to bound memory.
     let pool = message.parent_pool();
     let fields = pool
         .all_messages()
@@ -49,8 +50,8 @@ impl Validator {
         Ok(())
     }
 
-    /// Reads fields up to the end of `bytes`, or of the group with this field number. Unknown
-    /// fields are valid, as in every Protobuf library.
+    /// Validates a message's fields up to the end of `bytes`, or up to the end tag of `group`.
+    /// Unknown fields are valid, as in every Protobuf library.
     fn message(
         &mut self,
         message: &MessageDescriptor,
@@ -95,7 +96,8 @@ impl Validator {
     ) -> Result<(), Violation> {
         let before = bytes.len();
         skip_field(wire_type, number, bytes, DecodeContext::default()).map_err(|_| malformed())?;
-        // It may be an extension, which the library decodes into one value per byte.
+        // Charge per byte: the unknown field may be an extension, which `prost-reflect` can decode
+        // into one value per byte.
         self.charge(1 + before - bytes.len())
     }
 

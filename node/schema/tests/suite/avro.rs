@@ -38,7 +38,7 @@ fn order() -> Schema {
     ))
 }
 
-/// The encoded fields of an order, of which one can be replaced.
+/// An encoded order. `replaced` gives the index of one field and the bytes to put in its place.
 fn order_body(replaced: Option<(usize, Vec<u8>)>) -> Vec<u8> {
     let item = [string("büch".as_bytes()), 0.1_f32.to_le_bytes().into()].concat();
     let mut fields = [
@@ -292,7 +292,7 @@ fn named_type_is_compared_wherever_it_is_used() {
         "R",
         json!([{"name": "a", "type": inner("long")}, {"name": "b", "type": ["Inner", "R"]}]),
     ));
-    // The reader drops the field that defined the type, so the definition moves.
+    // The reader drops the field that defined the named type, so another field defines it instead.
     let reader = |of| {
         avro(record(
             "R",

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use crate::{assert_verdict, parse};
 
-/// Checks that `wider` reads `narrower`, and why the reverse is refused.
+/// Asserts that `wider` can read `narrower`, and that the reverse is refused for `reason`.
 #[track_caller]
 fn assert_widens(narrower: Value, wider: Value, reason: &str) {
     let narrower = parse(Format::Json, narrower);

@@ -82,7 +82,7 @@ fn references_are_limited() {
     let large = Vec::from_iter(names[..4].iter().map(|name| (name.as_str(), text.as_str())));
     assert_fails(parse_with(Format::Json, "{}", &large), "1048576 bytes");
 
-    // Each copy is at a new URI, and so refers to yet another.
+    // The relative `$ref` resolves to a deeper URI each time, so loading it would never end.
     let endless = r#"{"items": {"$ref": "deeper/a.json"}}"#;
     assert_fails(
         parse_with(Format::Json, endless, &[("a.json", endless)]),
@@ -228,7 +228,7 @@ fn json_schema_that_multiplies_its_work_is_cut_short() {
     let link = |next: Value| json!({"allOf": [{"items": next}, {"items": next, "minItems": 0}]});
     let schema = parse(Format::Json, chain(50, link, json!({"type": "null"})));
     let deep = nested("[", "null", "]", 50);
-    // The library remembers what a reference made of an array.
+    // This stays cheap, because `jsonschema` caches the result of a `$ref` for each array.
     assert_eq!(schema.validate(deep.as_bytes()), Ok(()));
 
     let wide = chain(

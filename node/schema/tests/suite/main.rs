@@ -42,7 +42,8 @@ fn assert_fails<T: std::fmt::Debug>(result: Result<T, impl ToString>, part: &str
     assert!(error.contains(part), "{error:?} lacks {part:?}");
 }
 
-/// Checks a verdict. `expected` is empty for a compatible pair, and otherwise a part of the reason.
+/// Asserts whether `reader` can read `writer`. `expected` is empty if it can, and otherwise a part
+/// of the error text.
 #[track_caller]
 fn assert_verdict(reader: &Schema, writer: &Schema, expected: &str) {
     let reason = reader.can_read(writer).err().map(|it| it.to_string());

@@ -143,7 +143,7 @@ fn indexes_of_each_client_select_the_message() {
         // `Item` follows the entry type of a map, which Python counts and Java does not.
         (b"\x04\x00\x02\x0a\x01x", json!({"sku": "x"})),
         (b"\x04\x00\x00\x0a\x01x", json!({"sku": "x"})),
-        // No indexes, as from kafkajs.
+        // Payloads without message indexes, as kafkajs sends them.
         (b"\x08\x07", json!({"id": 7})),
         (b"", json!({})),
     ] {
@@ -179,7 +179,7 @@ fn imports_resolve_only_to_references_and_built_in_files() {
         "/Money/cents: the reader's string cannot read the writer's int32",
     );
 
-    // This file exists, relative to the directory in which tests run.
+    // An import must never be read from disk, even if its path exists, as this one does.
     let path = "../../proto/proto/quorate/v1/queues.proto";
     assert!(std::path::Path::new(path).exists());
     for path in [path, "Cargo.toml", "google/type/missing.proto"] {

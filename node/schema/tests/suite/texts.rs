@@ -1,4 +1,5 @@
-//! What all formats share: files as editors save them, references, prefixes and levels.
+//! Tests what all schema formats share: text cleanup, references, schema id prefixes and
+//! compatibility levels.
 
 use quorate_schema::{Direction, Format, Level, Prefixed, Schema};
 use serde_json::json;

@@ -12,7 +12,8 @@ const PRIMITIVES: [&str; 8] = [
     "null", "boolean", "int", "long", "float", "double", "bytes", "string",
 ];
 
-/// No type is used by its name, and none has aliases, because the library's check ignores both.
+/// Generates a schema without aliases or references to named types, because `apache-avro`'s
+/// compatibility check ignores both.
 pub(super) fn schema(dice: Dice, depth: usize) -> Value {
     match dice.one_in("union", 4) {
         // A union may have only one branch of each kind.

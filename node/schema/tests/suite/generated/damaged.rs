@@ -8,7 +8,7 @@ use super::{Dice, avro, for_each_change, json, protobuf};
 use crate::parse;
 use crate::protobuf::{LEGACY, ORDER};
 
-/// Changes a byte, or overwrites a part with another, or repeats or removes one.
+/// Corrupts `original` at random: changes a byte, or overwrites, repeats or removes a range.
 fn damage(dice: Dice, original: &[u8]) -> Vec<u8> {
     let mut bytes = original.to_vec();
     let [from, to] = ["from", "to"].map(|label| dice.below(label, bytes.len()));
@@ -24,7 +24,7 @@ fn damage(dice: Dice, original: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// Returns whether the damaged text is still a schema.
+/// Parses the damaged text and uses the result, which must not panic. Returns whether it parsed.
 fn exercise(dice: Dice, original: &Schema, damaged: &str) -> Option<bool> {
     let Ok(schema) = Schema::parse(original.format(), damaged, &[]) else {
         return Some(false);

@@ -10,12 +10,12 @@ mod protobuf;
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// A source of choices for one place in a schema. A choice depends only on the seed and the place,
-/// so changing a few of them leaves the rest of the schema as it was.
+/// A source of random choices for one location in a schema. A choice depends only on the seed and
+/// the location, so changing a few choices leaves the rest of the schema as it was.
 #[derive(Clone, Copy)]
 struct Dice {
     place: u64,
-    /// One choice in this many differs from the original schema's; 0: none.
+    /// One choice in this many differs from the original schema's. 0 means that none does.
     change_rate: u64,
 }
 
@@ -48,8 +48,9 @@ impl Dice {
     }
 }
 
-/// Calls `check` with the dice of a reader and a writer, for each seed and in both directions.
-/// It returns the verdict, or `None` if the schemas are the same. Both verdicts must be common.
+/// Calls `check` with the random sources of a reader's and a writer's schema, for each seed and in
+/// both directions. `check` returns whether they are compatible, or `None` if they are the same.
+/// Fails unless both answers are common.
 fn for_each_change(mut check: impl FnMut(Dice, Dice) -> Option<bool>) {
     let cases = std::env::var("QUORATE_CASES").map_or(500, |cases| cases.parse().unwrap());
     let mut verdicts = [0, 0];
