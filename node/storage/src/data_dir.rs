@@ -24,13 +24,14 @@ const ASIDE: &str = "aside-";
 const DAMAGED: &str = "damaged";
 /// The file name prefix of both identity copies.
 const IDENTITY: &str = "identity.";
-/// The file that names the pod in which the node was last a member.
+/// The file that names the Kubernetes pod in which the node was last a member.
 const POD: &str = "pod";
 /// The marker file of a restore in progress.
 const RESTORING: &str = "restoring";
-/// The marker file of a discard in progress.
+/// The marker file that exists while a removed member's data is being deleted.
 const DISCARD: &str = "discard";
-/// Left behind by a discard, to show that the directory's next owner was a member before.
+/// The marker left after a removed member's data was deleted. It shows that the next node in this
+/// directory was a member before.
 const DISCARDED: &str = "aside-removed";
 pub(crate) const DATA_FILE: &str = "data.mdb";
 
@@ -105,7 +106,8 @@ impl DataDir {
             let (path, lock) = lock_directory(path)?;
             if check_restored(&path).is_err() {
                 remove(&path, is_node_file)?;
-                // Replicas that predate the restore were set aside, and are kept.
+                // Delete the partly restored data shards. Older replicas were set aside, so they
+                // are not listed here and are kept.
                 shard_dirs::list(&path)?
                     .into_iter()
                     .try_for_each(|id| shard_dirs::remove(&path, id))?;
@@ -176,8 +178,8 @@ impl DataDir {
         self.identity().map_or(Contents::New, Contents::Member)
     }
 
-    /// Whether data was set aside in this directory, which means that its next owner was a member
-    /// before.
+    /// Whether an earlier member's data was set aside or discarded here. If so, the node that
+    /// starts in this directory is rejoining.
     pub fn has_set_aside(&self) -> bool {
         list_file_names(&self.0.path)
             .is_ok_and(|names| names.iter().any(|name| name.starts_with(ASIDE)))
@@ -230,7 +232,8 @@ impl DataDir {
         self.check_still_in_place(None)
     }
 
-    /// Like [`Self::check_exists`], and also checks the log's owner file if one is given.
+    /// Like [`Self::check_exists`]. If `log` is given, also checks that the log's owner file still
+    /// has that device and inode.
     pub(crate) fn check_still_in_place(&self, log: Option<FileId>) -> Result<(), Error> {
         let Inner {
             path, lock, number, ..
@@ -376,8 +379,8 @@ impl DataDir {
             file.write_all(what.as_bytes())?;
             file.sync_all()
         });
-        // The process exits anyway. Without the marker, it may restart and hit the corruption
-        // again.
+        // Only log a failure to write the marker, because the process exits anyway. It may then
+        // restart and hit the corruption again.
         if let Err(e) = written
             .map_err(|e| Error::io("writing", &path, &e))
             .and_then(|()| sync_dir(&self.0.path))
@@ -386,14 +389,14 @@ impl DataDir {
         }
     }
 
-    /// The pod in which the node was last a member, if recorded.
+    /// The Kubernetes pod in which the node was last a member, if recorded.
     pub fn pod(path: &Path) -> Option<String> {
         fs::read_to_string(path.join(POD))
             .ok()
             .filter(|uid| !uid.is_empty())
     }
 
-    /// Records that the node is a member in this pod.
+    /// Records that the node is a member while running in the Kubernetes pod `uid`.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -446,8 +449,8 @@ impl DataDir {
     }
 }
 
-/// Locks a directory and completes any interrupted discard. Returns its canonical path and the
-/// lock.
+/// Locks a directory, and finishes deleting a removed member's data if a crash interrupted that.
+/// Returns the canonical path and the lock.
 fn lock_directory(path: &Path) -> Result<(PathBuf, File), Error> {
     let path = path
         .canonicalize()
@@ -581,8 +584,8 @@ fn parse_state_name(name: &str) -> Option<(u32, u64)> {
     }
 }
 
-/// The current environment of each shard. Replaced ones are skipped, since they may be partly
-/// deleted.
+/// The path of each shard's current LMDB environment. Replaced ones are skipped, since they may be
+/// partly deleted.
 fn current_environment_paths(path: &Path) -> Result<Vec<PathBuf>, Error> {
     let mut states = BTreeMap::new();
     for name in list_file_names(path)? {

@@ -9,7 +9,8 @@ use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// The name of a thread that computes. It gets a large stack, which compiling a deep schema needs.
+/// The name of the threads for CPU-heavy work. They get a large stack, which compiling a deeply
+/// nested schema needs.
 pub const WORK_THREAD: &str = "quorate-work";
 
 /// Runs the actors that block in disk calls.
@@ -39,7 +40,7 @@ pub trait DiskRunner: Send + Sync + 'static {
 pub struct Volume {
     /// Bytes available to this user.
     pub free_bytes: u64,
-    /// Its total size in bytes; 0 if the query failed.
+    /// The total size in bytes. 0 means that the query failed.
     pub total_bytes: u64,
     /// Whether the file system is mounted read-only.
     pub is_read_only: bool,

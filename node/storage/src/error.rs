@@ -54,14 +54,14 @@ pub enum Error {
         /// What is wrong.
         what: String,
     },
-    /// The directory contains an environment of another cluster or node.
+    /// The directory contains a log or an LMDB environment of another cluster or node.
     #[error(
         "{} was written by {found}, but this directory belongs to {expected}: restore the correct files, or \
          {REJOIN}",
         .path.display()
     )]
     Foreign {
-        /// The environment.
+        /// The path of the log or LMDB environment.
         path: PathBuf,
         /// The cluster and node that wrote it.
         found: String,
@@ -77,7 +77,7 @@ pub enum Error {
     OtherShard {
         /// The log.
         path: PathBuf,
-        /// The shard that has data in it.
+        /// The shard whose data the log holds.
         found: u32,
         /// The shard that it was opened for.
         expected: u32,
@@ -135,7 +135,7 @@ pub enum Error {
     NoSpaceForSnapshot {
         /// The shard.
         shard: u32,
-        /// The environment that the snapshot would have been written to.
+        /// The LMDB environment that the snapshot would have been written to.
         path: PathBuf,
         /// The snapshot's approximate size in bytes.
         needed_bytes: u64,
@@ -162,7 +162,7 @@ pub enum Error {
         /// The program that compressed the backup.
         program: &'static str,
     },
-    /// The directory has the format of release `1b0962f`.
+    /// The directory was written by release `1b0962f`, which kept its log in LMDB.
     #[error(
         "{} was written by an earlier release that kept its log in LMDB. Nothing is lost: stop all nodes and \
          convert the data with `quorate cluster convert` (see docs/operations/upgrades.md)",

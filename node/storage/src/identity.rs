@@ -27,8 +27,8 @@ const MAGIC: &[u8; 4] = b"QIDN";
 const FIXED: usize = 66;
 pub(crate) const COPIES: [&str; 2] = ["identity.a", "identity.b"];
 
-/// The owner of a data directory. The cluster and node ids never change; a new incarnation means a
-/// new directory.
+/// The node that owns a data directory. These ids never change; a new directory gets a new
+/// `incarnation`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The format of the file, [`FORMAT`] for a new one.
@@ -110,7 +110,8 @@ impl Identity {
     }
 }
 
-/// Reads the newer of the two copies and repairs the other. `None` if neither exists.
+/// Reads the newer of the identity file's two copies and repairs the other. `None` if neither
+/// exists.
 pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     let mut copies = Vec::new();
     let mut missing = 0;
@@ -160,12 +161,12 @@ pub(crate) fn load(dir: &Path) -> Result<Option<(u64, Identity)>, Error> {
     Ok(good)
 }
 
-/// Whether at least one copy exists.
+/// Whether at least one copy of the identity file exists.
 pub(crate) fn exists(dir: &Path) -> bool {
     COPIES.iter().any(|copy| dir.join(copy).exists())
 }
 
-/// Writes the copies one after the other, so that one is always intact.
+/// Writes both copies of the identity file in sequence, so that a crash leaves at least one intact.
 pub(crate) fn save(dir: &Path, sequence: u64, identity: &Identity) -> Result<(), Error> {
     let bytes = identity.encode(sequence);
     COPIES

@@ -11,18 +11,18 @@ use crate::data_dir::{DataDir, remove, write};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
-/// The marker while the files are still in place. Lists the peer addresses at which to rejoin, if
-/// any.
+/// The marker file of a replica that a forced recovery left out, until its files are set aside.
+/// Lists the peer addresses at which to rejoin, if any.
 const PENDING: &str = "aside-pending";
-/// The marker after the files were set aside. Lists the same addresses as `PENDING`. A data node
-/// keeps the members' addresses in it.
+/// The file that keeps the peer addresses from `PENDING` after the replica's files were set aside.
+/// A data node also stores the members' addresses in it.
 const SEEDS: &str = "aside-seeds";
-/// The marker of a member that becomes a data node, and whose files are all in the cluster. Lists
-/// addresses like `PENDING`.
+/// The marker file of a member that becomes a data node. Its replica may be deleted, because the
+/// cluster has all its data. Lists the peer addresses at which to rejoin.
 const DEMOTED: &str = "aside-demoted";
 
-/// Marks a directory as left out. If there are `seeds`, its node rejoins through those peer
-/// addresses at its next start.
+/// Marks a directory as left out by a forced recovery. If there are `seeds`, its node rejoins
+/// through those peer addresses at its next start.
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -30,8 +30,8 @@ pub fn mark(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write(dir, PENDING, &seeds.join("\n"))
 }
 
-/// Makes a member rejoin through `seeds` at its next start. Its replica of shard 0 is deleted then,
-/// unless it was left out.
+/// Marks a member that becomes a data node, so that it rejoins through `seeds` at its next start.
+/// Its replica of shard 0 is deleted then, unless a forced recovery left it out.
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -40,13 +40,13 @@ pub fn mark_demoted(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write(dir, marker, &seeds.join("\n"))
 }
 
-/// Whether a directory was marked by [`mark_demoted`], and not also as left out.
+/// Whether a directory was marked by [`mark_demoted`], and not left out by a forced recovery.
 pub fn is_demoted(dir: &Path) -> bool {
     dir.join(DEMOTED).exists() && !is_marked(dir)
 }
 
-/// Runs [`DataDir::discard`] on a demoted member's directory and keeps its seeds. Safe to repeat
-/// after a crash.
+/// Runs [`DataDir::discard`] on a demoted member's directory, and keeps the addresses at which to
+/// rejoin. Safe to repeat after a crash.
 ///
 /// # Errors
 /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -61,7 +61,7 @@ fn keep_seeds(dir: &Path, marker: &str) -> Result<(), Error> {
     sync_dir(dir)
 }
 
-/// Whether a directory is marked, and its files are still in place.
+/// Whether a forced recovery left this replica out, and its files are not set aside yet.
 pub fn is_marked(dir: &Path) -> bool {
     dir.join(PENDING).exists()
 }
@@ -71,8 +71,8 @@ pub fn is_to_rejoin(dir: &Path) -> bool {
     is_demoted(dir) || !read_lines(&dir.join(PENDING)).is_empty()
 }
 
-/// Runs [`DataDir::set_aside`] on a marked directory and keeps its seeds. Safe to repeat after a
-/// crash.
+/// Runs [`DataDir::set_aside`] on a replica that a forced recovery left out, and keeps the
+/// addresses at which to rejoin. Safe to repeat after a crash.
 ///
 /// # Errors
 /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
@@ -82,12 +82,12 @@ pub fn set_aside(dir: &Path) -> Result<PathBuf, Error> {
     Ok(aside)
 }
 
-/// The peer addresses at which a node without a replica of shard 0 last knew its members.
+/// The members' peer addresses, as last saved by a node that has no replica of shard 0.
 pub fn seeds(dir: &Path) -> Vec<String> {
     read_lines(&dir.join(SEEDS))
 }
 
-/// Replaces what [`seeds`] returns.
+/// Saves the members' peer addresses, which [`seeds`] returns.
 ///
 /// # Errors
 /// [`Error::Disk`].
@@ -95,7 +95,7 @@ pub fn save_seeds(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     write(dir, SEEDS, &seeds.join("\n"))
 }
 
-/// Removes the markers, before the directory gets a new identity.
+/// Removes this module's marker files. Call it before the directory gets a new identity.
 ///
 /// # Errors
 /// [`Error::Disk`].

@@ -89,7 +89,7 @@ impl Environment {
 pub struct LegacyNode {
     /// The directory's owner.
     pub identity: Identity,
-    /// What its state has applied.
+    /// The last entry and membership that its state has applied.
     pub applied: Applied,
     /// The node's last log entry, applied or not.
     pub last: LogId,

@@ -63,7 +63,7 @@ pub use watch::Watch;
 
 use std::sync::Arc;
 
-/// Called once when a store hits a fatal error. The default exits the process.
+/// Called once when the log or the state hits a fatal error. The default exits the process.
 pub type OnFatal = Arc<dyn Fn(&Error) + Send + Sync>;
 
 /// The process's exit code when its data directory has disappeared.

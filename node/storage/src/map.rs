@@ -102,7 +102,7 @@ pub(crate) enum Failure {
     Fatal(Error),
 }
 
-/// An error from a transaction's `fill` callback.
+/// An error from the callback that performs a transaction's writes.
 pub(crate) enum FillError {
     Lmdb(heed::Error),
     Other(Error),
@@ -120,11 +120,11 @@ impl From<Error> for FillError {
     }
 }
 
-/// An open environment with its tables.
+/// An open LMDB environment with its tables.
 pub(crate) struct Map {
     pub rows: Table,
     pub meta: Table,
-    /// The log records that the rows reference.
+    /// The table that lists which Raft log records hold message bodies that rows point to.
     pub in_log: Table,
     env: Env<WithoutTls>,
     path: PathBuf,
@@ -137,8 +137,8 @@ pub(crate) struct Map {
     /// Held shared by every read transaction: LMDB may move its map only while there is none.
     /// Recursive, so that a thread that has a view does not deadlock behind a waiting writer.
     gate: RecursiveRwLock<()>,
-    /// The number of long read transactions, or -1 while the map is growing. They do not hold the
-    /// `gate` lock, so that nobody queues behind them.
+    /// The number of long-lived read transactions, or -1 while the map is growing. They do not hold
+    /// the `gate` lock, because a waiting resize would then block all new readers.
     long: AtomicIsize,
     waits_to_grow: AtomicBool,
     limit: AtomicU64,
@@ -234,9 +234,9 @@ impl Map {
         })
     }
 
-    /// Runs one transaction, which is synced on return. `added` is the approximate number of bytes
-    /// that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just before
-    /// the commit, and its value is returned afterwards.
+    /// Runs one write transaction, which is synced on return. `added` is the approximate number of
+    /// bytes that it adds, or `None` if it may use the reserve beyond the quota. `seal` runs just
+    /// before the commit, and its value is returned afterwards.
     pub fn write<G>(
         &self,
         added: Option<u64>,
@@ -385,8 +385,8 @@ impl Map {
         volume
     }
 
-    /// The free space once `owed` is written. The reserve is `reserve_bytes` of the volume, or a
-    /// tenth of the quota.
+    /// The free space left once the pending bytes in `owed` are written. The reserve is
+    /// `reserve_bytes` of the volume, or a tenth of the quota.
     pub fn free_space(&self, owed: Owed, reserve_bytes: u64) -> FreeSpace {
         let volume = *self.volume.lock();
         let used = self.used.load(Ordering::Relaxed);
@@ -441,8 +441,8 @@ impl Map {
                 Ok(taken.is_whole && volume.writes_in_place)
             }
             Err(error) if is_full(&error) => {
-                // Deleted rows left free pages in the file. The transaction will find out whether
-                // those pages are usable.
+                // The file cannot grow, but deleted rows may have left free pages in it. If so, try
+                // the transaction, which fails if LMDB cannot reuse them.
                 let inside = self
                     .preallocation
                     .allocated_bytes()
@@ -484,8 +484,8 @@ impl Map {
     }
 }
 
-/// The map size for this quota, with headroom for transactions that free pages once the quota is
-/// exhausted.
+/// The LMDB map size for a quota of `limit` bytes, with headroom for transactions that free pages
+/// once the quota is exhausted.
 fn map_size_for(limit: u64) -> u64 {
     (limit + limit / 8 + (1 << 20)).next_multiple_of(1 << 20)
 }
@@ -512,7 +512,8 @@ fn live_bytes<const N: usize>(tables: [Table; N], txn: &RoTxn) -> Result<u64, he
 }
 
 fn open_env(path: &Path, map_bytes: u64, flags: EnvFlags) -> Result<Env<WithoutTls>, Error> {
-    // The actor of a store that was just dropped may not have closed the environment yet.
+    // Wait for LMDB to close this environment: a state that was just dropped may still have it
+    // open.
     if let Some(closing) = heed::env_closing_event(path) {
         closing.wait_timeout(Duration::from_secs(2));
     }

@@ -13,11 +13,11 @@ use twox_hash::XxHash3_64;
 use crate::error::Error;
 use crate::identity::Identity;
 
-/// The record's key in the `meta` table. All other keys there are longer.
+/// The owner record's key in LMDB's `meta` table. All other keys there are longer.
 pub(crate) const OWNER_KEY: &[u8] = b"o";
 /// The name of the log's owner file.
 pub(crate) const OWNER_FILE: &str = "owner";
-/// The format of every environment and of the log: rows, batches, records and heads.
+/// The on-disk format version of the LMDB environments and of the log.
 pub(crate) const FORMAT: u16 = 1;
 const MAGIC: &[u8; 4] = b"QOWN";
 const BYTES: usize = 40;

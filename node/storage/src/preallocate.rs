@@ -25,7 +25,7 @@ const ZEROS: usize = 1 << 20;
 pub(crate) struct Allocated {
     /// The number of bytes allocated.
     pub bytes: u64,
-    /// Whether the full amount is allocated, including the margin ahead.
+    /// Whether the whole request was allocated, including the extra margin `AHEAD`.
     pub is_whole: bool,
 }
 
@@ -85,7 +85,7 @@ impl Preallocation {
                 is_whole: true,
             });
         }
-        // LMDB extends the file too.
+        // Re-read the file's length, because LMDB may have extended the file itself.
         len = len.max(self.file.metadata()?.len());
         self.len.store(len, Ordering::Relaxed);
         if wanted <= len {
@@ -121,7 +121,7 @@ impl Preallocation {
             _ => Err(error),
         });
         if let Err(error) = taken {
-            // Part of the range may have been allocated.
+            // Re-read the length, because the failed call may have allocated part of the range.
             self.len
                 .store(self.file.metadata()?.len(), Ordering::Relaxed);
             return Err(error);

@@ -58,7 +58,8 @@ pub fn sweep(root: &Path) -> Result<(), Error> {
     {
         let old = root.join(SHARDS).join(name);
         match fs::remove_dir_all(&old) {
-            // Another replica's deletion may be sweeping too.
+            // Ignore `NotFound`: deleting another replica may have removed this directory
+            // concurrently.
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => {
                 return Err(Error::io("removing", &old, &e));
             }

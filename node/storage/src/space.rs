@@ -4,10 +4,11 @@ use std::fmt;
 
 use quorate_simpoint::{Bug, planted};
 
-/// A store's usage and limit. The server rejects publishes well before the limit is reached.
+/// The disk usage and size limit of a log or a state. The server rejects publishes well before the
+/// limit is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Quota {
-    /// Bytes of live pages.
+    /// The bytes in use: the state's live LMDB pages, or the log's live segments.
     pub used_bytes: u64,
     /// The approximate extra bytes needed for accepted data that is still in memory or in the log.
     pub owed_bytes: u64,
@@ -23,7 +24,7 @@ impl Quota {
     }
 }
 
-/// The limit that is reached first.
+/// Which limit is reached first: the volume's size or the configured quota.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Bound {
     /// The volume.
@@ -32,8 +33,8 @@ pub enum Bound {
     Quota,
 }
 
-/// A store's free space under its tightest limit. Unused pages in its file count as free, so
-/// deleting data frees space although the file does not shrink.
+/// The free space of a log or a state under its tightest limit. Unused pages in its file count as
+/// free, so deleting data frees space although the file does not shrink.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FreeSpace {
     /// The bytes still available once all accepted data is stored.
@@ -48,8 +49,8 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    /// The free space once `owed` is stored, on the volume or under the quota, whichever is
-    /// tighter. A tenth of the quota is reserved.
+    /// The free space left once the pending bytes in `owed` are stored, on the volume or under the
+    /// quota, whichever is tighter. A tenth of the quota is reserved.
     pub(crate) fn of(
         volume_bytes: u64,
         used_bytes: u64,
@@ -81,7 +82,8 @@ impl FreeSpace {
         !self.waiting && self.free_bytes >= self.reserve_bytes.saturating_add(more_bytes)
     }
 
-    /// Whether space is low enough that optional data should be dropped.
+    /// Whether a write waits for space, or free space is below twice the reserve. Optional data
+    /// should then be dropped.
     pub fn is_short(&self) -> bool {
         self.waiting || self.free_bytes < self.reserve_bytes.saturating_mul(2)
     }
@@ -137,7 +139,7 @@ impl fmt::Display for Size {
     }
 }
 
-/// The bytes that an environment still has to store for accepted data.
+/// The bytes of accepted data that are not yet written to the LMDB environment.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Owed {
     /// The bytes that count against the volume's free space.

@@ -7,15 +7,15 @@ use std::time::Duration;
 use crate::disk::DiskRunner;
 use crate::error::Error;
 
-/// How long a full store waits before it tries again.
+/// The pause before a write that ran out of space is retried.
 const FULL_PAUSE: Duration = Duration::from_secs(1);
 
-/// The retry state of a store that is out of space.
+/// Tracks whether the log or the state is waiting for disk space.
 #[derive(Debug, Default)]
 pub(crate) struct SpaceRetry {
     /// A write is waiting for space.
     waiting: AtomicBool,
-    /// Writes must fail instead of waiting.
+    /// Set when the node is stopping: writes then fail instead of waiting for space.
     lost: AtomicBool,
 }
 
@@ -48,7 +48,7 @@ impl SpaceRetry {
         }
     }
 
-    /// Whether a write waits.
+    /// Whether a write is waiting for disk space.
     pub fn is_waiting(&self) -> bool {
         self.waiting.load(Ordering::Relaxed)
     }

@@ -9,7 +9,8 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
-/// The file and its blocks. All methods block.
+/// A temporary file that stores many growing byte strings in fixed-size blocks. All methods do
+/// blocking I/O.
 pub struct SpoolFile {
     directory: PathBuf,
     block_bytes: usize,
@@ -22,7 +23,7 @@ pub struct SpoolFile {
 }
 
 impl SpoolFile {
-    /// The file is created in `directory` when it is needed.
+    /// Creates an empty spool. Its file is created in `directory` at the first append.
     pub fn new(directory: PathBuf, block_bytes: usize) -> Self {
         Self {
             directory,
@@ -34,7 +35,7 @@ impl SpoolFile {
         }
     }
 
-    /// Appends whole blocks to an entry, which is created if necessary.
+    /// Appends whole blocks to the byte string `id`, which is created if necessary.
     ///
     /// # Errors
     /// The file cannot be created or written. The entry must then be removed.
@@ -60,7 +61,7 @@ impl SpoolFile {
         Ok(())
     }
 
-    /// Appends an entry's bytes to `buffer`.
+    /// Appends the byte string `id` to `buffer`.
     ///
     /// # Errors
     /// There is no such entry, or the file cannot be read.
@@ -76,7 +77,7 @@ impl SpoolFile {
         Ok(())
     }
 
-    /// Removes an entry, and shortens the file as far as possible.
+    /// Removes the byte string `id`, and shortens the file as far as possible.
     ///
     /// # Errors
     /// The file cannot be shortened. The entry is removed anyway.
@@ -118,7 +119,7 @@ mod tests {
     const BLOCK: usize = 4;
 
     proptest! {
-        /// A step appends some blocks to an entry, or removes the entry if that number is 0.
+        /// Each step is an id and a number of blocks to append to it. 0 blocks means remove the id.
         #[test]
         fn entries_keep_their_bytes_and_the_file_reuses_its_space(
             steps in prop::collection::vec((0..5u64, 0..4usize), 1..60),

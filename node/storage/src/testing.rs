@@ -44,7 +44,7 @@ pub(crate) fn runner(threads: bool) -> Arc<dyn DiskRunner> {
     }
 }
 
-/// Blocks actors until the flag is set.
+/// A disk runner that does not start its actors until the flag is set.
 pub(crate) struct Held(pub watch::Sender<bool>);
 
 impl DiskRunner for Held {
@@ -62,7 +62,7 @@ impl DiskRunner for Held {
     }
 }
 
-/// Shortens pauses a hundredfold and reports fixed free space.
+/// A disk runner that shortens pauses a hundredfold and reports fixed free space.
 pub(crate) struct Quick;
 
 impl DiskRunner for Quick {

@@ -49,7 +49,7 @@ pub struct Reader {
     /// The number of bytes consumed before `pending`.
     offset: u64,
     section: Section,
-    /// The totals of the sections so far, with the last one's head.
+    /// The totals of the shard sections read so far, with the last section's metadata.
     whole: Option<Summary>,
 }
 
@@ -111,7 +111,7 @@ impl Reader {
         Ok(pieces)
     }
 
-    /// The metadata of the current section, or else of the last one.
+    /// The metadata of the shard section being read, or else of the last finished one.
     pub fn head(&self) -> Option<&Head> {
         self.section
             .head

@@ -14,9 +14,9 @@ use crate::state::{Chunks, State};
 /// A backup being read from the state. Like a snapshot, it pins LMDB pages and log records while it
 /// exists.
 pub struct Backup {
-    /// `None` once the head frame has been returned.
+    /// The metadata for the backup's first frame; `None` once that frame has been returned.
     head: Option<Head>,
-    /// `None` once the end frame has been returned.
+    /// The source of the rows; `None` once the backup's final frame has been returned.
     chunks: Option<Chunks>,
     hash: XxHash3_128,
 }
@@ -53,7 +53,7 @@ impl Backup {
         })
     }
 
-    /// The next bytes, or `None` after the last.
+    /// The next bytes of the backup, or `None` at its end.
     ///
     /// # Errors
     /// As [`Chunks::next`].

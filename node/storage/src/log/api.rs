@@ -48,7 +48,7 @@ impl Log {
     /// [`last`](Log::last).
     pub fn durable(&self) -> Option<LogId> {
         let memory = self.core.memory.read();
-        // While a truncation waits for the disk, the disk still holds what is being cut off.
+        // While a truncation is queued, `flushed` may be a record that was already cut off.
         if memory.flushed.map(|id| id.index) > memory.last.map(|id| id.index) {
             memory.last
         } else {
@@ -67,7 +67,7 @@ impl Log {
         self.core.memory.read().vote
     }
 
-    /// How full the log is.
+    /// The log's disk usage and its size limit.
     pub fn quota(&self) -> Quota {
         self.core.room.quota(self.queued_bytes())
     }
@@ -94,8 +94,8 @@ impl Log {
         self.core.writing.load(Ordering::Relaxed)
     }
 
-    /// The number of segments created and summaries written. While it grows, the disk is making
-    /// progress even if [`durable`](Log::durable) does not advance.
+    /// The number of segment files created and segment summaries written. While it grows, the disk
+    /// is making progress even if [`durable`](Log::durable) does not advance.
     pub fn chores(&self) -> u64 {
         self.core.room.chores.load(Ordering::Relaxed)
     }
@@ -307,8 +307,8 @@ impl Log {
         }
     }
 
-    /// The purge point that leaves about `keep_bytes` on disk, and no less if the log has that
-    /// much. `None` if nothing can be purged. Only durable records are candidates.
+    /// The last record to purge so that about `keep_bytes` remain on disk, and no less if the log
+    /// has that much. `None` if nothing can be purged. Only durable records are candidates.
     pub fn index_leaving(&self, keep_bytes: u64) -> Option<LogId> {
         let memory = self.core.memory.read();
         let queued = self.queued_bytes();
@@ -338,7 +338,7 @@ impl Log {
     /// Corruption of a sealed batch cannot be mistaken for a torn write. Does not wait for the
     /// disk.
     pub fn seal(&self) {
-        // A closed log needs no seal.
+        // Ignore the error, which only means that the log has already stopped.
         let _ = self.send(Job::Seal);
     }
 

@@ -1,5 +1,5 @@
-//! A batch, the unit of atomic writes to the log: the pending records and the resulting head. All
-//! numbers are little-endian:
+//! A batch, the unit of atomic writes to the log: the pending records, and the log's resulting
+//! metadata (its head). All numbers are little-endian:
 //!
 //! ```text
 //!  0 magic "QBAT" | 4 version u16 | 6 zero u16
@@ -26,7 +26,7 @@ use super::segment::{BLOCK, Segment};
 use super::types::{Record, ShardId};
 use crate::error::Error;
 
-/// Bytes before the heads.
+/// The size of a batch's header, which precedes the log metadata and the records.
 pub(crate) const BATCH_HEADER_BYTES: usize = 48;
 const CHECKSUMMED_BYTES: usize = 40;
 const VERSION: u16 = 1;
@@ -39,10 +39,10 @@ const WINDOW_BYTES: u64 = 2 << 20;
 /// read, since the next payload is probably large too.
 const SKIP_BYTES: u64 = 32 << 10;
 
-/// A position in the chain of batches: the values that the next batch must carry.
+/// The values that link the next batch to the previous one, which recovery verifies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Chain {
-    /// The batch's number.
+    /// The next batch's sequence number.
     pub number: u64,
     /// The previous batch's checksum.
     pub prev: u64,
@@ -73,8 +73,8 @@ pub(crate) struct Buffer {
 }
 
 impl Buffer {
-    /// Encodes a batch for this segment and chain position. Returns each record's offset in the
-    /// batch, and the batch's checksum.
+    /// Encodes a batch for this segment, linked to the previous batch by `chain`. Returns each
+    /// record's offset in the batch, and the batch's checksum.
     pub fn fill(
         &mut self,
         segment: u32,
@@ -136,7 +136,7 @@ impl Buffer {
         &self.bytes[..bytes]
     }
 
-    /// The blocks of the batch.
+    /// The encoded batch, padded to whole blocks.
     pub fn bytes(&self) -> &[u8] {
         &self.bytes[..self.len]
     }
@@ -240,7 +240,8 @@ impl<'a> Window<'a> {
             .map(|bytes| Header(*bytes)))
     }
 
-    /// The segment number and chain link in the first batch's header, unverified.
+    /// Reads from the header of the segment's first batch, without verifying it: the segment
+    /// number, the batch number and the previous batch's checksum.
     ///
     /// # Errors
     /// [`Error::Disk`].
@@ -321,8 +322,8 @@ impl<'a> Window<'a> {
         }))
     }
 
-    /// The offset of the first valid batch at or after block `from` that has a higher number than
-    /// `chain`.
+    /// The offset of the first valid batch at or after `from` whose sequence number is higher than
+    /// the one that `chain` expects next.
     ///
     /// # Errors
     /// [`Error::NewerFormat`], [`Error::Disk`].

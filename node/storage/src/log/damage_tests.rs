@@ -12,7 +12,7 @@ use super::*;
 use crate::testing::{member, record, runner, runtime, wait_until_closed};
 
 const ALL: u64 = u64::MAX;
-/// The payload offset of the first record in a batch with one head.
+/// The offset of the first record's payload within a batch.
 const PAYLOAD: usize = batch::BATCH_HEADER_BYTES + head::BYTES + record::HEADER_BYTES;
 
 fn options() -> LogOptions {
@@ -110,7 +110,7 @@ fn corruption_returns_an_error_instead_of_wrong_data() {
     assert_matches!(log.reopen_with(&nothing), Err(Error::Amnesia { .. }));
 }
 
-/// The search for later batches skips holes in the file.
+/// A lost range may be a hole in a sparse file. Recovery must find the valid batches beyond it.
 #[test]
 fn log_with_a_sparse_hole_before_later_batches_is_reported_as_corrupt() {
     let log = Written::new(&single_record_batches(20, 500), true);

@@ -22,16 +22,16 @@ use crate::preallocate::is_full;
 
 /// A new segment's size is the log's size divided by this.
 const SEGMENT_SIZE_DIVISOR: u64 = 8;
-/// The number of segments by which a log's files exceed its size limit. The excess consists of the
-/// purged part of the first segment, the unused part of the last, the spare segment, and what is
-/// appended before the next purge.
+/// By how many segments the log's files can exceed its size limit: the purged part of the first
+/// segment, the unused part of the last, the spare segment, and appends before the next purge.
 const OVERSHOOT_SEGMENTS: u64 = 4;
-/// Segments that are not needed yet may use at most the volume's free space divided by this.
+/// Segments allocated ahead of need may use at most the volume's free space divided by this.
 const VOLUME_SHARE_DIVISOR: u64 = 16;
-/// Without a spare segment, this much of the last one is reserved for operations that free space.
+/// If there is no spare segment, this many bytes at the end of the last segment are reserved for
+/// operations that free space.
 const RESERVED_TAIL_BYTES: u64 = 256 << 10;
-/// The largest batch after which the next blocks are zero-filled in advance. Zero-filling saves
-/// file system metadata writes, whose cost is negligible for larger batches.
+/// Upcoming blocks are zero-filled in advance only after batches up to this size. That saves file
+/// system metadata writes, whose cost is negligible for larger batches.
 const SHORT_BYTES: u64 = 16 << 10;
 /// A segment created for a batch of at least `LONG_BYTES` has space for `LONG_BATCHES` such
 /// batches.
@@ -105,8 +105,9 @@ impl Files {
         }
     }
 
-    /// Ensures that the last segment has space for a batch of `bytes` followed by its `summary`,
-    /// moving to another segment if necessary. A batch that `frees` space may use the reserve.
+    /// Ensures that the last segment has space for a batch of `bytes` and a segment summary of
+    /// `summary` bytes, moving to another segment if necessary. `frees` lets a batch without
+    /// records, such as a purge, use the reserve.
     pub fn ensure_space(&mut self, bytes: u64, summary: u64, frees: bool) -> Result<(), Failure> {
         self.erase_torn()?;
         {
@@ -214,8 +215,8 @@ impl Files {
         while self.free.len() > 2 && self.free_bytes() > most {
             self.free.remove(0).remove()?;
         }
-        // How far the log overshoots its limit varies between purges. Allocate that space now, so
-        // that the files do not grow unexpectedly later.
+        // Plan to preallocate segments up to the log's steady-state size. Otherwise the files would
+        // grow unexpectedly whenever the log overshoots its limit further than before.
         let wanted = self
             .steady_bytes
             .saturating_sub(self.live.read().bytes())
@@ -319,7 +320,7 @@ impl Files {
         Ok(in_quota.min(on_volume))
     }
 
-    /// Publishes the current segment usage to [`LogSpace`].
+    /// Reports the bytes in live segments and the unused preallocated bytes to [`LogSpace`].
     pub fn publish_usage(&self) {
         let live = self.live.read();
         let rest = live.last().map_or(0, |last| last.len - live.write_offset());

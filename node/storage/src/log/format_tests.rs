@@ -56,7 +56,8 @@ fn segment_bytes(dir: &Path) -> Vec<u8> {
     contents.flatten().collect()
 }
 
-/// Checks that the log is refused as that of `shard` because of `other`, and is not changed.
+/// Asserts that opening the log for `shard` fails, naming `other` as its owner, and changes
+/// nothing.
 fn assert_refused(dir: &Path, shard: ShardId, other: ShardId) {
     let before = segment_bytes(dir);
     let error = count_records(dir, shard).unwrap_err();
@@ -66,8 +67,8 @@ fn assert_refused(dir: &Path, shard: ShardId, other: ShardId) {
     assert!(segment_bytes(dir) == before);
 }
 
-/// A closed log with five records in one segment, of which an interim summary covers four. Block 0
-/// has the initial batch, and block 6 the seal.
+/// Writes and closes a log with five records in one segment, of which an interim summary covers
+/// four. Block 0 has the initial batch, and block 6 the empty batch written on close.
 fn five_records() -> tempfile::TempDir {
     let tmp = tempfile::tempdir().unwrap();
     with_log(tmp.path(), SHARD, async |log| append(log, 1, 0..5).await).unwrap();
@@ -81,7 +82,7 @@ fn change_first_segment(dir: &Path, change: impl FnOnce(&mut [u8])) {
     fs::write(path, bytes).unwrap();
 }
 
-/// Adds a head of shard 0, and optionally a record of it, to the seal of [`five_records`].
+/// Adds shard 0's log metadata, and optionally a record, to the last batch of [`five_records`].
 fn add_to_seal(dir: &Path, head: Head, record: Option<Record>) {
     change_first_segment(dir, |bytes| {
         let seal = &mut bytes[6 * BLOCK as usize..];
@@ -101,8 +102,8 @@ fn add_to_seal(dir: &Path, head: Head, record: Option<Record>) {
     });
 }
 
-/// Adds a part of `shard` without records to the summary of [`five_records`], and corrupts a batch
-/// that the summary covers. The log then opens only if the summary is used.
+/// Adds a section for `shard`, without records, to the segment summary of [`five_records`]. Also
+/// corrupts a batch that the summary covers, so that the log opens only if the summary is used.
 fn add_to_summary(dir: &Path, shard: ShardId, head: Head) {
     change_first_segment(dir, |bytes| {
         bytes[2 * BLOCK as usize] ^= 1;

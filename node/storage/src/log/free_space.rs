@@ -49,7 +49,7 @@ impl LogSpace {
         self.inside.store(inside, Ordering::Relaxed);
     }
 
-    /// Counts a completed disk write other than a batch.
+    /// Counts a created segment or a written summary, as evidence that the disk is not stalled.
     pub fn count_housekeeping_write(&self) {
         self.chores.fetch_add(1, Ordering::Relaxed);
     }

@@ -15,7 +15,7 @@ use twox_hash::XxHash3_64;
 use super::types::{LogId, ShardId, Vote};
 use crate::error::Error;
 
-/// The head version that is written, and the newest that is read.
+/// The format version of the log metadata that this build writes, and the newest that it reads.
 pub const VERSION: u16 = 1;
 const MAGIC: &[u8; 4] = b"QHED";
 pub(crate) const BYTES: usize = 136;
@@ -29,7 +29,7 @@ pub(crate) struct Head {
     /// The checksum of `last`.
     pub last_sum: u64,
     pub purged: Option<LogId>,
-    /// The checksum of `purged`, to which the first record is chained.
+    /// The checksum of the last purged record, which the first remaining record's header repeats.
     pub purged_sum: u64,
     pub committed: Option<LogId>,
     pub vote: Option<Vote>,
@@ -48,7 +48,7 @@ impl Head {
         self.last.is_some() && self.last.map(|id| id.index) != self.purged.map(|id| id.index)
     }
 
-    /// Whether nothing was ever stored under this head, not even a vote.
+    /// Whether this is the metadata of a log that never stored anything, not even a vote.
     pub fn is_blank(&self) -> bool {
         *self == Head::default()
     }
@@ -81,7 +81,7 @@ impl Head {
         row
     }
 
-    /// The head in `row`, and its shard.
+    /// Decodes the log metadata in `row`, and the shard that it belongs to.
     pub fn read(row: &[u8; BYTES]) -> Result<(ShardId, Head), Error> {
         let shard = u32::from_le_bytes([row[8], row[9], row[10], row[11]]);
         Ok((shard, Head::decode(shard, row)?))

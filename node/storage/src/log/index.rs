@@ -18,7 +18,7 @@ pub(crate) struct Place {
     pub checksum: u64,
 }
 
-/// A run of records from one leader, starting at index `from`.
+/// Consecutive records from one leader, starting at index `from`.
 #[derive(Debug, Clone, Copy)]
 struct LeaderRun {
     from: u64,
@@ -54,12 +54,12 @@ impl Index {
         Some(LogId { term, node, index })
     }
 
-    /// The first record.
+    /// The index and location of the first record.
     pub fn first(&self) -> Option<(u64, Place)> {
         self.places.front().map(|place| (self.start, *place))
     }
 
-    /// The last record.
+    /// The log id of the last record.
     pub fn last(&self) -> Option<LogId> {
         self.id(self.end().checked_sub(1)?)
     }

@@ -27,7 +27,8 @@ pub(crate) enum Job {
     Purge {
         upto: LogId,
     },
-    /// Writes one more batch, so that corruption of the last one is not mistaken for a torn write.
+    /// Writes an extra batch without records, so that corruption of the batch before it is not
+    /// mistaken for a torn write.
     Seal,
     Close,
 }

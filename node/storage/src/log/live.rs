@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::index::Place;
 use super::segment::{BLOCK, Segment};
 
-/// The live segments. Their numbers are consecutive and never reused.
+/// The segments that hold unpurged records. Their numbers are consecutive and never reused.
 #[derive(Debug, Default)]
 pub(crate) struct Live {
     /// The first segment's number.
@@ -17,7 +17,8 @@ pub(crate) struct Live {
 }
 
 impl Live {
-    /// Continues the log at the start of this segment. Returns its number.
+    /// Adds `segment` as the last one, so that the next batch goes to its start. Returns its
+    /// number.
     pub fn push(&mut self, segment: Arc<Segment>) -> u32 {
         let before = self
             .segments

@@ -9,7 +9,7 @@ use super::head::Head;
 use super::index::{Index, Place};
 use super::types::{LogId, Record, Vote};
 
-/// The readers' side of the log.
+/// The log as readers see it, including appends that are not on disk yet.
 pub(crate) struct Memory {
     pub last: Option<LogId>,
     pub purged: Option<LogId>,
@@ -56,7 +56,7 @@ impl Memory {
         self.tail.push_back(record);
     }
 
-    /// The recent record at `index`.
+    /// The record at `index`, if it is cached in memory.
     pub fn recent(&self, index: u64) -> Option<&Record> {
         let first = self.tail.front()?.id.index;
         self.tail
@@ -104,8 +104,8 @@ impl Memory {
         }
     }
 
-    /// Records a completed write and its `new` records, and evicts durable records while the tail
-    /// is too large.
+    /// Indexes the `new` records of a completed write. Then evicts durable records from the
+    /// in-memory tail until it fits `tail_bytes_max`.
     pub fn record_flush(&mut self, head: &Head, new: Vec<(LogId, Place)>, tail_bytes_max: u64) {
         new.into_iter()
             .for_each(|(id, place)| self.index.push(id, place));

@@ -188,8 +188,8 @@ impl Log {
     }
 }
 
-/// The seed of the batch checksums. It is unique to the directory, so that no payload can pass for
-/// a batch.
+/// The seed of the batch checksums. It is unique to the directory, so that recovery cannot mistake
+/// bytes in a message for a valid batch.
 fn checksum_seed(identity: &Identity) -> u64 {
     XxHash3_64::oneshot_with_seed(
         identity.node_id,

@@ -22,7 +22,7 @@ pub struct LogOptions {
     pub tail_bytes: u64,
     /// The size limit of one write, in encoded bytes. The last append may exceed it.
     pub batch_bytes: u64,
-    /// The maximum number of jobs in one write.
+    /// The maximum number of queued requests, such as appends, that are combined into one write.
     pub batch_jobs: usize,
     /// The write buffer's size in encoded bytes, beyond which
     /// [`Log::ready`](super::Log::ready) blocks. It bounds memory use while the disk is

@@ -41,7 +41,7 @@ pub(crate) fn records(
     ))
 }
 
-/// See [`Log::check`](super::Log::check).
+/// Verifies the records in `[from, to)` on disk; see [`Log::check`](super::Log::check).
 pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(u64, u64), Error> {
     let mut places = Vec::new();
     let mut bytes = 0;
@@ -72,7 +72,7 @@ pub(crate) fn check(core: &Core, from: u64, to: u64, max_bytes: u64) -> Result<(
     Ok((from + places.len() as u64, bytes))
 }
 
-/// The requested records: locations on disk, followed by records in memory.
+/// The records that a read returns: first those to fetch from disk, then those cached in memory.
 #[derive(Default)]
 struct Plan {
     stored: Vec<Place>,
@@ -152,7 +152,7 @@ fn read_from_disk(
             decode(core.shard, index, &bytes, group)
         };
         let found = read().or_else(|error| {
-            // The corruption may be only in the page cache.
+            // Retry from the disk, because the corruption may be only in the page cache.
             tracing::warn!(%error, "log read failed; dropping the page cache and retrying");
             segment.evict_from_page_cache();
             read()

@@ -32,7 +32,7 @@ fn example() -> Record {
     }
 }
 
-/// A change here is a new version of the format.
+/// These bytes are the on-disk format. Changing them requires a new format version.
 #[test]
 fn record_encoding_is_stable() {
     let (value, _) = encode_record(2, &example(), 0x0102_0304_0506_0708);
@@ -53,7 +53,7 @@ fn record_encoding_is_stable() {
     assert_eq!(hex(&value), expected);
 }
 
-/// A change here is a new version of the format.
+/// These bytes are the on-disk format. Changing them requires a new format version.
 #[test]
 fn log_metadata_encoding_is_stable() {
     let head = Head {

@@ -78,7 +78,7 @@ pub(crate) fn recover(
         }
     }
     let torn = scan.finish_last_batch()?;
-    // Segments before the last run of consecutive numbers were released.
+    // The remaining segments precede a gap in the numbering, so they were already purged.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
     check(
@@ -166,7 +166,8 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Adds the records that a summary lists. Returns the offset at which its last batch ends.
+    /// Indexes the records that a segment summary lists, without reading them. Returns the offset
+    /// at which the last summarized batch ends.
     fn accept_summary(&mut self, summary: Summary) -> Result<u64, Error> {
         self.first = false;
         if let Some((before, _)) = self.last.take() {
@@ -313,8 +314,8 @@ impl<'a> Scan<'a> {
             && self.last_segment_has_final_summary()?
             && !planted(Bug::ContinuationIgnored)
         {
-            // If the disk lost the next segment's first writes, that segment looks like an older
-            // one.
+            // The log moved on to another segment. If the disk lost that segment's first writes, it
+            // looks like an older segment, so search those too.
             others.extend(released.iter().chain(self.segments.iter().rev().skip(1)));
         }
         for (segment, end) in last
@@ -332,7 +333,7 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Checks that the recovered records match the head.
+/// Checks that the recovered records match the log's persisted metadata, `head`.
 fn check(
     shard: ShardId,
     head: &mut Head,

@@ -189,8 +189,8 @@ fn corrupt_payload(dir: &Path, of: u8) {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
-    /// Each run appends records as leader or follower. It may also purge, and may tear its last
-    /// record.
+    /// Between two crashes, the node appends records as leader or follower. It may also purge, and
+    /// its last write may be torn.
     #[test]
     fn repeated_crashes_lose_only_torn_batches(
         lives in prop::collection::vec((prop::collection::vec(200..150_000usize, 1..4), 1..3u64, any::<(bool, bool)>()), 2..12),

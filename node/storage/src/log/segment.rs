@@ -30,7 +30,8 @@ const MAGIC: &[u8; 4] = b"QSEG";
 const PREFIX: &str = "segment-";
 /// The suffix of a segment file that is still being created.
 const NEW: &str = ".new";
-/// How much is zero-filled at once. The next batch has to wait for that write.
+/// How many bytes are zero-filled ahead of the log's end in one write. Kept small, because the next
+/// batch has to wait for that write.
 const AHEAD_BYTES: u64 = 256 << 10;
 
 /// Whether the page cache keeps what is written.

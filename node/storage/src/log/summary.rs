@@ -34,7 +34,7 @@ const INTERIM: &[u8; 4] = b"QINT";
 const VERSION: u16 = 1;
 const FOOTER_BYTES: usize = 56;
 const CHECKSUMMED_BYTES: usize = 48;
-/// The size of a part, excluding its records.
+/// The size of a shard's section in a segment summary, excluding its list of records.
 const PART_BYTES: usize = head::BYTES + 16;
 const RECORD_BYTES: usize = 32;
 
@@ -44,8 +44,8 @@ pub(crate) struct Summary {
     pub is_final: bool,
     /// Where the last batch ends.
     pub end: u64,
-    /// The chain position of the next batch. Only that batch proves that the summary is not left
-    /// over from an earlier use of the segment.
+    /// The number and checksum link that the batch after this summary must have. Finding that batch
+    /// is the only proof that the summary is not left over from an earlier use of the segment file.
     pub next: Chain,
     pub head: Head,
     pub records: Vec<(LogId, Place)>,
@@ -153,8 +153,8 @@ pub(crate) fn read(
     }))
 }
 
-/// The head and records of `shard`. `None` if another shard has data, so that recovery reads the
-/// batches and refuses the log.
+/// Decodes the log metadata and record locations of `shard` from a summary. `None` if another shard
+/// has data, so that recovery reads the batches and refuses the log.
 fn decode_shard_part(
     mut body: &[u8],
     shard: ShardId,

@@ -138,8 +138,8 @@ fn startup_skips_batch_checksums_in_segments_with_consistent_summaries() {
     assert_eq!(read(tmp.path()).unwrap(), all);
 }
 
-/// Simulates a crash before the summary was written, which leaves the one from the file's earlier
-/// use.
+/// Simulates a crash before a reused segment file got its new summary, so that it still has the
+/// summary from its earlier use.
 #[test]
 fn stale_segment_summary_is_ignored() {
     let tmp = tempfile::tempdir().unwrap();

@@ -17,17 +17,17 @@ use super::summary::{self, Summary};
 use super::types::ShardId;
 use crate::error::Error;
 
-/// A segment that begins with a batch.
+/// A segment file that has been written to: it begins with a batch.
 pub(crate) struct Used {
     pub segment: Arc<Segment>,
-    /// The chain link of its first batch.
+    /// The first batch's number, and the checksum of the batch before it.
     pub begins: Link,
     /// The segment's summary, which may be left over from an earlier use of the segment.
     pub summary: Option<Summary>,
 }
 
 impl Used {
-    /// Whether its summary points to a segment that starts with the link `begins`.
+    /// Whether this segment's summary names `begins` as the batch that follows it.
     pub fn leads_to(&self, begins: Link) -> bool {
         self.summary
             .as_ref()

@@ -1,4 +1,4 @@
-//! Translates writer jobs into an updated head and the records to write.
+//! Turns the log writer's queued jobs into the records and updated log metadata of one batch.
 
 use super::head::Head;
 use super::job::Job;
@@ -7,11 +7,11 @@ use super::shared::Core;
 use super::types::{LogId, Record};
 use crate::error::Error;
 
-/// The head and records of one batch.
+/// The contents of one batch: its records, and the log's metadata (`head`) after them.
 pub(crate) struct Work<'a> {
     core: &'a Core,
     pub head: Head,
-    /// Whether the batch includes the head. Every job that changes the log sets this.
+    /// Whether `head` is written with the batch. Every job that changes the log sets this.
     pub writes_head: bool,
     pub records: Vec<([u8; HEADER_BYTES], &'a Record)>,
     /// The checksum of each record.
@@ -23,7 +23,7 @@ pub(crate) struct Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// Applies `jobs` to `head`, the head on disk.
+    /// Builds a batch by applying `jobs` to `head`, the log metadata that is on disk.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if a job is inconsistent with the log on disk, which the API's checks

@@ -31,8 +31,8 @@ use crate::map::Failure;
 
 /// The delay that a simulation injects before writes and callbacks.
 const LATE: Duration = Duration::from_millis(30);
-/// Batches up to this size bypass the page cache even on the leader, because the copy would delay
-/// the receipt.
+/// Batches up to this size bypass the page cache even on the leader, because copying them there
+/// would delay the publisher's receipt.
 const UNCACHED_BYTES_MAX: u64 = 64 << 10;
 
 pub(crate) struct Writer {
@@ -41,14 +41,14 @@ pub(crate) struct Writer {
     core: Arc<Core>,
     files: Files,
     chain: Chain,
-    /// The head on disk.
+    /// The log metadata as last written to disk.
     head: Head,
     buffer: Buffer,
-    /// A summary that is waiting to be written, and its segment.
+    /// An encoded segment summary that is waiting to be written, and its segment.
     summary: Option<(Arc<Segment>, Vec<u8>)>,
     /// The number of records in the last segment that no summary covers.
     unsummarized: u64,
-    /// Whether the last batch is a seal, whose loss would be harmless.
+    /// Whether the last batch only repeats the log metadata, so that losing it would be harmless.
     sealed: bool,
     queue: mpsc::UnboundedReceiver<Job>,
     /// Jobs that were taken from the queue and are not in a batch yet.
@@ -83,7 +83,8 @@ impl Writer {
         runner: Arc<dyn DiskRunner>,
     ) -> Writer {
         let (buffer, waiting, summary) = Default::default();
-        // Force an early summary; a node that keeps restarting might otherwise never write one.
+        // Make a segment summary due at once; a node that keeps restarting might otherwise never
+        // write one.
         let unsummarized =
             core.options.summary_records * u64::from(files.live.read().write_offset() > 0);
         Writer {
@@ -109,8 +110,8 @@ impl Writer {
     pub fn begin(&mut self) -> Result<(), Error> {
         let core = Arc::clone(&self.core);
         let mut work = Work::empty(&core, self.head);
-        // The log may already hold data although the identity says that it is new. This batch may
-        // start a segment, so it must then repeat the head.
+        // The log may already hold data although the identity file says that it is new. This batch
+        // may start a new segment, so it must then repeat the log metadata.
         work.writes_head = !self.head.is_blank();
         self.write_batch(&mut work)
             .map_err(|failure| match failure {
@@ -215,7 +216,8 @@ impl Writer {
         let votes = batch.iter().any(|job| matches!(job, Job::Vote { .. }));
         let finish = || batch.into_iter().for_each(|job| job.finish(Ok(())));
         quorate_chain::lend_thread(finish, || self.waiting.is_empty() && self.queue.is_empty());
-        // The rest is off the critical path. If it lacks disk space, the next batch handles that.
+        // The jobs are complete, so what follows delays none of them. If it runs out of disk space,
+        // the next batch handles that.
         if votes && let Err(Failure::Fatal(error)) = self.seal() {
             return Err(self.stop(error));
         }
@@ -242,7 +244,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Writes an extra batch that only repeats the head.
+    /// Writes an extra batch that only repeats the log metadata, so that corruption of the batch
+    /// before it is not mistaken for a torn write.
     fn seal(&mut self) -> Result<(), Failure> {
         let core = Arc::clone(&self.core);
         let mut work = Work::empty(&core, self.head);
@@ -258,8 +261,8 @@ impl Writer {
         (live.last_number(), live.write_offset())
     }
 
-    /// Writes `work` as one batch. Earlier segments may be released, so `work` must include the
-    /// head unless that is blank.
+    /// Writes `work` as one batch. `work` must include the log metadata unless that is blank,
+    /// because the segments with earlier copies may be released.
     fn write_batch(&mut self, work: &mut Work) -> Result<(), Failure> {
         let bytes = batch::padded_len(usize::from(work.writes_head), work.record_bytes());
         let before = self.end_of_log();
@@ -362,7 +365,7 @@ impl Writer {
         }
     }
 
-    /// Writes the prepared summary, off the critical path.
+    /// Writes the prepared segment summary, off the critical path.
     fn write_summary(&mut self) {
         let Some((segment, summary)) = self.summary.take() else {
             return;
@@ -376,7 +379,7 @@ impl Writer {
         }
     }
 
-    /// Releases the segments before the one with the first record.
+    /// Releases for reuse the segments that hold only purged records.
     fn release_purged_segments(&mut self) -> Result<(), Failure> {
         let last = self.core.live.read().last_number();
         let first = self.core.memory.read().index.first();
@@ -407,7 +410,8 @@ impl Writer {
                 }
             }
         }
-        // A segment with a pending summary cannot be reused, and may be the only free space.
+        // Write any pending summary now: until then its segment cannot be reused, and it may be the
+        // only free space.
         self.write_summary();
         Ok(())
     }

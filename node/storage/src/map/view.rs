@@ -11,7 +11,7 @@ use super::{Map, Table};
 use crate::error::Error;
 
 impl Map {
-    /// A consistent view; held briefly, never across an await.
+    /// Starts a read transaction. Hold it briefly, and never across an await.
     pub fn view(&self) -> Result<View<'_>, Error> {
         let gate = self.gate.read();
         let txn = self
@@ -21,8 +21,8 @@ impl Map {
         Ok(View { txn, _gate: gate })
     }
 
-    /// A consistent view that skips the gate. The caller must instead hold the lock that
-    /// [`recover`](Map::recover) acquires before growing the map.
+    /// Starts a read transaction without the `gate` lock that blocks resizing. The caller must
+    /// instead hold the lock that [`recover`](Map::recover) acquires before growing the map.
     pub fn held_view(&self) -> Result<HeldView, Error> {
         let txn = self.env.clone().static_read_txn();
         Ok(HeldView(
@@ -70,7 +70,7 @@ impl Map {
         Ok(bytes)
     }
 
-    /// A long-lived consistent view. The map cannot grow while it exists.
+    /// Starts a long-lived read transaction. The LMDB map cannot grow while it exists.
     pub fn long_view(self: &Arc<Self>) -> Result<LongView, Error> {
         while self
             .long
@@ -97,7 +97,8 @@ impl Map {
 
 /// A short read transaction.
 pub(crate) struct View<'a> {
-    // Dropped in this order: the transaction ends before the gate opens.
+    // Drop order matters: the transaction must end before the lock that blocks resizing is
+    // released.
     txn: RoTxn<'a, WithoutTls>,
     _gate: RecursiveRwLockReadGuard<'a, ()>,
 }
@@ -108,7 +109,7 @@ impl View<'_> {
     }
 }
 
-/// A short read transaction; see [`Map::held_view`].
+/// A short read transaction whose caller keeps the map from being resized; see [`Map::held_view`].
 pub(crate) struct HeldView(RoTxn<'static, WithoutTls>);
 
 impl HeldView {
@@ -117,7 +118,7 @@ impl HeldView {
     }
 }
 
-/// A long read transaction.
+/// A long-lived read transaction, as for sending a snapshot.
 pub(crate) struct LongView {
     txn: Option<RoTxn<'static, WithoutTls>>,
     pub map: Arc<Map>,

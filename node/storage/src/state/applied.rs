@@ -27,7 +27,7 @@ pub struct Applied {
     pub membership: Bytes,
 }
 
-/// Reads the row; returns the default if the state was never flushed.
+/// Reads the last applied entry and membership; returns the default if the state was never flushed.
 pub(crate) fn load(map: &Map, txn: &RoTxn) -> Result<Applied, Error> {
     match map
         .meta
@@ -39,7 +39,8 @@ pub(crate) fn load(map: &Map, txn: &RoTxn) -> Result<Applied, Error> {
     }
 }
 
-/// Writes the row in the same transaction as the rows that it describes.
+/// Stores the last applied entry and membership, in the same transaction as the rows that they
+/// describe.
 pub(crate) fn save(map: &Map, txn: &mut RwTxn, applied: &Applied) -> Result<(), heed::Error> {
     map.meta.put(txn, KEY, &encode(applied))
 }

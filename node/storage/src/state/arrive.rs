@@ -18,8 +18,8 @@ use crate::map::{Failure, Map};
 const LATER: Duration = Duration::from_secs(2);
 
 impl Flusher {
-    /// Creates the environment for an incoming snapshot. A new snapshot replaces a partial one,
-    /// whose sender has given up, but not a complete one.
+    /// Creates the LMDB environment for an incoming snapshot. A new snapshot replaces a partial
+    /// one, whose sender has given up, but not a complete one.
     pub(super) fn begin(&mut self, number: u64, bytes: u64) -> Result<(), Error> {
         if self.is_complete {
             return Err(Error::SnapshotWaits {
@@ -104,7 +104,7 @@ impl Flusher {
         Ok(())
     }
 
-    /// Removes the replaced environment.
+    /// Deletes the LMDB environment that a snapshot or a compaction has replaced.
     pub(super) fn remove_old_environment(&self) {
         let generation = self.core.dir.state_generation(self.core.shard);
         let removed =
@@ -114,8 +114,8 @@ impl Flusher {
         }
     }
 
-    /// Switches to the new environment in memory, after current readers finish. An outgoing
-    /// snapshot keeps the environment that it reads.
+    /// Switches reads to the new LMDB environment, after current readers finish. An outgoing
+    /// snapshot keeps reading the old one.
     fn switch_environment(&self, map: Map, disk_rows: u64, applied: Applied) {
         let flushed = applied.last;
         let mut levels = self.core.levels.write();
@@ -159,8 +159,8 @@ impl Flusher {
                     let grown = fresh.map().recover(failure, &*self.runner, || ()).await;
                     grown.map_err(|error| self.fail(error))?;
                 }
-                // Wait through the live map, which reports the wait and cancels it when the node
-                // stops.
+                // Wait through the live environment, not the new one, so that the wait shows in the
+                // node's status and is cancelled when the node stops.
                 Failure::Full | Failure::DiskFull if at_the_end => {
                     self.core
                         .map()

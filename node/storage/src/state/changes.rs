@@ -13,7 +13,7 @@ use super::overlay::Overlay;
 /// collection.
 pub struct Changes(Arc<Collected>);
 
-/// `None` once keys have been missed.
+/// The changed keys collected so far; `None` if the set is incomplete, as after an overflow.
 pub(crate) struct Collected(Mutex<Option<Keys>>);
 
 struct Keys {
@@ -23,7 +23,8 @@ struct Keys {
 }
 
 impl State {
-    /// Starts collecting changed keys, up to `bytes_max` at a time. An earlier collection fails.
+    /// Starts collecting changed keys, holding at most `bytes_max` of them. Only one collection can
+    /// be active, so an earlier one is invalidated.
     pub fn collect_changes(&self, bytes_max: usize) -> Changes {
         let collected = Arc::new(Collected(Mutex::new(Some(Keys::new(bytes_max)))));
         let earlier = std::mem::replace(&mut *self.core.changes.lock(), Arc::downgrade(&collected));
@@ -33,8 +34,9 @@ impl State {
 }
 
 impl Changes {
-    /// Takes the keys. While the caller holds a reader, they are exactly those up to its entry.
-    /// `None` if there were too many, or if a snapshot has replaced the state.
+    /// Takes the keys changed since the last call. If the caller holds a state reader, they are
+    /// exactly the changes that this reader sees. `None` if there were too many, or if a snapshot
+    /// has replaced the state.
     pub fn take(&self) -> Option<BTreeSet<Bytes>> {
         let mut keys = self.0.0.lock();
         let keys = keys.as_mut()?;

@@ -8,7 +8,7 @@ use twox_hash::XxHash3_64;
 
 use crate::error::Error;
 
-/// A chunk that is being filled.
+/// A snapshot chunk that rows are being added to.
 pub(crate) struct Filling {
     bytes: Vec<u8>,
     rows: u32,

@@ -19,7 +19,7 @@ use crate::map::{Map, Table};
 /// The bytes copied per transaction; the last row may exceed it.
 const GROUP_BYTES: u64 = 4 << 20;
 
-/// A table that is copied.
+/// The LMDB tables that a compaction copies.
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
     Rows,
@@ -44,7 +44,7 @@ impl Flusher {
                 "it is receiving a snapshot, which also compacts the state".into(),
             ));
         }
-        // The copy must not use the disk space that the log reserves for settles.
+        // The compacted copy must not use the disk space that is reserved for settling messages.
         let needed = old.quota(0).used_bytes;
         let free = old
             .refresh_volume()

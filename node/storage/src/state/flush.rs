@@ -23,13 +23,14 @@ use crate::map::{Failure, FillError, Map};
 /// The delay that a simulation injects before a flush.
 pub(super) const LATE: Duration = Duration::from_millis(30);
 
-/// The bytes of bodies copied out of the log per transaction; the last body may exceed it.
+/// The bytes of message bodies copied from the log into the state per transaction; the last body
+/// may exceed it.
 const BRING_IN_BYTES: u64 = 16 << 20;
 
 pub(super) struct Flusher {
     pub(super) core: Arc<Core>,
     pub(super) runner: Arc<dyn DiskRunner>,
-    /// The incoming snapshot.
+    /// The LMDB environment being built from an incoming snapshot.
     pub(super) fresh: Option<Fresh>,
     /// Whether the incoming snapshot has fully arrived. From then on, its installation must not
     /// fail.
@@ -100,7 +101,8 @@ impl Flusher {
         if let Some(last) = applied_state.last
             && !planted(Bug::FlushAheadOfLog)
         {
-            // The log reports its own failure. The overlay stays frozen, so reads still work.
+            // Never flush ahead of the log. If the log fails, it reports that itself, and reads
+            // still find the unflushed rows in the frozen overlay.
             self.core
                 .log
                 .wait_durable(last.index)
@@ -149,8 +151,9 @@ impl Flusher {
         Ok(())
     }
 
-    /// Copies some bodies from the log into their rows, and returns whether more remain. Gives up
-    /// if space runs out, because waiting would block the next flush, which may free space.
+    /// Copies some message bodies from the log into their rows, and returns whether more remain.
+    /// Gives up if space runs out, because waiting would block the next flush, which may free
+    /// space.
     async fn try_move_bodies_from_log(&self, upto: u64) -> Result<bool, Error> {
         match self.move_bodies_from_log(upto) {
             Ok(more) => Ok(more),
@@ -198,8 +201,8 @@ impl Flusher {
             Ok(())
         };
         core.map().write(None, &mut fill, || ())?;
-        // Taking the lock waits for readers that still see the old locations. Only then may the log
-        // purge the bodies.
+        // Taking the lock waits for readers whose rows still point into the log. Only then may the
+        // log purge the copied bodies.
         let mut levels = core.levels.write();
         levels.needed = needed;
         core.update_unflushed_bytes(&levels);
@@ -239,8 +242,8 @@ impl Flusher {
     }
 }
 
-/// Writes rows. `in_log` is the total size of the bodies that rows reference in the log. Returns
-/// the new total.
+/// Writes changed rows to LMDB. `in_log` is the total size of the message bodies that rows
+/// reference in the log. Returns the new total.
 fn put_rows<'a>(
     shard: ShardId,
     map: &Map,
@@ -292,8 +295,8 @@ fn put_row(map: &Map, txn: &mut heed::RwTxn, key: &[u8], value: &Value) -> Resul
 }
 
 impl Levels {
-    /// Freezes the active overlay for flushing and starts a new one. `None` if everything is
-    /// already on disk.
+    /// Freezes the active overlay (the unflushed writes) for flushing, and starts a new one. `None`
+    /// if everything is already on disk.
     fn freeze(&mut self) -> Option<(Arc<Overlay>, Applied)> {
         self.flush_asked = false;
         self.active_entries = 0;

@@ -26,9 +26,9 @@ use crate::map::{self, Failure, FillError, Map};
 /// Sync after this many bytes, so that the final sync is short.
 const SYNC_BYTES: u64 = 64 << 20;
 
-/// An environment under construction.
+/// A new LMDB environment that a snapshot or a compaction is filling.
 pub(crate) struct Fresh {
-    /// The incoming snapshot's number.
+    /// The sequence number that tells this incoming snapshot from earlier ones.
     pub number: u64,
     generation: u64,
     map: Map,
@@ -38,7 +38,8 @@ pub(crate) struct Fresh {
 }
 
 impl Fresh {
-    /// Starts an environment for a snapshot of about `bytes`, if it fits next to the current state.
+    /// Creates an LMDB environment for a snapshot of about `bytes`, if it fits next to the current
+    /// state.
     pub fn begin(core: &Core, number: u64, bytes: u64) -> Result<Fresh, Error> {
         let generation = core.dir.state_generation(core.shard)? + 1;
         let path = PathBuf::from(format!(
@@ -84,7 +85,7 @@ impl Fresh {
         &self.map
     }
 
-    /// Writes the next chunks; all or nothing.
+    /// Writes the snapshot's next chunks in one transaction.
     pub fn put(&mut self, shard: ShardId, group: &[Bytes]) -> Result<(), Failure> {
         let bytes = group.iter().map(|chunk| chunk.len() as u64).sum();
         let mut rows = 0;
@@ -159,7 +160,7 @@ impl Fresh {
         rows
     }
 
-    /// Deletes the environment.
+    /// Deletes this unfinished LMDB environment from disk.
     pub fn discard(self) {
         let path = self.map.path().to_owned();
         drop(self.map);
@@ -169,7 +170,7 @@ impl Fresh {
     }
 }
 
-/// Writes the rows of a chunk, which was checked; returns how many there are.
+/// Writes the rows of an already verified snapshot chunk, and returns their number.
 fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<u64, FillError> {
     let mut lmdb = None;
     let mut stored = Vec::new();

@@ -33,7 +33,7 @@ impl Gaps {
         (*to <= **end).then(|| from.clone())
     }
 
-    /// Records that `from..to` has no rows, if the read skipped enough tombstones (`dead`).
+    /// Caches that `from..to` has no rows, if a scan skipped enough tombstones (`dead`) in it.
     pub fn record_empty_range(&mut self, dead: usize, from: &[u8], to: &[u8]) {
         if dead < TOMBSTONES_MIN || from >= to {
             return;
@@ -56,7 +56,7 @@ impl Gaps {
         self.0.insert(from, to);
     }
 
-    /// Splits the range that contains `key`, because a row is inserted there.
+    /// Splits the cached empty range that contains `key`, because a row is inserted there.
     pub fn split_at_key(&mut self, key: &[u8]) {
         let key = Key::new(key);
         let Some((from, to)) = self

@@ -26,12 +26,12 @@ const BYTES_MIN: usize = 256;
 pub(crate) struct Place {
     /// The record's index.
     pub index: u64,
-    /// The offset in its payload.
+    /// The value's byte offset in the record's payload.
     pub offset: u32,
     pub len: u32,
 }
 
-/// Length of an encoded place.
+/// The size of an encoded `Place`, in bytes.
 pub(crate) const PLACE_BYTES: usize = 16;
 
 impl Place {
@@ -54,7 +54,7 @@ impl Place {
         })
     }
 
-    /// The value in its record's payload.
+    /// Slices the value out of its log record's `payload`; `None` if it is out of bounds.
     pub fn of(self, payload: &Bytes) -> Option<Bytes> {
         let from = self.offset as usize;
         let len = self.len as usize;
@@ -92,16 +92,17 @@ pub(crate) fn is_body(key: &[u8]) -> bool {
     key.first() == Some(&(Table::Body as u8))
 }
 
-/// The log data that the rows on disk reference.
+/// The part of the Raft log that holds message bodies for rows on disk, and so cannot be purged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Needed {
-    /// The first referenced index.
+    /// The lowest log index that a row references.
     pub from: Option<u64>,
     /// The total size of the referenced values.
     pub bytes: u64,
 }
 
-/// Reads and verifies all references, and checks that the log still has their records.
+/// Reads and verifies all references from rows to the log, and checks that the log still has those
+/// records.
 pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
     let mut needed = Needed::default();
     let mut last = None;
@@ -124,14 +125,15 @@ pub(crate) fn load(map: &Map, txn: &RoTxn, log: &Log) -> Result<Needed, Error> {
     Ok(needed)
 }
 
-/// The first referenced index.
+/// The lowest log index that a row references.
 pub(crate) fn first(map: &Map, txn: &RoTxn) -> Result<Option<u64>, Error> {
     let row = map.in_log.first(txn).map_err(|e| read_error(map, &e))?;
     row.map(|(key, value)| parse_reference(map, key, value).map(|(index, ..)| index))
         .transpose()
 }
 
-/// The oldest rows that reference records up to `upto`, until their values total `max_bytes`.
+/// The rows whose bodies are in log records up to index `upto`, oldest first, until the bodies
+/// total `max_bytes`.
 pub(crate) fn oldest_references(
     map: &Map,
     txn: &RoTxn,

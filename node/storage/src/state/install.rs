@@ -39,13 +39,13 @@ pub struct Installer {
     group_bytes: usize,
     rows: u64,
     last_key: Vec<u8>,
-    /// The last job's result, until it has been awaited.
+    /// The result of the last request to the flush actor, until it has been awaited.
     pending: Option<oneshot::Receiver<Result<(), Error>>>,
 }
 
 impl Drop for Installer {
     fn drop(&mut self) {
-        // If the actor has stopped, the next startup cleans up.
+        // If the flush actor has stopped, the next startup deletes the partial snapshot.
         let _ = self.state.jobs.send(Job::GiveUp {
             number: self.number,
         });
@@ -130,7 +130,7 @@ impl Installer {
     /// [`Error::BadChunk`] if rows are missing, or as [`chunk`](Installer::chunk). The state is
     /// unchanged.
     pub async fn end(mut self, rows: u64) -> Result<Arrived, Error> {
-        // The future of a chunk may have been dropped before it saw its error.
+        // A cancelled `chunk` call may have left a write in progress, whose error must not be lost.
         self.wait_for_write().await?;
         if rows != self.rows {
             let what = format!("received {} records, expected {rows}", self.rows);

@@ -47,7 +47,8 @@ impl Node {
         states(self.dir.path())
     }
 
-    /// Waits until all earlier jobs are done.
+    /// Waits until the flush actor has finished all earlier jobs, by queueing one that does
+    /// nothing.
     async fn wait_for_jobs(&self) {
         self.state.bring_in(0).await.unwrap();
     }
@@ -183,7 +184,8 @@ fn outgoing_snapshot_is_unaffected_by_snapshots_installed_meanwhile() {
         }
         assert_eq!(rows, 3, "it reads the environment that it began in");
         drop(sent);
-        // The state continues in its new environment, where a restart finds it.
+        // Entries applied after the installation go to the new LMDB environment, and survive a
+        // restart.
         to.log.purge(id(1, 32)).unwrap();
         to.log
             .append(vec![record(1, 33, 10)], Box::new(|r| r.unwrap()))
@@ -291,7 +293,7 @@ fn snapshot_without_disk_space_is_rejected_and_the_state_stays_usable() {
             "{refused}");
         drop(to.state.install(4711).await.unwrap());
 
-        // The map reaches its maximum during the transfer.
+        // The LMDB map reaches its size limit during the transfer.
         let map = MapSize { initial_bytes: 1 << 17, max_bytes: 1 << 22 };
         let options = StateOptions { map, ..StateOptions::default() };
         let from = Node::of(400);

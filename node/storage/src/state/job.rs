@@ -11,7 +11,7 @@ use crate::log::LogId;
 /// A request to the flush actor.
 pub(crate) enum Job {
     Flush(Option<oneshot::Sender<Result<Option<LogId>, Error>>>),
-    /// Copies bodies out of the log, and replies whether more remain.
+    /// Copies message bodies from the log into their rows, and replies whether more remain.
     BringIn {
         upto: u64,
         done: oneshot::Sender<Result<bool, Error>>,
@@ -53,7 +53,7 @@ pub(crate) enum Job {
 
 /// The final part of a completely received snapshot.
 pub(crate) struct FinalGroup {
-    /// Chunks that are not in the environment yet.
+    /// The last chunks, which are not written to LMDB yet.
     pub group: Vec<Bytes>,
     /// The expected total row count.
     pub rows: u64,

@@ -80,8 +80,8 @@ mod tests {
     use super::*;
 
     proptest! {
-        /// The keys differ late, around the end of the inline head, and often only by trailing
-        /// zeros.
+        /// The generated keys share a prefix that ends near `HEAD_BYTES`, and often differ only by
+        /// trailing zeros, which the inline padding could hide.
         #[test]
         fn keys_sort_bytewise(
             both in vec(0..2_u8, 0..48),

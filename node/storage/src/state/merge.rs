@@ -1,5 +1,5 @@
-//! Merges several levels into one ordered view. The newest level that has a key wins, and a
-//! tombstone hides older values.
+//! Merges the in-memory overlays and the rows on disk into one ordered view. The newest level that
+//! has a key wins, and a tombstone hides older values.
 
 use std::cell::OnceCell;
 use std::iter::Peekable;
@@ -19,7 +19,7 @@ use crate::map::{HeldView, Map};
 /// being flushed.
 const LEVELS_MAX: usize = 3;
 
-/// A row as the machine reads it.
+/// A row's key and value, or `None` if no row was found.
 pub(crate) type Found = Option<(Bytes, Bytes)>;
 
 /// A search's result, and the number of tombstones that it skipped.
@@ -35,7 +35,7 @@ impl Search {
     };
 }
 
-/// The lowest level. Its read transaction is opened on first use.
+/// The rows in LMDB, below the in-memory overlays. The read transaction is opened on first use.
 pub(crate) struct Disk<'a> {
     core: &'a Core,
     // Dropped in this order: the transaction ends before the environment may be closed.
@@ -178,8 +178,8 @@ pub(crate) fn last(
 /// A stored key and its value.
 type Row<'d> = (&'d [u8], &'d [u8]);
 
-/// The rows of a range, given the nearest row to its start. `open_rest` is called with that row's
-/// key only if more are needed, which is rare. Opening a range allocates.
+/// Iterates over a key range on disk, starting with the already fetched row `nearest`. Opening an
+/// LMDB range allocates, so `open_rest` is called only if more rows are needed, which is rare.
 fn scan<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
     nearest: heed::Result<Option<Row<'d>>>,
     is_in_range: impl Fn(&[u8]) -> bool,
@@ -197,7 +197,7 @@ fn scan<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
     first.transpose().into_iter().chain(rest)
 }
 
-/// Opens each overlay, at most [`LEVELS_MAX`] of them.
+/// Opens an iterator over each overlay, for at most [`LEVELS_MAX`] overlays.
 fn levels<'a, L: Iterator>(
     overlays: &[&'a Overlay],
     open: impl Fn(&'a Overlay) -> L,

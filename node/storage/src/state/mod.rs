@@ -193,9 +193,9 @@ impl State {
         self.core.levels.read().needed.bytes
     }
 
-    /// Copies bodies from the records up to `upto` into their rows, as far as space allows, so that
-    /// those records can be purged. Records that an outgoing snapshot references cannot be purged
-    /// until the snapshot has been sent.
+    /// Copies message bodies from the log records up to `upto` into their rows, as far as space
+    /// allows, so that those records can be purged. Records that an outgoing snapshot references
+    /// cannot be purged until the snapshot has been sent.
     ///
     /// # Errors
     /// As [`flush`](State::flush), and [`Error::Corrupt`].
@@ -209,8 +209,8 @@ impl State {
         Ok(())
     }
 
-    /// Waits while the overlays exceed their size limit; call it before each entry. Returns at once
-    /// if the state has stopped.
+    /// Waits while the unflushed rows exceed their size limit; call it before applying each entry.
+    /// Returns at once if the state has stopped.
     pub async fn ready(&self) {
         loop {
             let mut flushes = self.core.flushes.subscribe();
@@ -263,8 +263,8 @@ impl State {
         self.core.map().file_bytes()
     }
 
-    /// Whether a flush is waiting for space or for the map to grow. Either wait may last until all
-    /// outgoing snapshots have ended.
+    /// Whether a flush is waiting for space or for the LMDB map to grow. Either wait may last until
+    /// all outgoing snapshots have ended.
     pub fn is_held_up(&self) -> bool {
         self.core.map().is_write_blocked()
     }
@@ -279,8 +279,8 @@ impl State {
         self.core.shard
     }
 
-    /// The quota usage of the shard's environment. The owed bytes include unflushed rows and all
-    /// bodies in the log, which may have to be copied into the state.
+    /// The state's quota usage. Its `owed_bytes` include unflushed rows and all message bodies in
+    /// the log, which may have to be copied into the state.
     pub fn quota(&self) -> Quota {
         self.core
             .map()

@@ -6,7 +6,7 @@ use crate::map::MapSize;
 /// The state's settings. The defaults suit a production node.
 #[derive(Clone)]
 pub struct StateOptions {
-    /// The environment's size limits.
+    /// The size limits of the LMDB environment.
     pub map: MapSize,
     /// The size of unflushed rows that triggers a flush. [`State::ready`](super::State::ready)
     /// blocks at twice that, so memory use stays within about three times as much, including the

@@ -13,7 +13,7 @@ const COPY_BELOW: usize = 16 << 10;
 /// The approximate memory overhead of one row, for the tree and the value's buffer.
 const ROW_COST: u64 = 128;
 
-/// An ordered set of changes.
+/// Writes and deletes that are not on disk yet, in key order.
 #[derive(Default)]
 pub(crate) struct Overlay {
     rows: BTreeMap<Key, Option<Value>>,
@@ -27,7 +27,7 @@ impl Overlay {
         self.cost
     }
 
-    /// The total size of the bodies in the log that its rows reference.
+    /// The total size of the message bodies in the log that this overlay's rows reference.
     pub fn in_log(&self) -> u64 {
         self.in_log
     }
@@ -37,7 +37,8 @@ impl Overlay {
         self.rows.get(key)
     }
 
-    /// Records a change. A small value is copied out of its entry.
+    /// Records a write, or a delete if `value` is `None`. A small value is copied, so that it does
+    /// not keep its whole log entry in memory.
     pub fn set(&mut self, key: &[u8], value: Option<Value>) {
         let value = value.map(detach_from_entry);
         self.add(key.len(), value.as_ref());
@@ -46,8 +47,8 @@ impl Overlay {
         }
     }
 
-    /// Applies the changes of `newer`. Keys flagged as `needless` are removed without leaving a
-    /// tombstone.
+    /// Applies the changes of `newer`. `needless` has one flag per change, set for deletes that
+    /// need no tombstone because no older level has the key.
     pub fn merge_newer(&mut self, newer: Overlay, needless: &[bool]) {
         for ((key, value), needless) in newer.rows.into_iter().zip(needless) {
             let key_bytes = key.len();

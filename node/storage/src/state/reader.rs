@@ -21,7 +21,7 @@ impl State {
 
 /// The rows as of one entry. Blocks flushes and commits while it exists.
 pub struct StateReader<'a> {
-    // Drop order matters: the read transaction must not outlive the lock on the levels.
+    // Drop order matters: the read transaction in `disk` must end before `levels` is unlocked.
     disk: Disk<'a>,
     levels: RecursiveRwLockReadGuard<'a, Levels>,
     core: &'a Core,
@@ -31,8 +31,8 @@ pub struct StateReader<'a> {
 impl<'a> StateReader<'a> {
     pub(crate) fn new(core: &'a Core) -> StateReader<'a> {
         let _blocking = blocking();
-        // Recursive, so that a thread that also has a writer does not deadlock behind a waiting
-        // flush.
+        // The lock is recursive, so that a thread that also holds a `StateWriter` does not deadlock
+        // behind a waiting flush.
         let levels = core.levels.read();
         StateReader {
             disk: Disk::new(core, &levels),

@@ -29,12 +29,12 @@ pub(crate) enum Stored<'a> {
     InLog(Place),
 }
 
-/// The header of an inline value.
+/// The checksum and kind that precede a value stored in the row itself.
 pub(crate) fn inline_header(key: &[u8], value: &[u8]) -> [u8; HEADER_BYTES] {
     header(key, INLINE, value)
 }
 
-/// The header of an encoded log location.
+/// The checksum and kind that precede a reference to a value in the log.
 pub(crate) fn place_header(key: &[u8], place: &[u8]) -> [u8; HEADER_BYTES] {
     header(key, IN_LOG, place)
 }

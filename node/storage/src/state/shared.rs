@@ -28,7 +28,7 @@ pub(crate) struct Core {
     pub runner: Arc<dyn DiskRunner>,
     pub options: StateOptions,
     pub levels: RecursiveRwLock<Levels>,
-    /// Known empty ranges of the committed rows. A writer takes this cache, and puts it back when
+    /// A cache of key ranges known to hold no rows. A `StateWriter` takes it, and puts it back when
     /// it commits.
     pub gaps: Mutex<Gaps>,
     /// Where commits report the keys that they change, if anyone collects them.
@@ -36,23 +36,23 @@ pub(crate) struct Core {
     pub stopped: OnceLock<Error>,
     pub bodies: Bodies,
     pub decompressed: super::decompressed::Decompressed,
-    /// The first log index that each snapshot needs, with a reference count.
+    /// The first log index that each outgoing snapshot needs, with a reference count.
     pub held: Mutex<BTreeMap<u64, usize>>,
-    /// The extra bytes that the environment would need if everything were flushed and all bodies
-    /// copied in.
+    /// The extra bytes that LMDB would need if all rows were flushed and all message bodies were
+    /// copied from the log.
     pub owed: AtomicU64,
     /// Like `owed`, but without the bodies in the log. They already occupy the volume, and are
     /// copied only if there is space.
     pub unflushed: AtomicU64,
-    /// Incremented whenever overlay capacity may have become available, to wake those waiting for
-    /// it.
+    /// Incremented whenever a flush may have made room for more unflushed rows, to wake callers of
+    /// `State::ready`.
     pub flushes: watch::Sender<u64>,
     /// The number of incoming snapshots started so far.
     pub arrivals: AtomicU64,
 }
 
 impl Core {
-    /// The environment in use.
+    /// The current LMDB environment.
     pub fn map(&self) -> Arc<Map> {
         Arc::clone(&self.levels.read().map)
     }
@@ -75,7 +75,7 @@ impl Core {
         error
     }
 
-    /// Recomputes `owed` and `unflushed` from the levels.
+    /// Recomputes `owed` and `unflushed`, the bytes that are not yet written to LMDB.
     pub fn update_unflushed_bytes(&self, levels: &Levels) {
         let frozen = levels.frozen.as_ref().map(|(overlay, _)| overlay.as_ref());
         let unflushed: u64 = frozen
@@ -110,10 +110,10 @@ impl Core {
     }
 }
 
-/// The overlays, the environment below them, and the entries that they reflect.
+/// The layers of the state: unflushed rows in two overlays, and flushed rows in LMDB.
 pub(crate) struct Levels {
     /// The LMDB environment, which a snapshot or a compaction replaces. A short read transaction on
-    /// it requires the lock on the levels.
+    /// it requires the lock on this struct.
     pub map: Arc<Map>,
     pub active: Overlay,
     /// The overlay being flushed, with the last applied entry and membership at the time it was
@@ -149,7 +149,8 @@ impl Levels {
     }
 }
 
-/// The space that bodies need once copied into the map, assuming the worst case of half-full pages.
+/// The space that message bodies need once copied into LMDB, assuming the worst case of half-full
+/// pages.
 pub(crate) fn map_bytes_for_bodies(body_bytes: u64) -> u64 {
     2 * body_bytes
 }

@@ -33,7 +33,7 @@ impl State {
         self.as_flushed()
     }
 
-    /// The rows that are on disk now.
+    /// Returns a snapshot of the rows that are on disk now, without flushing first.
     ///
     /// # Errors
     /// [`Error::Corrupt`].
@@ -77,7 +77,8 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn new(core: &Arc<Core>) -> Result<Snapshot, Error> {
-        // Hold the lock throughout, so that `needed_from` cannot allow a purge in between.
+        // Hold the lock until this snapshot is registered, so that the log records that it
+        // references cannot be purged meanwhile.
         let mut held = core.held.lock();
         let (map, in_log_bytes) = {
             let levels = core.levels.read();
@@ -111,7 +112,8 @@ impl Snapshot {
         self.applied.membership.clone()
     }
 
-    /// The approximate space that its rows need in an environment, including the bodies in the log.
+    /// The approximate space that the snapshot's rows need in LMDB, including the message bodies
+    /// that are still in the log.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
@@ -161,7 +163,7 @@ impl Snapshot {
         }))
     }
 
-    /// Reads the chunks in a disk actor, one ahead of the consumer, so that cold pages block no
+    /// Reads the chunks in a disk actor, one ahead of the consumer, so that page faults block no
     /// other task.
     pub fn read_ahead(mut self) -> Chunks {
         let runner = Arc::clone(&self.core.runner);
@@ -261,7 +263,7 @@ impl Chunks {
             .map_err(|_| Error::Closed)
     }
 
-    /// The next chunk. Returns `None` once after the last. Cancel safe.
+    /// The next chunk, or `None` at the end, which is returned only once. Cancel safe.
     ///
     /// # Errors
     /// As [`Snapshot::next_chunk`]; [`Error::Closed`] if the actor has ended.

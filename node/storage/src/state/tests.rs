@@ -84,7 +84,7 @@ fn to_owned_row((key, value): (&Vec<u8>, &Bytes)) -> (Bytes, Bytes) {
     (Bytes::copy_from_slice(key), value.clone())
 }
 
-/// A record with the values of all changes, one after the other.
+/// A log record whose payload concatenates the values of all `changes`.
 pub(super) fn entry(index: u64, changes: &[(u8, Option<usize>)]) -> Record {
     let value = |(key, length): &(u8, Option<usize>)| vec![key ^ index as u8; length.unwrap_or(0)];
     let payload: Vec<u8> = changes.iter().flat_map(value).collect();
@@ -170,7 +170,7 @@ fn the_state_on_disk_is_never_ahead_of_the_log_on_disk() {
                 .is_err()
         );
         assert_eq!(state.flushed(), None);
-        // Meanwhile the frozen overlay is readable, and the next one fills.
+        // While the flush waits, its rows stay readable and new entries can be applied.
         put(&state, 1, b"l", 10);
         assert!(
             state.read().get(b"k").unwrap().is_some() && state.read().get(b"l").unwrap().is_some()

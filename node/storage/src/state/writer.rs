@@ -48,12 +48,13 @@ pub struct StateWriter<'a> {
     state: &'a State,
     entry: Option<Entry>,
     mine: Overlay,
-    /// Known empty ranges, including this entry's changes. Discarded if the entry is not committed.
+    /// A cache of key ranges known to hold no rows, updated with this entry's changes. Discarded if
+    /// the entry is not committed.
     gaps: RefCell<Gaps>,
     /// The last row that was read, cached until the next write. A transaction reads a key to check
     /// it, and then reads it again.
     last_read: RefCell<Option<(Key, Option<Bytes>)>>,
-    // Drop order matters: the read transaction must not outlive the lock on the levels.
+    // Drop order matters: the read transaction in `disk` must end before `levels` is unlocked.
     disk: Disk<'a>,
     levels: RecursiveRwLockUpgradableReadGuard<'a, Levels>,
     _blocking: Blocking,
@@ -157,8 +158,8 @@ impl<'a> StateWriter<'a> {
     }
 }
 
-/// For each change, whether it deletes a key that no level below the active one has. Such a
-/// tombstone would hide nothing, and queue rows turn over so fast that the tombstones would slow
+/// For each change, whether it deletes a key that is neither on disk nor being flushed. Its
+/// tombstone would hide nothing, and queue rows turn over so fast that such tombstones would slow
 /// down scans.
 fn needless_tombstones(
     mine: &Overlay,
@@ -299,7 +300,8 @@ mod tests {
             assert_eq!(writer.gaps.borrow().after(&key(50)), None);
             assert_eq!(writer.last(&[7], &[8]).unwrap().unwrap().0, key(50)[..]);
             writer.commit(id(1, 0), None).unwrap();
-            // The next entry inherits the cache, and an uncommitted entry discards it.
+            // The next entry inherits the cache of empty ranges, and an uncommitted entry discards
+            // it.
             assert_eq!(
                 state.write().gaps.borrow().after(&[7]).as_deref(),
                 Some(&key(50)[..])
