@@ -66,7 +66,8 @@ async fn main() -> Result<(), Error> {
         let customer = String::from_utf8_lossy(&letter.meta.key);
         println!("parked after {failures} failures: {customer}, {reason}");
     }
-    // One recipient will never be a customer; the other has since become one.
+    // Discard the invoice for a recipient who will never be a customer, and redrive the one whose
+    // recipient has since become one.
     let nobody = Selector {
         key: Some("nobody".into()),
         ..Default::default()

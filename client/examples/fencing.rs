@@ -61,7 +61,7 @@ async fn main() -> Result<(), Failure> {
     first.set_credit(0); // this worker stalls and takes no more messages
 
     let mut second = amounts.consumer().attach().await?;
-    // Arrives once the first lease has expired.
+    // The message is redelivered here once the first worker's lease has expired.
     let delivery = second.next().await.ok_or("the end")??;
     if pay_in(&mut database, &delivery)? {
         println!("the second worker: {} paid in", delivery.value);

@@ -61,7 +61,7 @@ async fn main() -> Result<(), Failure> {
     let mut consumer = client.queue("bookings").consumer().attach().await?;
     let booking = consumer.next().await.ok_or("the consumer has ended")??;
     invoice(&mut database, &booking).await?;
-    // As if the handler had crashed before its acknowledgement.
+    // Force a redelivery, as if the handler had crashed before its acknowledgement.
     booking.release().await?;
     let booking = consumer.next().await.ok_or("the consumer has ended")??;
     invoice(&mut database, &booking).await?;

@@ -21,8 +21,8 @@ pub(crate) struct Options {
 }
 
 pub(crate) fn build_client(options: Options) -> Result<Client, Error> {
-    // The environment describes one cluster. Its credentials must not reach another that the caller
-    // names.
+    // Environment variables apply only if the caller names no endpoints, so that one cluster's
+    // credentials are never sent to another.
     let from_env = options.endpoints.is_none();
     let env = |name| {
         std::env::var(name)

@@ -22,8 +22,8 @@ pub struct Engine {
     state: Arc<State>,
     runtime: Handle,
     closed: CancellationToken,
-    /// Locked while the host makes a call. The runtime thread waits for this lock on waking, so
-    /// that a batch goes out as one request.
+    /// Locked while the host language makes a call. The runtime thread waits for this lock on
+    /// waking, so that all items of one call go out in one request.
     calling: Arc<Mutex<()>>,
 }
 
@@ -35,7 +35,7 @@ pub enum Started {
     Waiting(Waiting),
 }
 
-/// A call that has to wait.
+/// A call that did not complete on its first poll, and must be spawned to continue.
 pub struct Waiting {
     rest: BoxFuture<'static, Reply>,
     runtime: Handle,

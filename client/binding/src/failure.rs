@@ -37,7 +37,7 @@ pub(crate) fn describe(error: &Error) -> Value {
     })
 }
 
-/// The server's reason, or one of the client's own.
+/// The error's reason code: the server's, or one that the client defines for a local error.
 fn reason(error: &Error) -> &str {
     match error {
         _ if error.is_committed() => "IN_TRANSIT",

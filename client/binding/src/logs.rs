@@ -44,7 +44,7 @@ impl Logs {
 }
 
 impl io::Write for Logs {
-    /// The subscriber writes each event in one call.
+    /// Buffers one log line: the tracing subscriber writes each event in a single call.
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
         let mut lines = self.0.0.lock();
         if lines.len() == LINES_MAX {

@@ -28,8 +28,7 @@ const DEPENDENT: [(&str, &str); 4] = [
 ];
 
 pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
-    // Settings that were read can be written back, so the changes may include the current partition
-    // count.
+    // Accept `partitions` among the changes, so that settings can be read, edited and written back.
     let changes = &mut changes.clone();
     let wanted = changes
         .remove("partitions")
@@ -56,7 +55,7 @@ pub(crate) async fn subscription(
 ) -> Result<(), Error> {
     let subs = client.subscriptions(queue);
     loop {
-        // For an unknown name, the update reports the error.
+        // If the subscription does not exist, the update below reports that.
         let current = subs
             .list()
             .await?

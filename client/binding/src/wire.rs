@@ -33,7 +33,7 @@ impl Reply {
 
 pub(crate) fn parse<T: DeserializeOwned>(json: &str) -> Result<T, Error> {
     serde_json::from_str(json).map_err(|error| {
-        // Users never see the JSON, so a column would not help them.
+        // Drop the line and column from the error, because users never see this JSON.
         let text = error.to_string();
         Error::Config(format!(
             "invalid argument: {}",
@@ -94,7 +94,7 @@ impl TryFrom<f64> for Millis {
     type Error = String;
 
     fn try_from(ms: f64) -> Result<Self, String> {
-        // Far too small to overflow a deadline.
+        // 1,000 years, which is far too short to overflow a deadline.
         const MAX: f64 = 1000.0 * 365.0 * 86_400_000.0;
         match (0.0..=MAX).contains(&ms) {
             true => Ok(Self(Duration::from_micros((ms * 1000.0).round() as u64))),

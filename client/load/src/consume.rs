@@ -140,7 +140,7 @@ impl<C: Consumer> ConsumerTask<C> {
         self.consumer.ack(batch).await
     }
 
-    /// Records a delivery. Returns true if it is the message's first.
+    /// Records a delivery. Returns true unless the message was delivered before.
     fn record_delivery(&mut self, delivery: &C::Delivery, now: Instant) -> bool {
         let phase = &*self.phase;
         let payload = Payload::decode(C::body(delivery));

@@ -138,7 +138,7 @@ fn load() -> Load {
         waiting: Some(8),
         warmup: Duration::from_millis(10),
         measured: Duration::from_millis(100),
-        // A busy machine may stall for a while.
+        // Generous, because a busy machine may stall and messages would then count as lost.
         patience: Duration::from_millis(500),
     }
 }
@@ -266,7 +266,7 @@ async fn load_runs_at_the_requested_rate() {
     );
     let outcome = run.finish().await;
     let confirmed = outcome.findings.confirmed;
-    // A busy machine may send the last messages too late.
+    // Allow fewer than were due, because a busy machine may send the last messages too late.
     assert!(
         (1..=110).contains(&confirmed),
         "110 were due within 110 ms: {confirmed}"

@@ -71,7 +71,8 @@ pub(crate) fn header(body: &[u8]) -> Option<[u8; BYTES_MIN]> {
     Some(header)
 }
 
-/// As many fields and items as fit, and a note that makes the length exact.
+/// Generates the rest of a JSON order: as many fields and items as fit in `length` bytes, and a
+/// note that pads it to that length.
 fn random_tail(length: usize, noise: &mut Noise) -> String {
     let mut text = String::from(SEPARATOR);
     let capacity = length - NOTE.0.len() - NOTE.1.len();

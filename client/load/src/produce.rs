@@ -90,7 +90,8 @@ async fn send<P: Producer>(
         if window.is_none() {
             now = Instant::now();
         }
-        // If the producer has its own send window, the message is in it once `send` returns.
+        // Latency starts when the message was due or, without a rate, when it entered the send
+        // window. With the producer's own window, that is when `send` returned.
         sent.send((due.unwrap_or(now), confirm)).ok()?;
     }
     None
@@ -129,7 +130,7 @@ async fn await_confirmations<F, E>(
         };
         let confirmed = await_and_update_now(confirm, &mut now).await;
         if now < from {
-            // The message was sent after the last clock read, and is already confirmed.
+            // The cached `now` predates this message's send time, so read the clock again.
             now = Instant::now();
         }
         match confirmed {

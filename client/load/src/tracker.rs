@@ -78,7 +78,7 @@ impl Tracker {
         }
     }
 
-    /// Records a delivery; true if it is the message's first.
+    /// Records a delivery. Returns true unless the message was delivered before.
     pub(crate) fn record_received(&self, producer: u32, seq: u64) -> bool {
         let Some(one) = self.producers.get(producer as usize) else {
             return false;

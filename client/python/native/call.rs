@@ -99,7 +99,8 @@ impl Posted {
     }
 }
 
-/// The tags of finished calls. Its descriptor is readable while there are any.
+/// Collects the tags that identify finished calls. Its file descriptor is readable while there are
+/// any, so an event loop can watch it.
 #[pyclass(frozen, module = "quorate._native")]
 pub(crate) struct Inbox(ProcessLocal<Arc<Posted>>);
 

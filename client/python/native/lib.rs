@@ -25,8 +25,8 @@ impl Engine {
         Ok(Self(ProcessLocal::new(engine)))
     }
 
-    /// Returns the reply `(ok, json, data)`, or a `Call`. When that is done, `tag` is posted to
-    /// `inbox`.
+    /// Starts a call. Returns the reply `(ok, json, data)` if it is ready, or else a `Call`, which
+    /// posts `tag` to `inbox` when it finishes.
     #[pyo3(signature = (op, arguments, data, inbox=None, tag=0))]
     fn call<'py>(
         &self,
@@ -49,7 +49,7 @@ impl Engine {
         }
     }
 
-    /// Does nothing in a forked child, whose parent still uses the connections.
+    /// Closes the engine, except in a forked child, whose parent still uses the connections.
     fn close(&self) {
         if let Ok(engine) = self.0.get() {
             engine.close();

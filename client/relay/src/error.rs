@@ -24,7 +24,8 @@ pub enum Error {
     /// This relay is no longer the active one.
     #[error("another relay has taken over")]
     Fenced,
-    /// The relay has given up a slow publish, to release its locks.
+    /// The relay abandoned a slow publish, because another database session waits for its lock on
+    /// the outbox table.
     #[error("another session waits to lock quorate_outbox")]
     TableWanted,
 }
@@ -46,7 +47,8 @@ impl Error {
                 is_unknown || error.retryable() || error.reason() == Some(&Reason::NoSpace)
             }
             Self::Database(error) => match error.code() {
-                // Authentication, an unknown database or schema, a missing table or privilege.
+                // These SQLSTATE classes are permanent: failed authentication, an unknown database
+                // or schema, a missing table or privilege.
                 Some(state) => !matches!(state.code().get(..2), Some("28" | "3D" | "3F" | "42")),
                 None => {
                     let cause = error.source().and_then(|it| it.downcast_ref::<io::Error>());

@@ -29,7 +29,7 @@ pub(crate) enum Check {
     Name,
 }
 
-/// Without `trusted`, the system's CAs are used.
+/// Builds a TLS client configuration. Without a `trusted` CA file, the system's CAs are used.
 pub(crate) fn config(
     check: Check,
     trusted: Option<&Path>,
@@ -100,7 +100,8 @@ impl ServerCertVerifier for Verifier {
                 now,
                 self.algorithms.all,
             );
-            // A self-signed certificate is usually marked as a CA. Its dates are checked first.
+            // Accept a trusted self-signed certificate even if it is marked as a CA, as most are.
+            // Its validity dates are checked before that error is raised.
             if !(self.trusted.contains(certificate)
                 && verified.as_ref().is_err_and(is_ca_as_leaf_error))
             {
@@ -120,7 +121,8 @@ impl ServerCertVerifier for Verifier {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
         match self.check {
-            // The check would refuse the X.509 v1 certificates that PostgreSQL's manual creates.
+            // Skip the signature check, which would refuse the X.509 v1 certificates that
+            // PostgreSQL's manual creates.
             Check::Nothing => Ok(HandshakeSignatureValid::assertion()),
             _ => crypto::verify_tls12_signature(message, certificate, signature, &self.algorithms),
         }

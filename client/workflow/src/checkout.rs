@@ -58,7 +58,8 @@ async fn charge(card: String) -> Result<(), Fail> {
     }
 }
 
-/// If two orders race for the last item, the slower one conflicts, and its step runs again.
+/// Changes an item's stock. If two orders race for the last one, the slower order's transaction
+/// conflicts, and its step runs again.
 async fn change_stock(name: &str, by: i64) -> Result<(), Failure> {
     let key = quote::key(name);
     let seen = current().client().kv().get(&key).await?;

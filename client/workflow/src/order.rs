@@ -49,7 +49,7 @@ pub(crate) fn key(number: u64) -> String {
 /// # Errors
 /// The cluster is unavailable.
 pub async fn place(client: &Client, card: Option<&str>, address: &str) -> Result<String, Error> {
-    // Every write gives a key a higher version.
+    // Use the counter key's version as the order number, since every write raises it.
     let counted = client
         .transaction()
         .put("shop/counter", "")

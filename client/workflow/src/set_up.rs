@@ -20,8 +20,8 @@ pub async fn set_up(client: &Client) -> Result<Schedule, Error> {
     for name in [DEAD, REPORTS, QUOTES] {
         queues.create(name, QueueSettings::default()).await?;
     }
-    // Only replays read the log, but every queue has a subscription. This one matches nothing,
-    // since it has no consumer and would otherwise build up a backlog.
+    // Every queue must have a subscription, but only replays read this log. Give it a filter that
+    // matches nothing, or it would build up a backlog without a consumer.
     let nothing = Filter {
         subject: "nothing".into(),
         ..Filter::default()

@@ -200,8 +200,8 @@ fn stats_json(
     })
 }
 
-/// Takes the compression out of `spec` unless a new queue needs it. An existing queue may still get
-/// it, but only after every other check has passed.
+/// Removes the compression from `spec` and returns it, unless a new queue needs it. The caller
+/// applies it to an existing queue only after every other check has passed.
 async fn defer_compression(
     queues: &Queues,
     name: &str,

@@ -44,7 +44,7 @@ struct Held {
     is_auto_ack: bool,
 }
 
-/// Whether `take` may find something.
+/// Whether the next `take` call may return a message or an error.
 struct Readable(watch::Sender<bool>);
 
 impl Readable {
@@ -207,7 +207,7 @@ pub(super) fn take(state: &State, (id, limit): (u64, usize)) -> Answer {
     Ok(reply)
 }
 
-/// Returns when `take` is worth calling again.
+/// Waits until `take` may have something to return.
 pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     let mut readable = state.consumers.get(id)?.readable.0.subscribe();
     readable
@@ -217,7 +217,7 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
         .map_err(|_| Error::Closed("consumer"))
 }
 
-/// Waits for the server. Replies with the failures.
+/// Settles the leases and waits for the server's confirmation. Replies with those that failed.
 pub(super) async fn settle(
     state: Arc<State>,
     (id, leases, how): (u64, Vec<Lease>, Settlement),
@@ -239,8 +239,8 @@ pub(super) async fn settle(
     ))
 }
 
-/// Does not wait for the server. Replies with the failures so far; `flush` and `close` report the
-/// others.
+/// Acknowledges the leases without waiting for the server. Replies with the failures so far;
+/// `flush` and `close` report later ones.
 pub(super) async fn ack_later(state: Arc<State>, (id, leases): (u64, Vec<Lease>)) -> Answer {
     let open = state.consumers.get(id)?;
     let mut failed = Vec::new();

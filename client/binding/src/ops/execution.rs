@@ -44,20 +44,22 @@ impl From<Failure> for String {
     }
 }
 
-/// Every request is answered with `"stopped"` once the execution is over.
+/// A request from the host's workflow code to the replay engine. Once the execution is over, every
+/// request is answered with `"stopped"`.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(super) enum Request {
-    /// The run's id and key. The reply's buffer begins with its input.
+    /// Replies with the workflow run's id and key. The reply's buffer begins with the run's input.
     Describe,
-    /// This and the next three reply with the operation's number, or `"cancelled"`.
+    /// Starts a workflow step. Like `Sleep`, `SleepUntil` and `Event`, it replies with the new
+    /// operation's number, or `"cancelled"`.
     Step(String, Box<NewStep>),
     Sleep(Millis),
     SleepUntil(u64),
     Event(String, Option<Millis>),
     /// Withdraws a pending operation, and replies with the time that it had left.
     Withdraw(OpId),
-    /// The wait's signal cannot be decoded, for this reason.
+    /// Skips a signal that the waiting operation cannot decode. Holds the decoding error.
     SkipSignal(OpId, String),
     Patched(String),
     DeprecatePatch(String),

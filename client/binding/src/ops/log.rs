@@ -24,8 +24,8 @@ const BY_POSITION: u64 = 1;
 #[serde(deny_unknown_fields)]
 pub(super) struct Page {
     id: u64,
-    /// The `number` of the last reply, or 0. It counts the pages of a reader that stays open, and
-    /// is [`BY_POSITION`] once the server has accepted the position of any other.
+    /// The `number` of the last reply, or 0 at first. A reader that stays open counts its pages
+    /// here. For any other, it is [`BY_POSITION`] once the server has accepted the start position.
     number: u64,
     /// Where the page starts: the most recent `next` value that a reply contained.
     start: Start,
@@ -108,7 +108,8 @@ async fn read_by_position(
     }: Page,
 ) -> Result<Option<Reply>, Error> {
     let (start, first) = match start {
-        // Resolved here, so that no message falls between two calls.
+        // Resolve `Latest` to a position now, so that a message published between two calls is not
+        // skipped.
         Start::Latest => {
             let last = client
                 .subscriptions(queue)
@@ -125,7 +126,7 @@ async fn read_by_position(
     let mut reader = client
         .queues()
         .read(queue, start.into(), count, wait_ms.is_some());
-    // A persistent error recurs in the next call.
+    // The error can be ignored: if it persists, the next call reports it.
     let (found, _) = read_page(&mut reader, count, wait_ms).await?;
     if reader.partition() != client.bound_partition() {
         return Ok(None);

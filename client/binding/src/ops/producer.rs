@@ -52,8 +52,8 @@ pub(super) async fn open(state: Arc<State>, options: Options) -> Answer {
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Published {
-    /// A run of consecutive messages: the first position, the count, whether they are duplicates,
-    /// and the partition.
+    /// Messages stored at consecutive positions: the first position, the count, whether they are
+    /// duplicates, and the partition.
     Stored(Big, u64, bool, Option<u32>),
     /// The error of one message.
     Failed(Value),
@@ -104,7 +104,7 @@ pub(super) async fn publish(
 pub(super) async fn skip_linger(state: Arc<State>, id: u64) -> Answer {
     let open = state.producers.get(id)?;
     if let Some(producer) = open.lock().await.as_ref() {
-        // The first poll of a flush does that. Waiting for its end would block later messages.
+        // Polling a flush once sends the queued messages. Awaiting it would block later messages.
         let _ = producer.flush().now_or_never();
     }
     Ok(empty_reply(()))

@@ -17,9 +17,9 @@ use crate::wire::{Big, Blob, ContentType, Millis, Outgoing, Reply, duration};
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Held {
-    /// A consumer and its lease.
+    /// A consumer's delivery: the consumer's handle and the lease.
     Delivery(u64, Lease),
-    /// A worker, the number of its job, the position and the partition.
+    /// A worker's job: the worker's handle, the job number, the position and the partition.
     Job(u64, u64, Big, Option<u32>),
 }
 
@@ -139,8 +139,8 @@ pub(super) enum Step {
         length: u64,
     },
     RequireHeld(Held),
-    /// A handler commits its own transaction: the worker, the number of its job, and the first
-    /// position.
+    /// Ties a transaction that a handler commits itself to its leases. Holds the worker's handle,
+    /// the job number and the first message's position.
     OfJob(u64, u64, Big),
 }
 

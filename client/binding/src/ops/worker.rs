@@ -34,11 +34,11 @@ pub(super) struct Open {
 
 #[derive(Default)]
 struct Jobs {
-    /// Running jobs by call number, starting at 1. Bounded by the concurrency. The jobs of a batch
-    /// share a number.
+    /// Running jobs by handler call number, starting at 1. Bounded by the concurrency. The jobs of
+    /// a batch share a number.
     running: BTreeMap<u64, (Vec<Job<Bytes>>, oneshot::Sender<Handled>)>,
     last: u64,
-    /// The highest call number that the host has taken.
+    /// The number of the last handler call that was passed to the host language.
     taken: u64,
     cancelled: Vec<u64>,
     /// Whether the most recent job was auto-acknowledged, and so had no lease.
@@ -295,7 +295,7 @@ pub(super) fn take(state: &State, id: u64) -> Answer {
     ))
 }
 
-/// Returns when `take` is worth calling again.
+/// Waits until `take` may have something to return.
 pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     let open = state.workers.get(id)?;
     tokio::select! {
@@ -306,17 +306,18 @@ pub(super) async fn wait(state: Arc<State>, id: u64) -> Answer {
     Ok(empty_reply(()))
 }
 
-/// What a handler returned. The host logs an exception, and settles with a retry.
+/// What a handler returned. If it threw an exception, the host language logs that and sends
+/// `Settle` with a retry.
 #[derive(Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Finished {
     Settle(Settlement),
-    /// The steps, and the partition that the transaction's client is bound to.
+    /// A transaction to commit: its operations, and the partition that its client is bound to.
     Commit(Vec<Step>, Option<u32>),
     /// The handler got `NO_LEADER`. It is rerun without counting an attempt.
     Again(String),
-    /// A requirement failed with this message. The same failure twice in a row counts as an
-    /// attempt.
+    /// A transaction precondition failed; holds the error text. The same failure twice in a row
+    /// counts as a failed attempt.
     Conflict(String),
     /// The handler got an error that has `backpressure` set.
     Backpressure(String),
@@ -363,7 +364,7 @@ pub(super) fn finish(
     Ok(on_cancelled_handler_end(state, (id, number)))
 }
 
-/// Lets the next message of the cancelled handler's key start.
+/// Records that a cancelled handler has ended, which unblocks the next message with its key.
 pub(super) fn on_cancelled_handler_end(state: &State, call: (u64, u64)) -> Reply {
     let (id, number) = call;
     if let Ok(open) = state.workers.get(id) {

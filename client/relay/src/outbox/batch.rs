@@ -10,7 +10,7 @@ use super::table::Hold;
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const BEHIND: &str = "waits for an earlier row that has failed";
 
-/// Which rows a failure concerns.
+/// Which outbox rows are held back when one fails to publish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     /// All rows for the failed row's queue, which is missing or full.
@@ -36,7 +36,7 @@ pub(super) struct Batch {
     rows: VecDeque<(Row, Result<Part, String>)>,
     /// The non-empty retry lists that rows of this batch might have to join.
     existing: HashSet<List>,
-    /// The lists in which a row has failed during this batch.
+    /// The retry lists in which a row has failed during this batch. Their later rows must wait.
     stopped: HashSet<List>,
     /// Maximum rows per transaction. Halved after a rejection, to find the row that causes it.
     pub(super) size: usize,
@@ -63,14 +63,14 @@ impl Batch {
         }
     }
 
-    /// Avoids large refused transactions, which a rate quota counts: begins with `size` rows, and
-    /// retries failed rows singly.
+    /// Conserves the rate quota, which also counts refused transactions: starts with `size` rows
+    /// per transaction, and retries each previously failed row alone.
     pub(super) fn save_quota(&mut self, size: usize) {
         self.size = size.clamp(1, self.size_max);
         self.isolates_retries = true;
     }
 
-    /// The rows of the next transaction; none at the end.
+    /// Takes the rows for the next transaction; empty when the batch is finished.
     pub(super) fn next(&mut self) -> Vec<(Row, Part)> {
         let mut taken = Vec::new();
         while taken.len() < self.size
@@ -148,7 +148,8 @@ impl Batch {
         }
     }
 
-    /// The list whose rows must be published before this one.
+    /// The retry list that `row` must wait in, behind earlier rows of its queue or key; `None` if
+    /// it can be published now.
     fn list_ahead_of(&self, row: &Row) -> Option<List> {
         let of_queue = row.queue_list().filter(|_| row.list == FRESH);
         let of_key = Some(row.key_list()).filter(|list| *list != row.list);

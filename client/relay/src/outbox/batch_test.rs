@@ -27,7 +27,7 @@ impl Table {
         ))
     }
 
-    /// `draw` decides each outcome. With 0, everything succeeds.
+    /// Relays the rows of `lists` as one batch. `draw` picks each outcome; 0 means success.
     fn relay(&mut self, lists: &[List], mut draw: impl FnMut() -> u8) {
         let wanted = self
             .rows

@@ -15,7 +15,8 @@ pub(super) struct Lease {
     /// The lease holder's id. It is new for each term, so a late statement from an earlier term has
     /// no effect.
     pub(super) owner: String,
-    /// Names the outbox. A copy of the table in another database or schema has another name.
+    /// Identifies this outbox table. A copy of it in another database or schema gets a different
+    /// name.
     pub(super) outbox: String,
 }
 
@@ -26,7 +27,8 @@ impl Lease {
         namespace: &str,
         previous: &str,
     ) -> Result<Option<Self>, Error> {
-        // A lease may lie too far ahead after the database's clock was set back.
+        // Also take over a lease that expires implausibly far in the future, which happens after
+        // the database's clock was set back.
         let statement = format!(
             "INSERT INTO quorate_outbox_relay AS held (owner, namespace, expires_at)
             VALUES (gen_random_uuid(), $1, now() + interval '{LEASE_SECONDS} s')

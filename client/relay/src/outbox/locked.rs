@@ -12,8 +12,8 @@ use super::row::{Row, RowId};
 use super::table::{ROWS_MAX, Table, serial_range_sql};
 use crate::Error;
 
-/// SQL for the id of the sequence that the row `stored` belongs to. A sequence includes at least
-/// all rows of one key's retry list.
+/// SQL for the id of the sequence (the rows that must stay in order) that the row `stored` belongs
+/// to. A sequence includes at least all rows of one key's retry list.
 pub(super) const SEQUENCE: &str = "hashtextextended((
     stored.queue,
     coalesce('k' || coalesce(nullif(stored.run, ''), nullif(stored.key, '')), stored.serial::text)
@@ -25,7 +25,8 @@ const IS_PUBLISHED: &str = "EXISTS (
         AND note.sequence IS NULL
 )";
 
-/// The last clause of an `INSERT` of notes. Editing a row can change its sequence.
+/// The upsert clause for `quorate_outbox_locked`. It updates the recorded sequence, which can
+/// change when the row is edited.
 pub(super) const ON_CONFLICT: &str = "ON CONFLICT (serial, created_at)
     DO UPDATE SET sequence = excluded.sequence WHERE quorate_outbox_locked.sequence IS NOT NULL";
 
@@ -60,7 +61,8 @@ impl Table<'_> {
         Ok(rows)
     }
 
-    /// Adds a note for each of these rows that another transaction has locked.
+    /// Records in `quorate_outbox_locked` which of these rows another transaction has locked, so
+    /// that reads skip them.
     pub(super) async fn note_locked(&mut self, serials: &[i64]) -> Result<(), Error> {
         let wanted = format!("serial = ANY($1) AND serial {}", serial_range_sql(serials));
         let note = format!(
@@ -75,10 +77,11 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Removes the notes of rows that are no longer locked, and deletes the published ones. Returns
-    /// whether there may be more.
+    /// Removes rows that are no longer locked from `quorate_outbox_locked`, and deletes those
+    /// already published from the outbox. Returns whether there may be more.
     pub(super) async fn release_unlocked(&mut self) -> Result<bool, Error> {
-        // Each note looks its row up, because statistics can make a join look cheap when it is not.
+        // Look up each outbox row by index, because stale statistics can make a join look cheap
+        // when it is not.
         const ITS_ROW: &str = "SELECT stored.created_at FROM quorate_outbox AS stored
             WHERE stored.serial BETWEEN note.serial AND note.serial ORDER BY stored.serial LIMIT 1";
         let unlocked = format!(

@@ -34,10 +34,11 @@ impl Marker {
         Ok(marker)
     }
 
-    /// Keeps an open transaction from committing. Fails if it has committed already.
+    /// Rewrites the marker key, so that a cluster transaction still in flight cannot commit. Fails
+    /// if that transaction has already committed.
     pub(super) async fn fence(&mut self, client: &Client) -> Result<(), Error> {
-        // The marker never shrinks below the size of one row, so a signal that the byte quota
-        // admits can still be committed.
+        // Write a placeholder row id, so that the marker key keeps its size. A later signal, which
+        // the byte quota admits, then needs no extra space for the marker.
         self.commit(client.transaction(), &[RowId::default()]).await
     }
 
@@ -46,7 +47,8 @@ impl Marker {
         Ok(client.kv().get(&self.key).await.map(drop)?)
     }
 
-    /// Commits the messages of `rows`. The caller must delete those before the next commit.
+    /// Commits the transaction that publishes `rows`, and records their ids in the marker key. The
+    /// caller must delete the rows before the next commit.
     pub(super) async fn commit(&mut self, all: Transaction, rows: &[RowId]) -> Result<(), Error> {
         let all = all
             .require_version(&self.key, self.version)

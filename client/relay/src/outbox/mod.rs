@@ -30,7 +30,7 @@ pub const SCHEMA: &str = include_str!("schema.sql");
 
 /// How often a standby asks for the lease.
 const STANDBY_PAUSE: Duration = Duration::from_millis(500);
-/// The pause after a failure. It is longer, so that a standby without the fault takes over.
+/// The pause after a failure. Longer than `STANDBY_PAUSE`, so that a healthy standby takes over.
 const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a stopping relay tries to finish its batch. Dropping it loses nothing.
 const STOP_GRACE: Duration = Duration::from_secs(5);
@@ -48,7 +48,7 @@ pub async fn init(server: &Server) -> Result<bool, Error> {
             AND relname IN (
                 'quorate_outbox_list', 'quorate_outbox_locked', 'quorate_outbox_relay', 'quorate_inbox'
             )";
-    // `IF NOT EXISTS` fails if two sessions race.
+    // Serializes setup, because `IF NOT EXISTS` fails if two sessions race.
     const LOCK: &str = "SELECT pg_advisory_xact_lock(hashtext('quorate outbox init'));";
     let connection = Connection::open(server).await?;
     let is_missing = connection.query(EXISTS, &[]).await?.len() < 4;
@@ -145,7 +145,7 @@ struct Relay<'a> {
     stop: &'a CancellationToken,
     metrics: Metrics,
     last_owner: String,
-    /// Whether it has ever been ready.
+    /// Whether the relay has ever been ready.
     has_started: bool,
 }
 
@@ -174,7 +174,7 @@ impl Relay<'_> {
         if !is_clean && stop.is_cancelled() {
             tracing::warn!("the last batch may be unfinished; the next relay completes it");
         }
-        // Otherwise the lease expires.
+        // Best effort: if the release fails, the lease expires by itself.
         let _ = timeout(RELEASE_TIMEOUT, lease.release(&control, is_clean)).await;
         ended.unwrap_or(Ok(()))
     }

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use super::row::List;
 use super::table::ROWS_MAX;
 
-/// The pause between two passes, and between pages with nothing due.
+/// The pause before the retry lists are scanned again, after a scan that published nothing.
 const PASS_PAUSE: Duration = Duration::from_millis(200);
 const PAGE_PAUSE: Duration = Duration::from_millis(20);
 
@@ -16,22 +16,22 @@ const PAGE_PAUSE: Duration = Duration::from_millis(20);
 /// that neither starves.
 pub(super) struct Pass {
     range: Range<List>,
-    /// Where the next page begins.
+    /// The retry list at which the next page begins.
     from: List,
     /// When the next page is due; `None` while the range has no rows.
     pub(super) due: Option<Instant>,
     has_published: bool,
-    /// How many rows to read from a list whose first row has not failed. It grows from 1, because a
-    /// full queue may have space for only a few, and each refused row costs a deletion.
+    /// How many rows to read from a retry list whose first row has not failed. It grows from 1,
+    /// because a full queue may have space for only a few, and each refused row costs a deletion.
     pub(super) rows_per_list: usize,
 }
 
-/// What became of the rows of one read.
+/// The outcome of relaying one batch of outbox rows.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// How many were published or held.
+    /// The number of rows published or held back for a retry.
     pub(super) handled: usize,
-    /// The rows in refused transactions.
+    /// The number of rows in transactions that the cluster refused.
     pub(super) refused: usize,
     pub(super) has_published: bool,
     /// Whether a row has failed for the first time.
@@ -44,7 +44,7 @@ impl Progress {
     }
 }
 
-/// The result of retrying one page of lists.
+/// The result of retrying one page of retry lists.
 pub(super) struct Page {
     pub(super) is_empty: bool,
     pub(super) had_due_rows: bool,
@@ -69,7 +69,7 @@ impl Pass {
         self.due.get_or_insert_with(|| Instant::now() + PASS_PAUSE);
     }
 
-    /// The rest of the range, if its next page is due.
+    /// The retry lists that this scan has yet to visit, if its next page is due.
     pub(super) fn remaining_if_due(&self) -> Option<Range<List>> {
         let is_due = self.due? <= Instant::now();
         is_due.then_some(self.from..self.range.end)

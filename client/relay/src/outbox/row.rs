@@ -46,7 +46,7 @@ pub(super) struct Row {
     pub(super) list: List,
     /// A hash of its queue, key and run.
     pub(super) target: i32,
-    /// Changes with every update.
+    /// The row version, which changes with every update and so reveals concurrent edits.
     pub(super) version: String,
     pub(super) attempts: i32,
     pub(super) queue: String,
@@ -60,12 +60,12 @@ pub(super) struct Row {
     pub(super) subject: String,
     pub(super) content_type: Option<String>,
     pub(super) priority: i32,
-    /// In seconds.
+    /// Delivery delay, in seconds.
     pub(super) delay: Option<f64>,
     pub(super) body: Option<String>,
     pub(super) body_bytes: Option<Vec<u8>>,
     pub(super) headers: Option<String>,
-    /// The sizes in the table, because values that are too large are not read.
+    /// The body's size in the table. Read separately, because oversized values are not fetched.
     pub(super) body_size: usize,
     pub(super) headers_size: usize,
 }
@@ -129,7 +129,8 @@ impl Row {
         KEY_LISTS.start + hash
     }
 
-    /// The result is stored, so it must not change between releases.
+    /// Hashes a queue or key to a retry list id. The id is stored in the table, so the hash must
+    /// not change between releases.
     fn hash(&self, kind: &str, name: &str) -> List {
         let hash = digest(
             &SHA256,
@@ -176,7 +177,8 @@ impl Row {
     fn build_meta(&self) -> Result<Meta, String> {
         let priority = u8::try_from(self.priority)
             .map_err(|_| format!("the priority must be 0 to {PRIORITY_MAX}"))?;
-        // A due time, unlike a delay, does not depend on how long the row's batch takes.
+        // Convert the delay to an absolute due time, so that the time spent relaying the row does
+        // not add to it.
         let due = self
             .delay
             .filter(|seconds| *seconds > 0.0)
@@ -235,7 +237,7 @@ fn parse_headers(json: &str) -> Result<Vec<(String, Bytes)>, String> {
     let given = given.filter_map(|(name, value)| Some((name, value?.get())));
     given
         .map(|(name, json)| match serde_json::from_str::<String>(json) {
-            // It would override the key's partition.
+            // This header would override the partition that the key selects.
             _ if name == PARTITION_HEADER => Err(format!("the header {name:?} is reserved")),
             Ok(text) => Ok((name, text.into())),
             Err(_) if json.starts_with(['{', '[']) => {

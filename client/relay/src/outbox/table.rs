@@ -21,7 +21,7 @@ pub(super) const ROWS_MAX: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 /// Maximum retry lists per page.
 pub(super) const LISTS_MAX: usize = 100;
-/// Counts stop here, which bounds their cost.
+/// Backlog counts stop at this many rows, which bounds the cost of the query.
 const COUNT_MAX: usize = 100_000;
 /// Overlong text is read as this many dots, which the cluster rejects as it would the original.
 const TEXT_MAX: usize = MESSAGE_KEY_BYTES_MAX + 1;
@@ -44,7 +44,7 @@ const TARGET: &str = "hashtext((queue, run, CASE WHEN coalesce(run, '') = '' THE
 const SYNCHRONOUS: &str = "CASE current_setting('synchronous_commit')
     WHEN 'off' THEN set_config('synchronous_commit', 'on', true) END";
 
-/// Moves a row to a list.
+/// An update that holds a row back, by moving it to a retry list.
 pub(super) struct Hold {
     pub(super) serial: i64,
     pub(super) target: i32,
@@ -55,7 +55,7 @@ pub(super) struct Hold {
     pub(super) delay: Option<Duration>,
 }
 
-/// The first row of a list.
+/// The first row of a retry list.
 pub(super) struct Head {
     pub(super) list: List,
     pub(super) is_due: bool,
@@ -72,7 +72,7 @@ pub(super) struct Backlog {
 pub(super) struct Table<'a> {
     pub(super) connection: Connection,
     pub(super) owner: &'a str,
-    /// Whether any row may have a [note](super::locked).
+    /// Whether any row may be [recorded as locked](super::locked) by another transaction.
     pub(super) has_notes: bool,
 }
 
@@ -85,7 +85,8 @@ impl Table<'_> {
             format!("CASE WHEN octet_length({name}) > {TEXT_MAX} THEN {dots} ELSE {name} END")
         };
         let texts = TEXT_COLUMNS.map(bounded).join(", ");
-        // The disjunction keeps the planner from a join, which could lose the order of the index.
+        // The `OR` keeps the planner from turning the filter into a join, which could lose the
+        // index order.
         let is_mixed = wanted.iter().all(|(list, _)| !KEY_LISTS.contains(list));
         let filter = match self.has_notes && is_mixed {
             true => format!("AND (list <> wanted OR {})", not_skipped_sql()),
@@ -155,8 +156,8 @@ impl Table<'_> {
         Ok(deleted == rows.len())
     }
 
-    /// Keeps the claim from timing out. Returns if it is lost, or if a migration waits for the
-    /// table, because the application's inserts would wait behind that.
+    /// Keeps the transaction that `claim` began from timing out. Returns if it is lost, or if a
+    /// migration waits for the table, because the application's inserts would wait behind that.
     pub(super) async fn keep_claim(&self) -> Error {
         const WAITING: &str = "
             SELECT FROM pg_locks WHERE NOT granted AND relation = 'quorate_outbox'::regclass
@@ -181,7 +182,7 @@ impl Table<'_> {
         self.connection.execute_batch(statement).await
     }
 
-    /// Deletes published rows, or notes those that are locked. That is safe without the lease.
+    /// Deletes published rows, and records locked ones for later deletion. Safe without the lease.
     pub(super) async fn delete(&mut self, rows: &[RowId]) -> Result<(), Error> {
         const IS_SAME: &str = "date_part('epoch', created_at) = ANY($2)";
         let serials = Vec::from_iter(rows.iter().map(|row| row.serial));
@@ -234,7 +235,7 @@ impl Table<'_> {
         Ok(deleted as usize)
     }
 
-    /// Row security would hide rows without an error.
+    /// Fails if row-level security applies to the table, because it would silently hide rows.
     pub(super) async fn check_visibility(&self) -> Result<(), Error> {
         const HIDES: &str = "SELECT WHERE row_security_active('quorate_outbox')";
         match self.connection.query(HIDES, &[]).await?.is_empty() {
@@ -246,9 +247,9 @@ impl Table<'_> {
         }
     }
 
-    /// Moves rows to their retry lists. Skips rows that are locked, or whose target was edited
-    /// since the read. A locked row that should move gets a note, and the rest of its sequence
-    /// stays too.
+    /// Moves rows to their retry lists. Skips rows that are locked, or whose queue, key or run was
+    /// edited since the read. A locked row that should move is recorded as locked, and the rows
+    /// ordered behind it stay too.
     pub(super) async fn hold(&mut self, holds: &[Hold]) -> Result<(), Error> {
         let serials = Vec::from_iter(holds.iter().map(|hold| hold.serial));
         let range = serial_range_sql(&serials);
@@ -299,7 +300,7 @@ impl Table<'_> {
         Ok(())
     }
 
-    /// Returns those of the lists that have rows.
+    /// Returns those of the given retry lists that contain rows.
     pub(super) async fn non_empty_lists(&self, lists: &[List]) -> Result<HashSet<List>, Error> {
         const EXISTING: &str = "
             SELECT list FROM unnest($1) AS wanted, LATERAL (
@@ -311,9 +312,10 @@ impl Table<'_> {
         Ok(rows.iter().map(|row| row.get(0)).collect())
     }
 
-    /// Returns a page of the lists of held rows.
+    /// Returns the first row of each non-empty retry list in the range, up to one page.
     pub(super) async fn list_heads(&self, lists: Range<List>) -> Result<Vec<Head>, Error> {
-        // A row that reads skip must not decide when the others are retried, nor how many.
+        // Ignore rows that reads skip because of a lock. They must not decide when the list's other
+        // rows are retried, nor how many.
         let is_read = match self.has_notes && !KEY_LISTS.contains(&lists.start) {
             true => not_skipped_sql(),
             false => "true".into(),
@@ -372,7 +374,7 @@ impl Table<'_> {
     }
 }
 
-/// A condition that makes the planner use the index for these numbers.
+/// An SQL `BETWEEN` clause that spans these serial numbers, so that the planner uses the index.
 pub(super) fn serial_range_sql(serials: &[i64]) -> String {
     let first = serials.iter().min().unwrap_or(&0);
     format!(

@@ -26,9 +26,10 @@ const POLL_LAST: Duration = Duration::from_millis(128);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 /// The shortest pause between two checks of the locked rows.
 const RELEASE_PAUSE: Duration = Duration::from_millis(200);
-/// How long a partition that is down can delay a batch with a signal for it.
+/// How long to search for a signal's workflow run. It limits how long an unavailable partition
+/// delays the batch.
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Before a larger transaction, the rate quota is read again, because it may be new.
+/// A transaction with more rows than this rereads the rate quota first, in case it has changed.
 const UNCHECKED_ROWS_MAX: usize = 64;
 /// How often the rate quota is read while a transaction is pending.
 const QUOTA_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -43,12 +44,14 @@ pub(super) struct Term<'a> {
     /// Separate retry scans for queue lists and key lists, because any number of keys may be held
     /// back forever.
     passes: [Pass; 2],
-    /// Maximum rows per transaction. Below [`ROWS_MAX`], it is half a second of the rate quota.
+    /// Maximum rows per transaction: what the rate quota allows in half a second, at most
+    /// [`ROWS_MAX`].
     rows_max: usize,
-    /// The transaction size that the last read of new rows has ended with.
+    /// Rows per transaction at the end of the last batch of new rows. Under a rate quota, the next
+    /// batch starts with this size.
     new_rows_size: usize,
-    /// Key lists that have begun to publish again. Under a rate quota, a pass may be too slow for
-    /// them to catch up.
+    /// Per-key retry lists whose rows are being accepted again. They are retried on every loop
+    /// iteration, because under a rate quota the regular scan may be too slow for them to catch up.
     recovering: Option<Range<List>>,
 }
 
@@ -94,7 +97,8 @@ impl<'a> Term<'a> {
                     false => Instant::now() + RELEASE_PAUSE + 4 * begun.elapsed(),
                 };
             }
-            // Rows that only join a retry list use no quota, so a read may exceed a transaction.
+            // A read may fetch more rows than one transaction allows, because rows that only move
+            // to a retry list use no quota.
             let wanted = usize::clamp(2 * handled, self.rows_max, ROWS_MAX);
             let rows = self.table.read(&[(FRESH, wanted)]).await?;
             let is_idle = rows.is_empty();
@@ -125,13 +129,14 @@ impl<'a> Term<'a> {
     async fn refresh(&mut self) -> Result<(), Error> {
         let backlog = self.table.backlog().await?;
         self.metrics.set_backlog(&backlog);
-        // An operator may have put a held row back.
+        // Restart the retry scans: an operator may have put a held row back into the table.
         if backlog.held > 0 {
             self.passes.iter_mut().for_each(Pass::wake);
         }
         match read_rows_max(self.client).await? {
             Some(rows_max) => self.rows_max = rows_max,
-            // An idle relay would not notice otherwise that it cannot use the cluster.
+            // Check the connection, or an idle relay would not notice that it cannot use the
+            // cluster.
             None => self.marker.probe(self.client).await?,
         }
         Ok(())
@@ -141,7 +146,7 @@ impl<'a> Term<'a> {
         self.rows_max < ROWS_MAX
     }
 
-    /// Retries one page of each pass that is due, and the recovering lists.
+    /// Retries held rows: one page of each scan that is due, then the lists in `recovering`.
     async fn retry(&mut self) -> Result<(), Error> {
         for index in 0..self.passes.len() {
             let Some(lists) = self.passes[index].remaining_if_due() else {
@@ -155,7 +160,8 @@ impl<'a> Term<'a> {
                     let end = page.last.map_or(lists.end, |last| last + 1);
                     self.recovering = Some(lists.start..end);
                 } else if !page.progress.has_published {
-                    // Refused rows count against the quota too. This limits them to a quarter.
+                    // Refused rows count against the rate quota too. Pause so that they use at most
+                    // a quarter of it.
                     let transactions = page.progress.refused as f64 / self.rows_max as f64;
                     pause = Duration::from_secs_f64(2.0 * transactions);
                 }
@@ -198,11 +204,13 @@ impl<'a> Term<'a> {
             ),
         });
         let mut rows = self.table.read(&Vec::from_iter(wanted)).await?;
-        // The size of the rows may have cut the page short.
+        // The read's byte limit may have cut the page short, so resume after the last list that was
+        // read.
         if let Some(row) = rows.last().filter(|row| row.list < last_due.list) {
             page.last = Some(row.list);
         }
-        // A queue's list has many keys, so its locked rows get notes instead.
+        // Only per-key lists stop at a locked row. A per-queue list mixes many keys, so its locked
+        // rows are recorded in `quorate_outbox_locked` instead.
         if is_of_keys {
             rows = self.table.without_locked(rows).await?;
         }
@@ -238,7 +246,8 @@ impl<'a> Term<'a> {
                 break;
             }
             match (self.publish(&rows).await, &rows[..]) {
-                // The next read has the changes, and skips the locked rows.
+                // A row was edited or locked, or the quota was lowered. The next read starts
+                // afresh, and skips locked rows.
                 (Ok(false), _) => break,
                 (Ok(true), _) => {
                     published += rows.len();
@@ -281,9 +290,11 @@ impl<'a> Term<'a> {
         self.table.non_empty_lists(&lists).await
     }
 
-    /// Returns false if one of the rows is locked or has changed, or if they exceed a new quota.
+    /// Publishes the rows in one transaction. Returns false if one is locked or has changed, or if
+    /// they exceed a newly lowered rate quota.
     async fn publish(&mut self, rows: &[(Row, Part)]) -> Result<bool, Error> {
-        // A transaction has few batches, and each is for one queue. The sort is stable.
+        // Group the rows by queue, because a transaction may have only a few batches, each for one
+        // queue. The stable sort keeps each queue's order.
         let mut sorted = Vec::from_iter(rows);
         sorted.sort_by_key(|(row, _)| &row.queue);
         let all = sorted
@@ -323,7 +334,8 @@ impl<'a> Term<'a> {
         published.and(ended).map(|()| is_published)
     }
 
-    /// Holds a row, and the others that would be refused for the same reason.
+    /// Holds back a refused row for a retry, with the others that would be refused for the same
+    /// reason.
     async fn fail(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
         let text = describe(error);
         if matches!(
@@ -339,7 +351,7 @@ impl<'a> Term<'a> {
         }
         match self.client.queues().partitions(&row.queue).await {
             Ok(0) | Err(_) => batch.fail(row, Scope::Queue, text),
-            // The other partitions may have space.
+            // Hold back only the rows for the same partition, because the others may have space.
             Ok(count) => batch.fail_all(row, Scope::Key, &text, |other| {
                 let may_fit = other.attempts > 0 && other.body_size < row.body_size;
                 other.queue == row.queue
@@ -372,8 +384,8 @@ impl<'a> Term<'a> {
     }
 }
 
-/// The rows per transaction that the rate quota allows; `None` if it cannot be read. A larger one
-/// would overdraw it, and slow other publishers until that is repaid.
+/// Reads how many rows per transaction the rate quota allows; `None` if it cannot be read. A larger
+/// transaction would overdraw the quota, and slow other publishers until it recovers.
 async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
     let first = format!("{}@0", client.namespace());
     let namespaces = client.with_timeout(REFRESH_INTERVAL).namespaces();
@@ -387,7 +399,8 @@ async fn read_rows_max(client: &Client) -> Result<Option<usize>, Error> {
     }
 }
 
-/// Returns the new limit once a transaction of this size exceeds it, and might therefore wait long.
+/// Polls the rate quota until it allows fewer than `rows` per transaction, and returns the new
+/// limit. A pending transaction of that size might wait for a long time.
 async fn await_lower_quota(client: &Client, rows: usize) -> usize {
     loop {
         sleep(QUOTA_CHECK_INTERVAL).await;
@@ -430,11 +443,11 @@ async fn build_part(
     (row, part)
 }
 
-/// Returns when the search for a run has taken too long, compared with a read in partition 0.
+/// The timeout for locating a workflow run. It grows with the latency of a read in partition 0.
 async fn await_overdue(client: &Client) {
     sleep(LOCATE_TIMEOUT / 2).await;
     let begun = Instant::now();
-    // Only its duration matters.
+    // This read only measures the cluster's latency.
     let _ = client.kv().get(KEY_PREFIX).await;
     sleep(LOCATE_TIMEOUT / 2 + 4 * begun.elapsed()).await;
 }
@@ -451,7 +464,7 @@ fn is_refusal(error: &ClusterError) -> bool {
     }
 }
 
-/// The byte quota that has refused a request.
+/// The limit, in bytes, if the error is a refusal by a byte quota.
 fn byte_quota(error: &ClusterError) -> Option<usize> {
     let details = error.details()?;
     let is_of_bytes = details.get("what")?.contains("bytes");

@@ -94,7 +94,8 @@ impl Connection {
         if let Ok(done) = timeout(STATEMENT_TIMEOUT, statement).await {
             return Ok(done?);
         }
-        // A backend that waits for a lock does not notice that its connection is closed.
+        // Cancel the query explicitly: a PostgreSQL backend that waits for a lock does not notice
+        // that its connection is closed.
         let token = self.client.cancel_token();
         let cancel = Box::pin(token.cancel_query(self.tls.clone()));
         let _ = timeout(CANCEL_TIMEOUT, cancel).await;

@@ -34,7 +34,8 @@ const VARIABLES: [(&str, &str); 18] = [
 /// Supported parameters that have no `PG…` environment variable.
 const OTHERS: [&str; 3] = ["keepalives", "keepalives_idle", "keepalives_interval"];
 
-/// Ignoring these would connect elsewhere, or less securely than asked.
+/// libpq variables that are rejected, because ignoring them would connect to another server, or
+/// less securely than asked.
 const UNSUPPORTED: [&str; 8] = [
     "PGREQUIREAUTH",
     "PGREQUIREPEER",
@@ -46,7 +47,7 @@ const UNSUPPORTED: [&str; 8] = [
     "PGSSLMINPROTOCOLVERSION",
 ];
 
-/// Parses a URL or `name=value` pairs, and fills the gaps from the variables.
+/// Parses a URL or `name=value` pairs. Missing parameters come from `PG…` environment variables.
 pub(super) fn parse(
     text: &str,
     variable: impl Fn(&str) -> Option<String>,

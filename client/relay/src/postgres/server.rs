@@ -166,7 +166,8 @@ fn take_tls(parameters: &mut Parameters) -> Result<MakeRustlsConnect, Error> {
     };
     let (mode, check) = match parameters.get("sslmode").map_or(default, String::as_str) {
         "verify-full" => ("require", Check::Name),
-        // Anybody can get a certificate from a public CA.
+        // The system's CAs need a host name check, since anybody can get a certificate from a
+        // public CA.
         _ if uses_system => return Err(invalid("sslrootcert=system needs sslmode=verify-full")),
         "verify-ca" if trusted.is_none() => {
             return Err(invalid("sslmode=verify-ca needs sslrootcert"));

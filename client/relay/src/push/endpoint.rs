@@ -16,7 +16,8 @@ use crate::tls::{self, Check};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Below the five seconds after which Node.js and Uvicorn close an idle connection.
+/// How long an idle connection is kept. Below the five seconds after which Node.js and Uvicorn
+/// close theirs.
 const IDLE_TIMEOUT: Duration = Duration::from_millis(1500);
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60 * 60);
 
@@ -165,7 +166,7 @@ impl Endpoint {
 }
 
 fn classify(status: StatusCode, given: Option<Duration>, body: &[u8]) -> Reply {
-    // Without a delay, the usual backoff applies.
+    // `Retry-After: 0` is treated as no delay given, so the usual backoff applies.
     let retry_after = given.filter(|delay| !delay.is_zero());
     let text = String::from_utf8_lossy(body).replace(char::is_control, " ");
     let reason = format!("{status}: {}", text.trim());

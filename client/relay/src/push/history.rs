@@ -8,28 +8,31 @@ use reqwest::StatusCode;
 use tokio::time::Instant;
 
 const POSTPONED_MAX: usize = 100_000;
-/// How many messages in a row may be blamed for a failure that the endpoint could also cause.
+/// How many messages in a row may be charged a failed attempt when the fault could also be the
+/// endpoint's.
 const BLAMED_MAX: usize = 5;
-/// After this time one more message may be blamed, or an ordered subscription would stall forever.
+/// After this time, one more message may be charged a failed attempt despite `BLAMED_MAX`.
+/// Otherwise an ordered subscription would stall forever.
 const BLAME_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The most that a message waits if it is refused again and again while others succeed.
+/// Maximum backoff for a message that the endpoint keeps refusing while it accepts others.
 const BACKOFF_MAX: Duration = Duration::from_secs(20);
-/// How often refused messages are leased, unless a rate limit needs less.
+/// Minimum spacing between the retries of refused messages. A rate limit may widen it.
 const LEASE_INTERVAL: Duration = Duration::from_millis(2);
-/// A message that is this late for its retry, while others succeed, is gone or has another worker.
+/// If a message's retry is this late while others succeed, the message is assumed to be gone or
+/// with another worker.
 const OVERDUE: Duration = Duration::from_secs(5);
 
 /// A message's partition and position.
 pub(super) type Place = (u32, u64);
 
-/// What is known of a message that the endpoint has not taken.
+/// Retry state of a message that was postponed because the endpoint did not accept it.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Postponed {
     /// How often it was refused while others succeeded.
     pub(super) times: u32,
     last: Option<Instant>,
-    /// When it is expected back.
+    /// When the message is due to be redelivered.
     due: Option<Instant>,
     /// The endpoint went down without answering this message, so the message may have crashed it.
     pub(super) is_suspect: bool,
@@ -43,21 +46,24 @@ pub(super) struct History {
     postponed: HashMap<String, Postponed>,
     /// For each partition, the highest position that was refused.
     refused: BTreeMap<u32, u64>,
-    /// What `refused` was when `postponed` last overflowed.
+    /// A copy of `refused` from when `postponed` last overflowed and was cleared. Messages up to
+    /// these positions may have been refused.
     forgotten: BTreeMap<u32, u64>,
     /// Until this time, previously refused messages are not sent, so that others get a turn.
     pub(super) yield_until: Option<Instant>,
-    /// The time between two leases under the subscription's rate limit, and its burst.
+    /// The time between two leases under the subscription's rate limit; zero without a limit.
     pub(super) pace: Duration,
     burst: usize,
-    /// The messages blamed since the last successful request, with the time of each.
+    /// The messages charged a failed attempt since the last successful request, and when.
     blamed: VecDeque<(String, Instant)>,
-    /// The last status that both a message and a probe got, and when a probe first got another.
+    /// The last endpoint-wide failure: the HTTP status that both a message and a probe got, and
+    /// when a probe first got a different one.
     outage: Option<(StatusCode, Option<Instant>)>,
 }
 
 impl History {
-    /// A limit per tenant counts as none, because one tenant's retries take no other's leases.
+    /// Records the subscription's rate limit, which paces retries. A per-tenant limit is ignored,
+    /// because one tenant's retries do not use up another's rate.
     pub(super) fn set_rate_limit(&mut self, options: &SubscriptionOptions) {
         let pace = options.rate_period.checked_div(options.rate);
         self.pace = pace
@@ -74,8 +80,8 @@ impl History {
             .retain(|_, state| !state.due.is_some_and(is_overdue));
     }
 
-    /// Returns how long a refused message waits after a pause of this length, and expects it back
-    /// then. Retries use at most half of the rate limit and its burst.
+    /// Schedules a refused message's retry after the endpoint's `pause`, and returns the total
+    /// delay. Retries are spaced to use at most half of the rate limit and its burst.
     pub(super) fn schedule_retry(&mut self, id: &str, pause: Duration) -> Duration {
         let count = match self.forgotten.is_empty() {
             true => self.postponed.len(),
@@ -147,7 +153,8 @@ impl History {
         }
     }
 
-    /// How long to postpone a previously refused message unsent, while other messages have a turn.
+    /// While other messages have precedence, returns how long to postpone a previously refused
+    /// message without sending it.
     pub(super) fn yield_delay(&mut self, id: &str, place: Place) -> Option<Duration> {
         let left = self.yield_until?.checked_duration_since(Instant::now())?;
         (!left.is_zero() && self.was_refused_before(id, place))
@@ -159,7 +166,8 @@ impl History {
         state.last.is_some() && state.last < self.success
     }
 
-    /// Whether the whole endpoint gave this status, at the time when a request was sent.
+    /// Whether the endpoint was answering every request with `status` at the time `sent`. `probed`
+    /// is the status of a probe made just now.
     pub(super) fn is_outage(
         &mut self,
         status: StatusCode,
@@ -174,7 +182,8 @@ impl History {
         same.is_some_and(|(_, ended)| sent < *ended.get_or_insert_with(Instant::now))
     }
 
-    /// Blames a message, unless so many have failed that the endpoint is the likely cause.
+    /// Returns whether to charge this message a failed attempt. False once so many have failed that
+    /// the endpoint is the likely cause.
     pub(super) fn try_blame_message(&mut self, id: &str) -> bool {
         if self.blamed.iter().any(|(other, _)| other == id) {
             return true;
@@ -255,7 +264,7 @@ mod tests {
         assert_eq!([1, count].map(yields), [false, false]);
     }
 
-    /// With 31 refused messages, under a limit of one a second.
+    /// A history with 31 refused messages, under a rate limit of one message per second.
     fn limited(burst: u32, limit_per: &str) -> History {
         let mut options = SubscriptionOptions::default().limit_per(limit_per);
         options.rate = 1;

@@ -79,7 +79,7 @@ async fn push(
         .name("quorate push")
         .subscription(&settings.subscription)
         .concurrency(settings.concurrency)
-        // The setting may change before a reconnection.
+        // Fail on auto-ack, which could be switched on before a reconnection.
         .needs_leases()
         // Rate limits count leases, so each request must follow its lease at once.
         .prefetch(0)
@@ -100,10 +100,11 @@ async fn subscription_settings(
     Ok(own.map(|it| it.settings).unwrap_or_default())
 }
 
-/// Waits for the cluster, and refuses a subscription that could lose messages. This precedes the
-/// attach, which an older node would accept, and whose end would delete an auto-delete queue.
+/// Waits for the cluster, and rejects a subscription that could lose messages. It runs before
+/// attaching, because an older node would accept the attach, and detaching again would delete an
+/// auto-delete queue.
 async fn check_subscription(client: &Client, settings: &Settings) -> Result<(), Error> {
-    // All partitions have the same settings, and the others may be down.
+    // Ask only partition 0: all partitions have the same settings, and the others may be down.
     let first = client.partition(0);
     let own = loop {
         match subscription_settings(&first, settings).await {

@@ -6,7 +6,8 @@ use std::time::Duration;
 use quorate_client::SubscriptionOptions;
 use tokio::time::Instant;
 
-/// Covers the default burst and the network's jitter, so that timely requests do not wait.
+/// How early a request may be sent. It covers the default burst and network jitter, so that
+/// requests within the rate do not wait.
 const SLACK: Duration = Duration::from_millis(200);
 
 /// A token bucket.
@@ -18,7 +19,7 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// Any change refills the bucket, as in the cluster.
+    /// Sets the rate limit. Any change refills the token bucket, as it does in the cluster.
     pub(super) fn set(&mut self, options: Option<&SubscriptionOptions>) {
         let options = options.cloned().unwrap_or_default();
         if options != self.options {

@@ -89,7 +89,8 @@ impl Pusher {
             }
             reply => {
                 self.count_request("postponed");
-                // The first refusal of a message says little about an endpoint that answers.
+                // Reset the backoff if this is the message's first refusal and the endpoint still
+                // serves a probe, since an outage is then unlikely.
                 let is_brief = !is_repeat && Box::pin(self.is_busy_but_serves_probe(&reply)).await;
                 if is_brief {
                     self.pause.lock().reset();
@@ -118,13 +119,13 @@ impl Pusher {
             && self.settings.endpoint.probe().await.is_some_and(is_served)
     }
 
-    /// Returns false if the command stops meanwhile.
+    /// Waits until the rate limit allows a request. Returns false if the relay stops meanwhile.
     async fn await_rate_limit(&self, stop: &CancellationToken) -> bool {
         loop {
             let Err(due) = self.pacer.lock().take() else {
                 return true;
             };
-            // The limit may be raised meanwhile.
+            // Sleep in bounded steps, because the rate limit may be raised meanwhile.
             let end = due.min(Instant::now() + LONGEST);
             if stop.run_until_cancelled(sleep_until(end)).await.is_none() {
                 return false;
@@ -132,8 +133,8 @@ impl Pusher {
         }
     }
 
-    /// Holds a message during a pause. Returns false if it must be leased again before it is sent,
-    /// so that the rate limit holds after the pause, and other commands get their turn. Detaching
+    /// Waits while delivery is paused. Returns false if the message must be released and leased
+    /// again, so that the rate limit holds after the pause and other relays get a chance. Detaching
     /// instead could delete a queue that expires without consumers.
     async fn await_pause(&self, stop: &CancellationToken) -> bool {
         let leased = Instant::now();
@@ -141,7 +142,8 @@ impl Pusher {
             let Some(until) = self.pause.lock().until() else {
                 return true;
             };
-            // Each lease takes from the rate limit, so a pause must not renew them any faster.
+            // Each new lease counts against the rate limit, so hold messages long enough that
+            // releasing them during a pause stays within it.
             let pace = self.history.lock().pace;
             let longest = LONGEST.max(pace.saturating_mul(self.settings.concurrency as u32));
             let end = leased
@@ -154,7 +156,8 @@ impl Pusher {
         }
     }
 
-    /// Call it every few seconds.
+    /// Applies the subscription's current rate limit, and forgets overdue retries. Call it every
+    /// few seconds.
     pub(super) fn set_rate_limit(&self, options: &SubscriptionOptions, is_total: bool) {
         let mut history = self.history.lock();
         history.set_rate_limit(options);
@@ -165,7 +168,7 @@ impl Pusher {
     /// Parks a message. If it must block later messages, it is retried instead, because only
     /// exhausting its attempts parks it in a way that blocks them.
     async fn give_up(&self, job: &Job<Bytes>, reason: String) -> (&'static str, Handled) {
-        // The setting may have changed since the command started.
+        // Reread `on_exhausted`, which may have changed since the relay started.
         let partition = self.client.partition(place_of(job).0);
         let current = super::subscription_settings(&partition, &self.settings).await;
         if !current.is_ok_and(|it| it.on_exhausted != Some(OnExhausted::Block)) {
@@ -195,7 +198,8 @@ impl Pusher {
             Reply::Unanswered(reason) if (was_alive || endpoint.is_alive().await) && blame() => {
                 Reply::Failed(reason, None)
             }
-            // A wrong URL, or an ingress without its service, refuses everything.
+            // A wrong URL, or an ingress without its service, refuses every request. If a probe
+            // gets the same status, the endpoint may be at fault.
             Reply::Rejected(reason, status)
                 if matches!(status.as_u16(), 403 | 404 | 405 | 410)
                     && is_outage(status, endpoint.probe().await)
@@ -262,7 +266,8 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
     match body_to_result(body, is_text) {
         Some(result) if job.is_step() => return Ok(job.result(&result).into()),
         Some(result) => {
-            // At the byte quota, the message must leave without its result, or none ever would.
+            // If the result cannot be stored, acknowledge without it. Otherwise a namespace at its
+            // byte quota could never drain.
             if let Err(error) = job.result(&result).commit().await {
                 tracing::warn!("the result is not stored: {error}");
             }
@@ -278,8 +283,8 @@ async fn accept(job: &Job<Bytes>, body: &[u8], is_text: bool) -> Result<Handled,
     Ok(().into())
 }
 
-/// JSON stays as it is, and other text becomes a string. Servers often declare JSON as text, but a
-/// bare number there may be an id.
+/// Converts a response body to a message result: JSON stays as it is, and other text becomes a
+/// string. Servers often declare JSON as text, but a bare number there may be an id.
 fn body_to_result(body: &[u8], is_text: bool) -> Option<Box<RawValue>> {
     let text = str::from_utf8(body)
         .ok()

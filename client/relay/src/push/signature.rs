@@ -6,7 +6,7 @@ use ring::hmac;
 
 use crate::Error;
 
-/// The specification's minimum.
+/// The minimum secret length in the Standard Webhooks specification.
 const SECRET_BYTES_MIN: usize = 24;
 
 /// The signing keys. A request has one signature for each, so that they can be rotated.
