@@ -253,7 +253,8 @@ impl Client {
         Kv::new(self.core.calls.clone())
     }
 
-    /// For the nodes' MQTT gateway. `connection` is random and not 0.
+    /// Returns a handle to an MQTT session, for the nodes' MQTT gateway. `connection` is a random,
+    /// non-zero connection id.
     #[doc(hidden)]
     pub fn mqtt_session(&self, client_id: String, connection: u64) -> crate::mqtt::Session {
         crate::mqtt::Session::new(self.core.calls.clone(), client_id, connection)
@@ -313,7 +314,8 @@ impl Client {
 }
 
 impl Step {
-    /// Returns a client that is bound to the run's partition, whose keys the step can write.
+    /// Returns a client that is bound to the workflow run's partition, whose KV keys the step can
+    /// write.
     pub fn client(&self) -> Client {
         Client::of(self.core().clone())
     }

@@ -299,7 +299,7 @@ impl Cluster {
     /// Returns the address of the replica with the longest log, and its view of the survivors. A
     /// lagging replica may not know the members that have the newest data.
     async fn newest_view(&self) -> Result<(Option<Address>, v1::RecoverResponse), Error> {
-        // This call retries and reports errors.
+        // Ask any one node first: unlike `read_everywhere`, this call retries and reports errors.
         let any = self
             .calls
             .read_anywhere(v1::RecoverRequest::default())

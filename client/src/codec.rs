@@ -161,7 +161,8 @@ impl Codec<Bytes> for Raw {
     }
 }
 
-/// `curl -d` labels every body as a form.
+/// Whether the content type says nothing about the body. That includes the form type, which
+/// `curl -d` sends for every body.
 fn is_unspecified(content_type: &str) -> bool {
     content_type.is_empty()
         || mime_essence(content_type).eq_ignore_ascii_case("application/x-www-form-urlencoded")

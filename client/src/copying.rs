@@ -271,7 +271,7 @@ impl Copying {
             let Some(stored) = next.filter(|stored| (self.goes_on)(stored)) else {
                 break;
             };
-            // A previous run may have started at an earlier time.
+            // Check `since` here too: the checkpoint of a previous run may lie before that time.
             let is_new = self
                 .since
                 .is_none_or(|since| published_at(&stored) >= since);
@@ -285,7 +285,7 @@ impl Copying {
 
 /// The state of one copy run.
 struct Run {
-    /// Not bound to a partition, since the checkpoint is stored in partition 0.
+    /// The client state, not bound to a partition, since the checkpoint is stored in partition 0.
     core: Core,
     progress: Progress,
     /// The partition that is being copied.

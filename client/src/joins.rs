@@ -22,20 +22,24 @@ use crate::transaction::{self, Committed, Transaction};
 /// JSON.
 pub const EVENT: &str = EVENT_HEADER;
 
-/// What a step of a fan-in or an event did. See [`Transaction::commit_with_outcomes`].
+/// The effect of one fan-in or event operation (a step) in a transaction. See
+/// [`Transaction::commit_with_outcomes`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum StepOutcome {
     /// The step completed the fan-in, or matched an event with the message waiting for it. The
     /// message is published.
     Delivered,
-    /// It is recorded, and waits for other children, for its signal or for its waiter.
+    /// The step is recorded. Its fan-in still waits for other children, or its event for a signal
+    /// or a waiting message.
     Kept,
-    /// The fan-in or the waiter had timed out, or the waiter was cancelled. Nothing is published.
+    /// The fan-in or the wait for the event had timed out, or the wait was cancelled. Nothing is
+    /// published.
     Late,
     /// It repeats an earlier step, and has no effect.
     Duplicate,
-    /// Another partition stores this fan-in or event, and applies the step exactly once.
+    /// The fan-in's or event's state is in another partition. The step is relayed there and applied
+    /// exactly once.
     Relayed,
     /// An outcome that this version of the client does not know.
     Unknown,
@@ -161,7 +165,8 @@ impl Transaction {
                 .meta
                 .set_partition(self.core.calls.bound_partition());
         }
-        // A message that was passed on may carry an earlier event.
+        // Remove any event header, which a message that was passed on may carry from an earlier
+        // wait.
         message.meta.headers.retain(|(name, _)| name != EVENT);
         // A custom id could collide with another message, which would deduplicate this one or be
         // cancelled in its place.
@@ -245,7 +250,7 @@ impl Transaction {
         self
     }
 
-    /// Builds a step that has only the queue and the message to publish.
+    /// Builds a fan-in or event operation with only its queue and the message to publish filled in.
     fn join_with_message<T, C: Codec<T>>(
         &self,
         queue: &Queue<T, C>,

@@ -170,7 +170,8 @@ impl Kv {
                 (entries.into_iter()).partition(|entry| entry.key.starts_with(SESSION_PREFIX));
             let batches = plain.chunks(TRANSACTION_PARTS_MAX);
             try_join_all(batches.map(|batch| self.calls.write(self.deletion(batch)))).await?;
-            // An MQTT session takes several commits to end, and a retry would end its successor.
+            // Delete each MQTT session alone and with a long timeout: ending one takes several
+            // commits, and a retry could end a new session with the same id.
             for some in sessions.chunks(SESSIONS_AT_ONCE) {
                 let each = some.chunks(1).map(|one| self.deletion(one));
                 try_join_all(each.map(|it| self.calls.write_with_long_timeout(it))).await?;

@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 use quorate_proto::v1;
 
-/// Holds the explicit partition of an outgoing message, since [`Meta`] cannot gain a field. It is
-/// not sent.
+/// The header that holds an outgoing message's explicit partition, since [`Meta`] cannot gain a
+/// field. It is not sent.
 const PARTITION: &str = "quorate-partition";
 
 /// A message to publish. Limits: id and subject 256 bytes each, key 1 KiB, 64 headers totalling 64
@@ -260,7 +260,8 @@ impl Encoder {
         message.ttl_ms = millis(meta.ttl);
         message.priority = meta.priority.into();
         let bytes = message.encoded_len();
-        // A transaction's encoder has one message, for which a chunk would be a waste.
+        // The first message gets its own allocation: a transaction's encoder has only one, so a
+        // shared buffer would be wasted.
         let encoded = if std::mem::take(&mut self.is_new) || bytes > SMALL_BYTES_MAX {
             message.encode_to_vec().into()
         } else {

@@ -19,20 +19,20 @@ pub struct Subscription {
     pub options: u8,
     /// The subscription identifier; 0 if there is none.
     pub identifier: u32,
-    /// Set by the leader if nothing may be delivered for it on this connection.
+    /// Set by the leader if this subscription may deliver nothing on this connection.
     pub is_withheld: bool,
-    /// Whether it still needs retained messages, or asks for them.
+    /// Whether retained messages have yet to be copied for this subscription, or are requested.
     pub needs_retained: bool,
 }
 
 /// The outcome of [`Session::copy_retained`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Copied {
-    /// No page is left.
+    /// All retained messages have been copied.
     All,
-    /// More pages follow.
+    /// One page of retained messages was copied, and more follow.
     Page,
-    /// The next page has to wait for space.
+    /// Nothing was copied, because the next page has to wait for space.
     Nothing,
 }
 
@@ -41,23 +41,23 @@ pub enum Copied {
 pub struct Will {
     /// Its topic.
     pub topic: String,
-    /// From [`encode`].
+    /// The will message, as produced by [`encode`].
     pub message: Bytes,
     /// Whether it becomes the topic's retained message.
     pub retain: bool,
-    /// How long the client has to come back first.
+    /// How long the client has to reconnect before the will is published.
     pub delay_seconds: u32,
 }
 
-/// A session as a connection finds it.
+/// The state of an MQTT session when a connection opens it.
 pub struct Opened {
     /// Whether it existed before this connection.
     pub present: bool,
-    /// The version of its key, which fences the connection's transactions.
+    /// The version of the session's KV key, which fences the connection's transactions.
     pub version: u64,
     /// Its subscriptions.
     pub subscriptions: Vec<Subscription>,
-    /// The value of the key with its unfinished QoS 2 exchanges.
+    /// The session's unfinished QoS 2 exchanges, as stored in the KV.
     pub packets: Bytes,
     /// The connection holds the session until this is dropped.
     pub hold: Hold,
@@ -71,9 +71,9 @@ pub struct Hold {
 /// What the leader says about a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Its queue has messages, or was deleted.
+    /// The session's queue has messages, or was deleted.
     NeedsConsumer,
-    /// Another connection wants it.
+    /// Another connection is taking over the session.
     Evicted,
     /// The stream is lost, so the session must be resumed.
     Interrupted,
@@ -150,7 +150,8 @@ impl Session {
         })
     }
 
-    /// Replaces an interrupted hold; `None` if the connection has lost the session meanwhile.
+    /// Reclaims the session after its stream was interrupted; `None` if the connection has lost the
+    /// session meanwhile.
     pub async fn resume(&self) -> Result<Option<Hold>, Error> {
         let request = v1::OpenMqttSessionRequest {
             resume: true,

@@ -59,7 +59,7 @@ pub mod outbox {
         .await
     }
 
-    /// Adds the start of a run; see [`Workflow::start`].
+    /// Adds an outbox row that starts a workflow run; see [`Workflow::start`].
     ///
     /// # Errors
     /// Same as [`add`].
@@ -136,14 +136,14 @@ pub mod inbox {
     }
 }
 
-/// PostgreSQL's text is UTF-8 without NUL.
+/// The bytes as PostgreSQL text; `None` unless they are UTF-8 without NUL.
 fn as_text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes)
         .ok()
         .filter(|text| !text.contains('\0'))
 }
 
-/// Inserts a message, or a signal for a run and an event.
+/// Inserts an outbox row: a message, or a signal for a workflow run.
 async fn insert(
     transaction: &Transaction<'_>,
     core: &Core,

@@ -29,8 +29,8 @@ pub const REPLY_TO: &str = "quorate-reply-to";
 /// Name of the header that carries the partition in which the requester waits. Absent means 0.
 pub const REPLY_PARTITION: &str = "quorate-reply-partition";
 
-/// Name of the header that names the queue instead, if the requester knows no partitions of it. It
-/// then waits wherever that queue stores the request.
+/// The header sent instead of `REPLY_PARTITION` if the requester knows of no partitions. It names
+/// the queue, and the requester waits in whichever partition stores the request.
 const REPLY_QUEUE: &str = "quorate-reply-queue";
 
 /// TTL of a reply: longer than any gap between the polls of a waiting requester.
@@ -148,7 +148,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
             meta.ttl = Some(end.saturating_duration_since(Instant::now()).max(TTL_MIN));
             sent_bytes += body.len();
             let may_resend = !candidates.is_empty() && sent_bytes < RESENT_BYTES_MAX;
-            // A later attempt would start the TTL again, for a caller that has stopped waiting.
+            // Stop retrying at the deadline: a later publish would restart the request's TTL after
+            // the caller has stopped waiting.
             let sender = with_deadline(end, &core);
             let transaction = Transaction::new(sender).push(
                 self.name(),
@@ -162,7 +163,8 @@ impl<T, C: Codec<T>> Queue<T, C> {
                     if core.calls.bound_partition().is_none()
                         && done.receipts().any(|it| it.position == 0) =>
                 {
-                    // The queue has just been partitioned, and the request is relayed.
+                    // The queue has just been partitioned and the request was relayed, so the reply
+                    // may arrive in any partition.
                     core.counts().forget(self.name());
                     let calls = &with_deadline(end, &core).calls;
                     let count = core.counts().get(calls, self.name()).await;
@@ -211,13 +213,13 @@ fn with_deadline(end: Instant, core: &Core) -> Core {
     limited
 }
 
-/// Removes the first candidate that answers a read. A publish cannot serve as the probe: one that
-/// has no answer may still be stored.
+/// Removes and returns the first candidate partition that answers a read. A publish cannot serve as
+/// the probe, because an unanswered one may still be stored.
 async fn take_reachable(core: &Core, candidates: &mut Vec<u32>, key: &str) -> Result<u32, Error> {
     let probe = |(index, partition): (usize, u32)| {
         Box::pin(async move {
             if index > 0 {
-                // Each round probes twice as many partitions.
+                // Stagger the probes, so that each round covers twice as many partitions.
                 tokio::time::sleep(PROBE_DELAY * (index + 1).ilog2()).await;
             }
             Kv::new(core.calls.partition(partition))
@@ -242,7 +244,8 @@ impl<T> Delivery<T> {
             .headers
             .iter()
             .rfind(|(name, _)| name == REPLY_TO)?;
-        // A publisher cannot make a consumer write any other key.
+        // Accept only keys under `reply/`, so that a publisher cannot make a consumer write any
+        // other.
         std::str::from_utf8(&header.1)
             .ok()
             .filter(|key| key.starts_with(REPLY_PREFIX))

@@ -129,7 +129,8 @@ impl Router {
                     ..failed
                 });
             }
-            // Nodes disagree while a change of the catalogue spreads.
+            // Back off from the second `WRONG_SHARD` on, because nodes disagree while a namespace's
+            // move propagates.
             match &mut backoff {
                 None => backoff = Some(Backoff::new()),
                 Some(backoff) => {
@@ -200,8 +201,8 @@ impl Router {
         self.current().no_leader_error(started)
     }
 
-    /// Starts the member refresh. Call it only after a success, or a wrong password would be
-    /// retried forever. New routers copy their addresses from the first, so that one is refreshed
+    /// Starts refreshing the member list. Call it only after a success, or a wrong password would
+    /// be retried forever. New routers copy the first router's addresses, so that one is refreshed
     /// too.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
@@ -241,8 +242,8 @@ impl Router {
         };
         let mut homes = self.shared.homes.lock();
         if homes.get(name).is_none_or(|(known, _)| *known != shard) {
-            // Assign lanes by count instead of by partition number, since a shard may have only
-            // every 64th partition.
+            // Assign partitions to routers by count instead of by partition number, since a shard
+            // may have only every 64th partition.
             let neighbours = homes
                 .iter()
                 .filter(|(other, home)| home.0 == shard && other.contains('@'));

@@ -8,7 +8,7 @@ use quorate_terms::schemas::{Format, Level};
 use crate::calls::Caller;
 use crate::error::Error;
 
-/// The bodies of one request to decode them. The node accepts 1 MiB.
+/// Maximum total size of the bodies in one decode request. The node accepts 1 MiB.
 const DECODED_BYTES_MAX: usize = 1000 << 10;
 
 /// A schema's text, with the registered schemas that it refers to.
@@ -19,7 +19,7 @@ pub struct Schema {
     pub format: Format,
     /// Its text, at most 256 KiB.
     pub text: String,
-    /// What it refers to directly.
+    /// The registered schemas that this one refers to directly.
     pub references: Vec<SchemaReference>,
 }
 
@@ -74,13 +74,13 @@ pub struct SchemaVersion {
     pub deleted: bool,
 }
 
-/// A named list of versions.
+/// A schema registry subject: a named list of schema versions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SchemaSubject {
     /// Its name.
     pub name: String,
-    /// Its level; `None` if the namespace's applies.
+    /// The subject's compatibility level; `None` if the namespace's applies.
     pub compatibility: Option<Level>,
     /// Its versions, oldest first.
     pub versions: Vec<SchemaVersion>,
@@ -90,7 +90,7 @@ pub struct SchemaSubject {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SchemaList {
-    /// The namespace's level; `None` means [`Level::Backward`].
+    /// The namespace's compatibility level; `None` means [`Level::Backward`].
     pub compatibility: Option<Level>,
     /// The subjects, sorted by name.
     pub subjects: Vec<SchemaSubject>,

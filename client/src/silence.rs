@@ -6,10 +6,10 @@ use tokio::time::Instant;
 
 /// A leader that does not respond for this long may be partitioned, so the other nodes are queried.
 pub(crate) const SILENCE: Duration = Duration::from_secs(1);
-/// How often to query them again, since an election takes some time.
+/// How often to ask the other nodes again about a silent leader, since an election takes some time.
 const RECHECK_INTERVAL: Duration = Duration::from_millis(200);
-/// How often to query them while they name a leader that does not respond at all, so an election is
-/// imminent.
+/// How often to ask the other nodes while the leader that they name does not respond at all, so
+/// that an election is imminent.
 pub(crate) const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 /// Tracks how long the leader of one stream has been silent.

@@ -189,7 +189,8 @@ fn classify_transport_error(status: &Status) -> Verdict {
             "does not answer in gRPC; is it the HTTP port? ({})",
             status.message()
         );
-        // A proxy in front of a node that is down answers like this too.
+        // Retry these codes, since a proxy in front of a node that is down also answers without
+        // gRPC.
         if !matches!(
             status.code(),
             Code::Unavailable | Code::Unknown | Code::Internal

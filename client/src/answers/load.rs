@@ -27,7 +27,7 @@ pub struct ClusterLoad {
     pub namespaces: Vec<NamespaceLoad>,
     /// The moves that follow if the load stays as it is.
     pub moves: Vec<PlannedMove>,
-    /// The splits that would help. None run unasked.
+    /// Shard splits that would even out the load. They never start automatically.
     pub splits: Vec<ProposedSplit>,
 }
 
@@ -37,7 +37,7 @@ pub struct ClusterLoad {
 pub struct NodeLoad {
     /// Node name.
     pub name: String,
-    /// The traffic of its replicas. A shard that it leads counts three times.
+    /// Total traffic of the node's replicas. A shard that it leads counts three times.
     pub traffic: u64,
     /// The size of its replicas.
     pub bytes: u64,
@@ -53,7 +53,7 @@ pub struct NodeLoad {
 pub struct ShardLoad {
     /// Shard id.
     pub id: u32,
-    /// Its traffic.
+    /// The shard's traffic, in bytes per second.
     pub traffic: u64,
     /// The size of one replica.
     pub bytes: u64,
@@ -67,15 +67,15 @@ pub struct NamespaceLoad {
     pub name: String,
     /// Its shard.
     pub shard: u32,
-    /// Its traffic.
+    /// The namespace's traffic, in bytes per second.
     pub traffic: u64,
     /// Its size, as the byte quota counts it.
     pub bytes: u64,
-    /// Whether it alone overloads any node that leads it.
+    /// Whether this namespace alone would overload any node that leads its shard.
     pub hot: bool,
 }
 
-/// A split in a [`ClusterLoad`].
+/// A proposed shard split in a [`ClusterLoad`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ProposedSplit {
@@ -83,9 +83,9 @@ pub struct ProposedSplit {
     pub source: u32,
     /// The argument for [`Cluster::split_shard`](crate::Cluster::split_shard).
     pub namespaces: Vec<String>,
-    /// Their traffic.
+    /// Combined traffic of the namespaces that would move.
     pub traffic: u64,
-    /// Their size.
+    /// Combined size of the namespaces that would move, in bytes.
     pub bytes: u64,
 }
 

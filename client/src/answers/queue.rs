@@ -50,7 +50,7 @@ pub struct QueueDetails {
     pub unavailable: Vec<(u32, Error)>,
     /// Whether it is a topic that a Kafka client has created.
     pub is_topic: bool,
-    /// How its new batches are stored.
+    /// The compression used to store newly published batches.
     pub compression: Compression,
     /// All of its settings.
     pub spec: QueueSpec,

@@ -40,11 +40,11 @@ pub struct SplitInfo {
     pub target: u32,
     /// The moving namespaces and partitions in which the user has a permission.
     pub namespaces: Vec<String>,
-    /// How far it has got.
+    /// The progress of the split.
     pub state: SplitState,
-    /// Why it is cancelled or has failed; otherwise empty.
+    /// Why the split was cancelled or has failed; otherwise empty.
     pub reason: String,
-    /// The size of the namespaces when it began.
+    /// The size of the moving namespaces when the split began.
     pub bytes: u64,
     /// The disk space that a replica of the new shard uses.
     pub target_bytes: u64,
@@ -58,7 +58,8 @@ pub enum SplitState {
     Forming,
     /// The namespaces are being copied, and are still served by the source.
     Copying,
-    /// The source has yet to confirm that it keeps the namespaces.
+    /// The split is being cancelled, and the source shard has yet to confirm that it keeps the
+    /// namespaces.
     Cancelling,
     /// The new shard serves the namespaces.
     Done,
@@ -67,7 +68,7 @@ pub enum SplitState {
 }
 
 impl SplitInfo {
-    /// Whether it has neither completed nor failed yet.
+    /// Whether the split has neither completed nor failed yet.
     pub fn is_running(&self) -> bool {
         !matches!(self.state, SplitState::Done | SplitState::Failed)
     }

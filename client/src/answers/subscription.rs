@@ -129,10 +129,10 @@ pub enum Obstacle {
         /// Time at which it was paused.
         since_ms: u64,
     },
-    /// The queue was partitioned while it ran, and the new partitions wait until the older messages
-    /// are finished.
+    /// The queue was partitioned while in use, and the new partitions deliver nothing until its
+    /// older messages are finished.
     Partitioning {
-        /// Position of the first such message in partition 0; 0 if another partition was asked.
+        /// Position of the first older message in partition 0; 0 if another partition was asked.
         position: u64,
     },
     /// No consumer is attached.
@@ -254,7 +254,7 @@ pub enum Obstacle {
         tenant: Bytes,
         /// When the next delivery is allowed, in Unix milliseconds (cluster clock).
         until_ms: u64,
-        /// Messages that are known to wait for it.
+        /// Number of messages known to be waiting for the rate limit.
         messages: u64,
     },
     /// As many messages are leased as the concurrency limit allows.
@@ -265,10 +265,10 @@ pub enum Obstacle {
         tenant: Bytes,
         /// The limit.
         limit: u32,
-        /// Messages that are known to wait for it.
+        /// Number of messages known to be waiting for the concurrency limit.
         messages: u64,
     },
-    /// A fan-in for this queue waits for children.
+    /// A fan-in that publishes to this queue is still waiting for some of its children (subtasks).
     FanIn {
         /// Its name.
         name: String,
@@ -278,13 +278,13 @@ pub enum Obstacle {
         of: u32,
         /// Indexes of the first ten children that are not done.
         missing: Vec<u32>,
-        /// When it times out, in Unix milliseconds; 0: never.
+        /// When the fan-in times out, in Unix milliseconds. 0 means never.
         until_ms: u64,
     },
-    /// Fan-in or event steps were committed while partition 0 could not check them, and were later
-    /// rejected because they conflict with their records.
+    /// Fan-in or event operations were committed while partition 0 could not check them, and were
+    /// later rejected because they conflict with the stored state of their fan-in or event.
     StepRejected {
-        /// The record key of the last rejected step.
+        /// The KV key of the fan-in or event whose operation was rejected last.
         name: String,
         /// Why that step was rejected.
         reason: String,

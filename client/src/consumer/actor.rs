@@ -185,7 +185,8 @@ impl Actor {
                 biased;
                 response = limit::read(&mut stream.responses, self.limit.as_deref(), is_awaited),
                     if may_read => {
-                    // A leader that responds is kept, however slow the link.
+                    // A response proves that the leader is alive, however slow the link, so stop
+                    // looking for a new one.
                     (read_at, probe, watch) = (Instant::now(), Fuse::terminated(), Fuse::terminated());
                     silence.reset();
                     if let Err(end) = self.on_response(&stream, response) {
@@ -214,7 +215,8 @@ impl Actor {
                     break;
                 },
                 () = &mut watch => break,
-                // Once the watch runs, a consumer without messages has nothing to check.
+                // Once the leader watch is running, this timer is needed only for prefetched
+                // messages.
                 () = &mut idle, if watch.is_terminated() || self.shared.has_prefetched() => {
                     let is_silent = read_at.elapsed() >= SILENCE;
                     if is_silent && watch.is_terminated() {
@@ -296,8 +298,8 @@ impl Actor {
         };
         self.backoff.reset();
         match message {
-            // The consumer is detaching, so nobody can take these. Ending the session releases
-            // them.
+            // Ignore deliveries while detaching: nobody can take them, and ending the session
+            // releases them.
             Some(Response::Deliveries(_))
                 if self.todo.detaching.is_some() && self.todo.settles.is_empty() => {}
             Some(Response::Deliveries(deliveries)) => self.shared.push(deliveries),
@@ -410,7 +412,7 @@ impl Actor {
                     tokio::time::sleep(self.backoff.wait(self.opener.router.random())).await;
                 }
                 Err(error) => {
-                    // The queue was partitioned, and this session belongs to partition 0.
+                    // If the error says that the queue is now partitioned, reattach in partition 0.
                     self.shared
                         .signal
                         .report_partition_count(error.partitions().ok_or(error)?);
@@ -452,7 +454,8 @@ impl PendingRequests {
                 }
                 Command::Settled(waiter) => self.waiters.push(waiter),
                 Command::Detach { reply, deadline } => {
-                    // If the session must reattach in order to detach, it leases nothing more.
+                    // Set the credit to 0, so that reattaching in order to detach leases no new
+                    // messages.
                     attach.credit = 0;
                     self.detaching = Some(Detaching {
                         reply,

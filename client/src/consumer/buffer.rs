@@ -58,14 +58,14 @@ struct Overdue {
     late: Instant,
 }
 
-/// A message being returned to the server. A successful response lists the leases revoked with it.
-/// If the lease had already expired, a separate revocation reports them. That may arrive after the
-/// response, and behind stale deliveries.
+/// A message that was retried, released or parked, which revokes the leases ordered behind it. A
+/// successful settle response lists those. If the lease had already expired, a separate revocation
+/// does, which may arrive after the response and behind stale deliveries.
 #[derive(Debug)]
 pub(super) struct Returned {
     pub(super) position: u64,
     pub(super) key: Bytes,
-    /// The revocation has arrived.
+    /// Whether the server's revocation of this lease has arrived.
     pub(super) is_revoked: bool,
     /// Set if the settle was rejected as stale: the deadline for its revocation to arrive.
     pub(super) refused_until: Option<Instant>,
@@ -92,7 +92,7 @@ pub(super) struct State {
     /// Held tokens that were redelivered on this stream.
     pub(super) again: BTreeSet<u64>,
     pub(super) resent: Resent,
-    /// The highest token that the application has taken, now and when this stream began.
+    /// The highest lease token that the application has taken.
     pub(super) last_taken: u64,
     pub(super) last_taken_before_stream: u64,
     pub(super) order: v1::Order,
@@ -114,7 +114,8 @@ pub(super) struct State {
     /// Positions and tokens of buffered messages dropped for an expired lease. The consumer
     /// releases them.
     pub(super) dropped: Vec<(u64, u64)>,
-    /// Number of messages dropped that way, including those ordered behind them.
+    /// Number of buffered messages dropped for an expired lease, including those ordered behind
+    /// them.
     pub(super) lost_count: u64,
     pub(super) failures: Vec<FailedSettle>,
     pub(super) settled_count: u64,
@@ -122,9 +123,10 @@ pub(super) struct State {
     pub(super) error: Option<Error>,
     pub(super) ended: bool,
     pub(super) connected: bool,
-    /// Whether the other partitions deliver nothing yet. False while that is unknown.
+    /// Whether the queue was just partitioned, and its new partitions wait for the older messages
+    /// in this one. False while that is unknown.
     pub(super) holds_others: bool,
-    /// Held leases whose transactions wait for this partition.
+    /// Number of held leases that are stalled, because their transactions wait for this partition.
     pub(super) stalled: usize,
     /// Maximum leases that the application may hold while any is stalled.
     pub(super) held_max: usize,
@@ -256,7 +258,8 @@ impl State {
     /// leaves their credit to the other partitions.
     pub(super) fn load(&self, now: Instant) -> Load {
         let held = self.leases_in_use(now).saturating_sub(self.stalled);
-        // Auto-acked messages cannot be released.
+        // Do not report buffered messages that cannot be released to free credit, such as
+        // auto-acked ones.
         let buffered = if self.auto_ack || self.is_saturated(now) {
             0
         } else {

@@ -124,10 +124,11 @@ impl<T> Delivery<T> {
         let namespace = Some(&*self.place().namespace).filter(|name| !name.is_empty());
         let namespace = namespace.unwrap_or("default");
         let place = format!("{namespace}/{}/{}", self.queue(), self.subscription());
-        // A workflow may publish a step again, at another position.
+        // Identify a workflow step by its id, since it may be published again at another position.
         if self.step_subscription().is_some() {
             let step = String::from_utf8_lossy(self.step_id());
-            // As for a local step, so that a step can move to a queue.
+            // Use the bare step id, as a local step does, so that moving a step to a queue keeps
+            // its idempotency key.
             return match self.is_step() {
                 true => step.into(),
                 false => format!("{place}/{step}"),
@@ -140,13 +141,14 @@ impl<T> Delivery<T> {
         )
     }
 
-    /// Whether it is a workflow's step, whose result comes from this subscription.
+    /// Whether this message is a workflow step whose result comes from this subscription.
     #[doc(hidden)]
     pub fn is_step(&self) -> bool {
         self.step_subscription() == Some(self.subscription().as_bytes())
     }
 
-    /// If it is a step's own message, and no copy: the subscription that serves the step.
+    /// The subscription that serves this workflow step; `None` for a forwarded copy of a step, or
+    /// any other message.
     fn step_subscription(&self) -> Option<&[u8]> {
         let target = self.meta.header(TARGET_HEADER)?;
         let prefix = format!("{}/{}/", self.queue(), self.meta.id);

@@ -25,7 +25,7 @@ use crate::error::Error;
 use crate::partitioned::{Closing, Load, Turns, close_all};
 use crate::router::Failed;
 
-/// How long an attach waits for the partitions after the first. Those that take longer join later.
+/// How long an attach waits for the partitions other than the first. Slower ones join later.
 const ATTACH_OTHERS: Duration = Duration::from_secs(2);
 /// How often to check whether those partitions have attached.
 const ATTACH_POLL: Duration = Duration::from_millis(5);
@@ -98,7 +98,7 @@ impl Settings {
 }
 
 impl Group {
-    /// Returns the group and its supervisor.
+    /// Attaches a consumer. Returns its sessions and the background task that supervises them.
     pub(super) fn attach(settings: Settings) -> BoxFuture<'static, Result<Supervised, Error>> {
         Box::pin(async move {
             let mut turns = Turns::new(settings.attach.credit, settings.floor);
@@ -480,15 +480,15 @@ impl State {
 
     fn on_delivery_taken(&mut self, index: usize) {
         self.next = index + 1;
-        // Withdraw the credit before the application can settle the message, or the partition would
-        // deliver again out of turn.
+        // Withdraw the partition's credit before the application can settle the message, or it
+        // would deliver again ahead of the partitions that are waiting for credit.
         if self.turns.is_scarce() && self.turns.on_message_taken(index) {
             self.sessions[index].set_credit(0);
         }
     }
 
-    /// Whether the application holds its whole credit. Unless credit is scarce, the server enforces
-    /// that limit.
+    /// Whether the application holds as many messages as its credit allows. Needed only if the
+    /// partitions' credits add up to more; otherwise the server enforces the limit.
     fn is_full(&self) -> bool {
         self.turns.is_scarce() && total_held(&self.loads()) >= self.turns.limit()
     }

@@ -225,7 +225,7 @@ impl Held {
     /// Withholds the messages ordered behind a returned message at once, without waiting for the
     /// server's response.
     fn block_later_messages(&self, outcome: v1::Outcome) {
-        // A park may park the whole key, or block what is behind it.
+        // Parking counts too, because it may park the whole key or block the messages behind it.
         if matches!(
             outcome,
             v1::Outcome::Retry | v1::Outcome::Release | v1::Outcome::Park

@@ -28,16 +28,16 @@ impl Drop for Stalled {
 }
 
 impl<T> Delivery<T> {
-    /// Counts `leases` leases of this delivery's partition as stalled. That partition then delivers
-    /// nothing while the application holds `held_max` of its leases.
+    /// Marks `leases` leases in this delivery's partition as stalled on a slow commit. That
+    /// partition then delivers nothing while the application holds `held_max` of its leases.
     pub(crate) fn stall(&self, leases: usize, held_max: usize) -> Stalled {
         let shared = self.lease.shared();
         shared.begin_stall(leases, held_max);
         Stalled(shared.clone(), leases)
     }
 
-    /// Blocks later messages in this delivery's lane until [`Lane::vacate`]; `None` if it has no
-    /// lane.
+    /// Blocks the messages ordered behind this delivery until [`Lane::vacate`]; `None` if it is
+    /// unordered.
     pub(crate) fn occupy(&self) -> Option<Lane> {
         let shared = self.lease.shared();
         shared

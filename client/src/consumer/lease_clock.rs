@@ -85,9 +85,8 @@ impl LeaseClock {
         }
     }
 
-    /// Whether this sample is more precise than a later one whose response was slow. It is not if
-    /// the later sample is further ahead than this one allows, because then the server time has
-    /// jumped forward.
+    /// Whether to keep this clock sample in favour of a later one whose response was slow. False if
+    /// the later sample shows that the server time has jumped forward.
     pub(super) fn is_more_precise_than(&self, later: &Self) -> bool {
         let reached = self.estimate_deadline(later.now_ms).early;
         later.asked < reached && reached <= later.received_at

@@ -16,8 +16,8 @@ const RETRY: Duration = Duration::from_millis(100);
 /// Limits prefetched messages; see
 /// [`ConsumerBuilder::buffer_limit`](super::ConsumerBuilder::buffer_limit).
 pub trait BufferLimit: Send + Sync {
-    /// Whether the consumer may read more from the server. `is_awaited`: the application waits for
-    /// a response that may be behind further messages, and takes none meanwhile.
+    /// Whether the consumer may read more from the server. `is_awaited` means that the application
+    /// takes no messages until it gets a response, which may be queued behind more messages.
     fn has_room(&self, is_awaited: bool) -> bool;
 
     /// Charges received bytes to the limit. The returned guard is dropped once all of those bytes
@@ -46,7 +46,8 @@ pub(super) async fn read(
         return responses.message().await;
     };
     loop {
-        // Checked at every poll, or each idle consumer could take one more message of any size.
+        // Check the limit at every poll, or each idle consumer could exceed it by one message of
+        // any size.
         let next = poll_fn(|cx| match limit.has_room(is_awaited) {
             true => responses.poll_next_unpin(cx).map(Some),
             false => Poll::Ready(None),

@@ -150,8 +150,8 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it fail with reason `UNKNOWN_CONSUMER` if its subscription is deleted while it is
-    /// connected. By default it attaches again, and continues if the subscription has been
+    /// Makes the consumer fail with reason `UNKNOWN_CONSUMER` if its subscription is deleted while
+    /// it is connected. By default it attaches again, and continues if the subscription has been
     /// recreated by then.
     pub fn until_deleted(mut self) -> Self {
         self.restarts = false;
@@ -165,17 +165,16 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it get messages only while no consumer of a higher priority has credit left.
-    /// Default 0.
-    /// Ignored before format version 6.
+    /// Sets the consumer's priority: it gets messages only while no consumer of a higher priority
+    /// has credit left. Default 0. Ignored before format version 6.
     pub fn priority(mut self, priority: i32) -> Self {
         self.priority = priority;
         self
     }
 
-    /// Discards the messages that it parks, unless a forward rule or a dead-letter exchange takes
-    /// the message. Ignored before format version 6, and on a queue whose `x-quorate-on-reject` is
-    /// `park`.
+    /// Discards the messages that this consumer parks, unless a forward rule or a dead-letter
+    /// exchange takes them. Ignored before format version 6, and on a queue whose
+    /// `x-quorate-on-reject` is `park`.
     pub fn discard_parked(mut self) -> Self {
         self.discards = true;
         self
@@ -188,13 +187,13 @@ impl<T, C> ConsumerBuilder<T, C> {
         self
     }
 
-    /// Makes it a consumer of a workflow's runs.
+    /// Marks the consumer as one whose messages are workflow runs.
     pub(crate) fn executes_runs(mut self) -> Self {
         self.executes_runs = true;
         self
     }
 
-    /// Makes it fail if the subscription acknowledges on delivery, now or later.
+    /// Makes the consumer fail if the subscription uses auto-ack, now or later.
     pub(crate) fn needs_leases(mut self) -> Self {
         self.needs_leases = true;
         self

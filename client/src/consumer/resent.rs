@@ -1,5 +1,6 @@
-//! A resumed session gets its leases again. A transaction, which has its own stream, can
-//! acknowledge one while that copy is in flight or buffered. The application must not see the copy.
+//! Filters stale redeliveries. The server resends a resumed session's leases, and a transaction on
+//! another stream may acknowledge one while its redelivery is in flight or buffered. The
+//! application must not see that redelivery.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +19,8 @@ impl Resent {
         self.highest_token = self.highest_token.max(token);
     }
 
-    /// The next attach comes after all commits so far, so it redelivers none of their leases.
+    /// Forgets the committed leases: the next attach follows those commits, so it redelivers none
+    /// of them.
     pub(super) fn on_stream_lost(&mut self) {
         self.inherited = self.highest_token;
         self.committed.clear();

@@ -109,8 +109,8 @@ pub(super) struct Settles {
     waiting: VecDeque<Item>,
     sent: BTreeMap<u64, Sent>,
     next_id: u64,
-    /// An empty settle fetches the server time. These fields say whether one is due, and hold the
-    /// id and send time of the one in flight.
+    /// Whether to send an empty settle, which fetches the server time. The next field holds the id
+    /// and send time of one in flight.
     ask: bool,
     asked: Option<(u64, Instant)>,
 }

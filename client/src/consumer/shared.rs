@@ -171,8 +171,8 @@ impl SessionBuffer {
         })
     }
 
-    /// Occupies the lane of this key, so that its messages are processed serially. Returns `None`
-    /// if the key has no lane.
+    /// Blocks later messages with this key, so that they are processed serially. Returns the lane
+    /// to vacate afterwards, or `None` if the key is unordered.
     pub(super) fn occupy_lane(&self, key: &Bytes) -> Option<Bytes> {
         let mut state = self.state.lock();
         let lane = state.lane(key)?;
@@ -184,7 +184,8 @@ impl SessionBuffer {
         self.state.lock().lane(key).is_some()
     }
 
-    /// Lets the lane's next message be delivered.
+    /// Lets the next message of this lane (a key, or the whole queue in `total` order) be
+    /// delivered.
     pub(super) fn vacate_lane(&self, lane: &Bytes) {
         self.state.lock().busy.remove(lane);
         self.wake();
@@ -363,8 +364,8 @@ impl SessionBuffer {
         later
     }
 
-    /// Drops the leases that were revoked with a message that this consumer returned. New leases of
-    /// the same messages may already be buffered.
+    /// Drops the leases that the server revoked because this consumer returned an earlier message.
+    /// Matches by token, since new leases of the same messages may already be buffered.
     pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
@@ -451,8 +452,8 @@ impl SessionBuffer {
         self.set_holds_others(&mut state, attached.holds_others);
     }
 
-    /// Whether the application may have had this lease on an earlier stream. The server sends it
-    /// again as it was, even if the application has given it up meanwhile.
+    /// Whether the application may have had this lease on an earlier stream. The server resends
+    /// such a lease unchanged, even if the application has given it up meanwhile.
     pub(super) fn was_taken_earlier(&self, token: u64) -> bool {
         token <= self.state.lock().last_taken_before_stream
     }

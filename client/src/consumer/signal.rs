@@ -8,7 +8,8 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(super) struct Signal {
     notify: Notify,
-    /// Loads matter only while the partitions together may lease more than the credit.
+    /// Whether load changes wake the supervisor. They matter only while the partitions together may
+    /// lease more than the consumer's credit.
     watches_load: AtomicBool,
     /// A partition count that a session has learned; 0 if none.
     raised: AtomicU32,

@@ -13,7 +13,7 @@ use crate::partitioned::{recount, recount_at};
 /// How often to rebalance scarce credit while any of it is in use.
 const TICK: Duration = Duration::from_millis(50);
 
-/// Runs until it is aborted.
+/// Tracks the queue's partition count and rebalances credit among the partitions, until aborted.
 pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, queue: String) {
     if calls.bound_partition().is_some() {
         return;
@@ -37,7 +37,7 @@ pub(super) async fn run(group: Arc<Group>, signal: Arc<Signal>, calls: Caller, q
             raised = signal.changed() => {
                 if let Some(partitions) = raised.filter(|partitions| *partitions > group.partitions()) {
                     group.resize(partitions);
-                    // A count request in flight may return an older value.
+                    // Cancel any count request in flight, since it may return an older value.
                     counting = Fuse::terminated();
                 }
             }

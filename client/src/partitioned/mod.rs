@@ -66,7 +66,8 @@ pub(crate) fn cross_partition_error(message: impl Into<String>, action: &str) ->
     })
 }
 
-/// Whether the error may only mean that a definition has not yet propagated from partition 0.
+/// Whether the error may only mean that a new queue or subscription has not yet propagated from
+/// partition 0.
 pub(crate) fn lacks_definition(error: &Error) -> bool {
     matches!(
         error.reason(),
@@ -128,7 +129,8 @@ impl Counts {
             None => match count(&calls.unbound(), queue, calls.deadline()).await {
                 Ok(partitions) => partitions,
                 Err(error) if error.is_no_leader() || error.is_out_of_time() => return Err(error),
-                // The operation itself reports a missing queue or permission better.
+                // Ignore the error: the caller's own request reports a missing queue or permission
+                // better.
                 Err(_) => return Ok(0),
             },
         };
@@ -150,8 +152,8 @@ pub(crate) fn partition_callers(calls: &Caller, partitions: u32) -> impl Iterato
     (0..partitions).map(|partition| calls.partition(partition))
 }
 
-/// Makes a call in one partition, and retries while the partition may still be waiting for a
-/// definition.
+/// Makes a call in one partition, and retries while a new queue or subscription may still be
+/// propagating to it.
 pub(crate) async fn retry_until_defined<T, F: Future<Output = Result<T, Error>>>(
     calls: Caller,
     call: impl Fn(Caller) -> F,
@@ -187,8 +189,8 @@ pub(crate) async fn read_all<Q: Unary>(
         .await
 }
 
-/// Changes a queue, or each of its partitions. `request` gets the namespace and the number of
-/// requests.
+/// Sends a write to a queue, or to each of its partitions. `request` gets the namespace and the
+/// number of requests.
 pub(crate) async fn write_all<Q: Unary>(
     calls: &Caller,
     request: impl Fn(String, u32) -> Q,

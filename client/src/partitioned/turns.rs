@@ -10,10 +10,11 @@ use std::time::Duration;
 use quorate_simpoint::{Bug, planted};
 use tokio::time::Instant;
 
-/// How long a surplus is tolerated, and how long a partition's turn initially waits for a message.
+/// How long the partitions may together lease more than the credit before messages are released.
+/// Also the initial wait for a message from a partition that is given credit again.
 const GRACE: Duration = Duration::from_millis(100);
-/// Maximum doublings of a turn's wait for a message. It doubles each time a partition's message has
-/// to be released.
+/// Maximum doublings of the wait for a message from a partition that is given credit again. The
+/// wait doubles each time its messages have to be released.
 const DOUBLINGS_MAX: u32 = 5;
 
 /// The leases of one partition's session.
@@ -24,7 +25,7 @@ pub(crate) struct Load {
     pub(crate) is_connected: bool,
 }
 
-/// Decides how much credit each partition gets, and whose turn it is.
+/// Divides a consumer's credit among partitions. If there is too little for all, they take turns.
 #[derive(Debug)]
 pub(crate) struct Turns {
     credit: u32,
@@ -35,11 +36,13 @@ pub(crate) struct Turns {
     floor: u32,
     /// For each partition, how often its messages were released since one was taken.
     releases: Vec<u32>,
-    /// The partitions without credit, in the order of their turns.
+    /// The partitions without credit, in the order in which they get it back.
     waiting: VecDeque<usize>,
-    /// The partitions whose turn has started, each with the deadline for its message.
+    /// The partitions that were just given credit again, each with the time by which it should
+    /// deliver a message.
     invited: Vec<(usize, Instant)>,
-    /// Consecutive turns that yielded no message. Each allows one more concurrent turn.
+    /// How many partitions in a row were given credit but delivered nothing. Each lets one more
+    /// partition be tried concurrently.
     misses: usize,
     surplus_since: Option<Instant>,
     /// Whether only partition 0 delivers, because the queue has just been partitioned.
@@ -97,7 +100,8 @@ impl Turns {
         self.limit as usize
     }
 
-    /// The credit that a partition has when it is not waiting for its turn.
+    /// A partition's share of the credit, except while it is withdrawn in favour of other
+    /// partitions.
     pub(crate) fn base_credit(&self, partition: usize) -> u32 {
         if self.only_first {
             return if partition == 0 { self.credit } else { 0 };
@@ -123,7 +127,8 @@ impl Turns {
         all
     }
 
-    /// The application took a message. Returns whether that ends the partition's turn.
+    /// Records that the application took a message. Returns whether its partition must now give up
+    /// its credit to a waiting one.
     pub(crate) fn on_message_taken(&mut self, partition: usize) -> bool {
         self.releases[partition] = 0;
         self.misses = 0;
@@ -140,8 +145,8 @@ impl Turns {
         !self.waiting.is_empty() || self.surplus_since.is_some()
     }
 
-    /// Ends and begins turns. Returns the partitions whose buffered messages are to be released.
-    /// `next` is the partition that the application takes from next.
+    /// Rotates credit among the partitions, and returns those whose buffered messages must be
+    /// released. `next` is the partition that the application takes from next.
     pub(crate) fn step(&mut self, loads: &[Load], next: usize, now: Instant) -> Vec<usize> {
         let used: usize = loads.iter().map(|load| load.held + load.buffered).sum();
         if used <= self.limit() {

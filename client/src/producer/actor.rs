@@ -443,8 +443,8 @@ impl Actor {
         End::Closed
     }
 
-    /// A late attempt of our own may have fenced this stream. Resuming the session shows whether it
-    /// did.
+    /// Reopens the session if it was fenced, because a delayed open of our own may be the cause,
+    /// and resuming shows whether it was. Other errors are fatal.
     fn on_session_lost(error: Error) -> End {
         match error.reason() {
             Some(Reason::ProducerFenced) => End::Reopen { pause: true },

@@ -5,16 +5,17 @@ use quorate_proto::compressed::{PLAIN_BYTES_MAX, compress};
 use quorate_proto::v1::PublishBatch;
 use quorate_proto::v1::publish_request::Request;
 
-/// A smaller batch repeats too little.
+/// Smaller batches are not compressed, because they have too little repetition.
 const PLAIN_BYTES_MIN: usize = 4096;
-/// The most batches that are sent as they are after one that did not shrink.
+/// Maximum batches sent uncompressed after one that did not shrink.
 const BATCHES_SKIPPED_MAX: u32 = 32;
 
 /// Encodes the batches of one stream.
 pub(super) struct Compressor {
     is_enabled: bool,
     left_to_skip: u32,
-    /// It doubles with each failure in a row, so that one odd batch costs nothing.
+    /// How many batches to skip after the next one that does not shrink. It starts at 0 and doubles
+    /// with each such batch in a row, so that a single one costs nothing.
     next_pause: u32,
 }
 

@@ -30,14 +30,15 @@ pub(super) struct Intake {
     encoder: Mutex<Encoder>,
 }
 
-/// A message's session, which stays the right one until this is dropped.
+/// The session chosen for a message. The guard keeps the partition count from changing meanwhile.
 struct Routed<'a> {
     choice: Choice,
     _routing: RwLockReadGuard<'a, ()>,
 }
 
 impl Routed<'_> {
-    /// Whether the message could go to another partition, if its own cannot be reached.
+    /// Whether a keyless message should wait for its session to connect, so that it can still go to
+    /// another partition if that fails.
     fn awaits_connection(&self, now: Instant) -> bool {
         self.choice.is_keyless && self.choice.session.is_connecting(now)
     }
@@ -70,7 +71,8 @@ impl Intake {
         }
     }
 
-    /// Waits for a change of the partition count to end, and for a session that is usable.
+    /// Chooses a message's session. Waits for any change of the partition count to finish and, for
+    /// a keyless message, until a session is usable.
     async fn route<'a>(&'a self, first: Option<Routed<'a>>, meta: &Meta) -> Routed<'a> {
         let mut routed = match first {
             Some(routed) => routed,

@@ -154,8 +154,8 @@ impl Sessions {
         waiting.await.is_ok()
     }
 
-    /// Opens all sessions after one has failed to connect, so that the others in its shard add no
-    /// further wait.
+    /// Opens the sessions of all partitions after one has failed to connect, so that other
+    /// unreachable ones time out together instead of one after another.
     pub(super) fn open_all(&self) {
         let mut table = self.table.lock();
         for partition in 0..table.partitions {
@@ -209,8 +209,8 @@ pub(super) struct Detour {
 }
 
 impl Detour {
-    /// The message keeps its place in the window of its first session, so that a flush waits for
-    /// it.
+    /// Resends a message that a full partition rejected to another partition. It keeps its slot in
+    /// the first session's window, so that a flush waits for it.
     pub(super) fn start(self, item: Item, refusal: Error) {
         let Some(sessions) = self.sessions.upgrade() else {
             return drop(item.reply.send(Err(refusal)));

@@ -88,7 +88,8 @@ pub(super) struct Ledger {
     /// flight.
     stored: u64,
     pub(super) limits: BatchLimits,
-    /// The size of `waiting` in bytes, and how many of its first messages a flush waits for.
+    /// The total size of `waiting`, in bytes. The next field counts the messages that a flush waits
+    /// for.
     waiting_bytes: usize,
     hurried: usize,
 }
@@ -403,8 +404,9 @@ impl Ledger {
         Some(taken)
     }
 
-    /// Fails the batches that are stored but in transit: the oldest, which the server reported, and
-    /// those already stored when the session was last opened.
+    /// Reports an unknown outcome for batches that are stored but not yet relayed to their
+    /// partition: the oldest, which the server reported, and those stored before the session was
+    /// last opened.
     pub(super) fn fail_in_transit(&mut self, cause: &Error) {
         let last = self
             .batches

@@ -321,7 +321,8 @@ impl<T, C: Codec<T>> Producer<T, C> {
             context.put_into(&mut message.meta);
         }
         let body = self.codec.encode(&message.value).map_err(Error::Encode)?;
-        // A batch ends when the runtime makes the sender yield.
+        // Use Tokio's coop budget, so that a send loop yields and the session's task can send a
+        // batch.
         consume_budget().await;
         self.intake.submit(message.meta, body).await
     }

@@ -14,12 +14,12 @@ use super::stream::Opener;
 use crate::partitioned::{RECOUNT_TIMEOUT, recount, recount_at};
 use crate::random;
 
-/// Minimum interval between attempts triggered by relayed messages.
+/// Minimum interval between partition count refreshes that are triggered by relayed messages.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long new messages are held back while earlier ones drain. After that the old count is kept
 /// for now.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
-/// The lifetime of the session that only asks for the count.
+/// The TTL of the temporary session that is opened only to read the partition count.
 const PROBE_TTL_MS: u64 = 1000;
 
 /// Schedules the next refresh of the partition count.
@@ -90,7 +90,8 @@ impl Sessions {
         }
         let drained = async {
             let routing = self.routing.write().await;
-            // A failed session keeps its keys, so that none continues after a gap.
+            // Keep the old count if a session has failed. Otherwise its keys could continue in
+            // another partition, after a gap.
             self.flush().await.ok().map(|()| routing)
         };
         let _routing = timeout(DRAIN_MAX, drained).await.ok()??;

@@ -165,8 +165,8 @@ impl Sessions {
                 ..
             } = &self.settings;
             let _runtime = self.runtime.enter();
-            // If the queue had no partitions at first, the first session has this name in
-            // partition 0.
+            // Partition 0 needs a different session name: if the queue had no partitions at first,
+            // the producer's first session already uses this one there.
             let name = if partition == 0 {
                 format!("{name}-0")
             } else {
@@ -211,7 +211,7 @@ impl Sessions {
         let flushed = self.flush().await;
         let all = self.all_sessions();
         let mut closes = Vec::new();
-        // The session of a partition that is down has nothing left to send, and expires.
+        // Skip disconnected sessions: they have nothing left to send, and expire on the server.
         for session in all
             .iter()
             .filter(|it| Arc::ptr_eq(it, &self.first) || *it.shared.connected.borrow())

@@ -43,7 +43,7 @@ impl SessionWindow {
             .unwrap_or(Error::Closed("producer"))
     }
 
-    /// Takes the space for a message with this share of the bytes, if that needs no wait.
+    /// Reserves window space for one message of `share` bytes. Returns false if that would wait.
     pub(super) fn try_reserve(&self, share: u32) -> bool {
         let Ok(slot) = self.messages.try_acquire() else {
             return false;
@@ -56,10 +56,11 @@ impl SessionWindow {
         true
     }
 
-    /// Waits for the space for a message. Cancel safe.
+    /// Waits for window space for one message of `share` bytes, and reserves it. Cancel safe.
     pub(super) async fn reserve(&self, share: u32) -> Result<(), Error> {
         let closed = |_| self.failure();
-        // The send has used its part of Tokio's coop budget, and must now keep its place.
+        // Bypass Tokio's coop budget, which this send has already paid: a forced yield here could
+        // let a later send overtake it.
         let slot = unconstrained(self.messages.acquire())
             .await
             .map_err(closed)?;

@@ -181,7 +181,7 @@ impl Queues {
         let partitions = queue
             .filter(|_| self.calls.bound_partition().is_none())
             .map_or(0, |queue| queue.partitions);
-        // Each partition knows only its own blocked outboxes.
+        // Ask every partition, because each knows only of its own blocked forwards and relays.
         for (partition, shown) in
             (0..).zip(join_all(partition_callers(&self.calls, partitions).map(ask)).await)
         {

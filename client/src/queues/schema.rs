@@ -19,7 +19,7 @@ impl Queues {
     /// # Errors
     /// As for [`Schemas::register`] and [`Queues::modify`].
     pub async fn enforce_schema(&self, name: &str, schema: &Schema) -> Result<u64, Error> {
-        // A mistyped name must not register anything.
+        // Check that the queue exists first, so that a mistyped name registers no schema.
         self.partitions(name).await?;
         let schemas = Schemas::new(self.calls.unbound());
         let subject = format!("{name}-value");
@@ -42,7 +42,8 @@ pub(crate) fn close_objects(schema: Value) -> Value {
     close(&mut closed).map_or(schema, |()| closed)
 }
 
-/// Fails if several subschemas describe one object, because each would forbid the others' fields.
+/// Forbids unknown fields throughout a JSON Schema. Returns `None` if several subschemas describe
+/// one object, because each would forbid the others' fields.
 fn close(schema: &mut Value) -> Option<()> {
     let Value::Object(keywords) = schema else {
         return Some(());

@@ -75,7 +75,8 @@ impl Queues {
                 }
                 updated => updated?.revision,
             };
-            // Read back a setting that the server has never reported, because it may not know it.
+            // Read the settings back if one is new to this queue, because an older server ignores
+            // those it does not know.
             if update.check_stored(&current.spec).is_err() {
                 let stored = self.definition(name).await?;
                 if stored.queue.revision == revision {

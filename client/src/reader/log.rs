@@ -140,7 +140,7 @@ impl Log {
             .cloned()
     }
 
-    /// Whether the server has accepted the start.
+    /// Whether the server has accepted the start position.
     pub(super) fn has_begun(&self) -> bool {
         self.has_begun
     }
@@ -149,7 +149,7 @@ impl Log {
     pub(super) fn bind_to_first(&mut self) {
         self.calls = self.calls.partition(0);
         self.request.namespace = self.calls.namespace();
-        // The server ends a stream that names no partition.
+        // Drop the stream: the server ends one that is not bound to a partition anyway.
         self.stream = None;
     }
 

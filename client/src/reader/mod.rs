@@ -139,8 +139,8 @@ impl Reader {
         self.single.iter().flat_map(Log::missing)
     }
 
-    /// Makes a new reader go on with a read that reached its start position before the queue got
-    /// `partitions` partitions. That position is in partition 0, and the others are read whole.
+    /// Continues an earlier read after the queue was split into `partitions` partitions. This
+    /// reader's start position applies to partition 0, and the others are read from the beginning.
     #[doc(hidden)]
     pub fn resume_in_partitions(&mut self, partitions: u32) {
         self.start = Start::Earliest;
@@ -152,7 +152,7 @@ impl Reader {
         let Some(mut first) = self.single.take() else {
             return;
         };
-        // Partitions that are added during a read have only newer messages.
+        // Partitions added during a read hold only newer messages, so read them from the beginning.
         let start = if first.has_begun() {
             Start::Earliest
         } else {

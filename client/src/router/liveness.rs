@@ -126,7 +126,8 @@ impl ShardRouter {
                 address,
                 advertised: Some(advertised),
             };
-            // Thousands of calls may be slow at once, and one polls for all.
+            // Thousands of calls may be slow at once, so one polls for the new leader and the rest
+            // reuse its result.
             let since = Instant::now();
             let mut found = self.successor.lock().await;
             if !found
@@ -231,7 +232,8 @@ impl ShardRouter {
         let is_usable = |it: &Arc<LeaderWatch>| {
             it.leader.has_same_route(current) && !it.replaced.is_cancelled()
         };
-        // Without the advertised address, a watch recognises fewer reports about its leader.
+        // Do not reuse a watch that lacks the leader's advertised address if it is known now,
+        // because such a watch recognises fewer reports about the leader.
         let is_informed =
             |it: &Arc<LeaderWatch>| it.leader.advertised.is_some() || current.advertised.is_none();
         if let Some(watch) = latest.upgrade().filter(is_usable).filter(is_informed) {
@@ -327,7 +329,7 @@ mod tests {
                 advertised: advertised.map(address),
             })
         };
-        // The test never yields, so no watch connects.
+        // The test never yields, so the watch tasks never connect to these addresses.
         let first = watch("127.0.0.1:1", Some("localhost:1"));
         assert!(Arc::ptr_eq(&first, &watch("127.0.0.1:1", None)));
         assert!(!Arc::ptr_eq(&first, &watch("127.0.0.1:2", None)));

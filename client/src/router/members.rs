@@ -38,7 +38,8 @@ impl ShardRouter {
         {
             return self.adopt_members(&answer);
         }
-        // Other nodes may be out of date, so their responses only add members.
+        // Without an answer from the leader, ask every node. They may be out of date, so their
+        // responses only add members.
         let addresses = self.known.lock().addresses.clone();
         let mut asking: FuturesUnordered<_> = addresses
             .iter()

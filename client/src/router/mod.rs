@@ -83,10 +83,10 @@ struct Search {
 /// A channel and its creation time.
 type TimedChannel = (Channel, Instant);
 
-/// Identifies a router: its shard, and its number among those of that shard.
+/// Identifies a router: its shard, and its index among that shard's routers.
 pub(crate) type Lane = (u32, u32);
 
-/// Identifies a channel.
+/// Identifies a gRPC channel: its shard, its address and its creation time.
 pub(crate) type Link = (u32, Address, Instant);
 
 /// A response from the leader.
@@ -319,7 +319,8 @@ impl ShardRouter {
             Verdict::Redirect { leader, answer } => {
                 search.hops += 1;
                 search.redirect = leader.clone().map(|leader| (address.clone(), leader));
-                // The leader's address leads to another node, as through a load balancer.
+                // A node that redirects to the address just used is probably behind a load
+                // balancer, so ask it to forward calls instead.
                 if leader.as_ref() == Some(address) {
                     self.request_forwarding(address);
                 }
@@ -577,7 +578,8 @@ impl ShardRouter {
             let (channel, _) = self.channel(&behind).ok()?;
             let redirects = self.headers.redirects.clone();
             let address = behind.clone();
-            // In the background, since an unreachable address may take until the timeout.
+            // Probe the leader's own address in the background, since that may take until the
+            // timeout.
             tokio::spawn(async move {
                 members(channel)
                     .await

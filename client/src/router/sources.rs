@@ -18,7 +18,7 @@ const SPARES: usize = 3;
 /// Calls are forwarded to a new leader that does not answer directly within this time.
 const DIRECT_TIMEOUT: Duration = Duration::from_millis(150);
 
-/// An address, and the number of a spare connection to it.
+/// Identifies a spare connection: its address and its index.
 pub(super) type Spare = (Address, usize);
 
 pub(super) enum Source {

@@ -150,7 +150,8 @@ pub(crate) async fn locate(
     let mut others = (0..partitions).filter(|it| certain.is_none() && *it != likely);
     let mut failure = None;
     loop {
-        // A partition that is down must not hide a run in another.
+        // Ask the other partitions after a head start, so that one that is down cannot hide a run
+        // stored elsewhere.
         let answer = tokio::time::timeout(HEAD_START, asked.next()).await;
         asked.extend(others.by_ref().map(ask));
         let error = match answer {
@@ -167,7 +168,8 @@ pub(crate) async fn locate(
     Err(failure.unwrap_or_else(|| Error::Protocol("the workflow has no partitions".into())))
 }
 
-/// The client of the partition that has a run. It searches only if that is not certain.
+/// Returns a client bound to the partition that stores a workflow run. Searches the partitions only
+/// if the run's id and key do not determine it.
 pub(crate) async fn run_partition_core(
     core: &Core,
     workflow: &str,
@@ -217,7 +219,8 @@ pub(crate) async fn show(
             break page;
         }
     };
-    // Stop at the first page's end, because a running run may grow faster than it is read.
+    // Stop at the journal's end as of the first page, because an active run's journal may grow
+    // faster than it is read.
     while with_timeline && page.next < page.end {
         let mut more = read(page.next, limit, Duration::ZERO).await?;
         more.entries.retain(|entry| entry.number < page.end);

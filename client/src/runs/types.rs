@@ -26,7 +26,7 @@ pub struct RunInfo {
     pub started_at_ms: u64,
     /// When it ended.
     pub ended_at_ms: Option<u64>,
-    /// What it waits for, in the state `Waiting`.
+    /// What the run waits for, in the state `Waiting`.
     pub waiting_for: Option<String>,
     /// While the run is `Waiting`: the time by which it will wake up.
     pub wakes_at_ms: Option<u64>,
@@ -50,7 +50,7 @@ pub struct RunDetails {
     pub result: Option<Bytes>,
     /// The stack trace of its error.
     pub stack: Option<String>,
-    /// The earlier run that holds its key, in the state `Queued`.
+    /// In the state `Queued`: the earlier run with the same key that this one waits for.
     pub behind: Option<String>,
     /// How many workers the workflow has in the run's partition.
     pub workers: u32,
@@ -68,8 +68,8 @@ pub struct TimelineEntry {
     pub at_ms: u64,
     /// What happened.
     pub kind: EntryKind,
-    /// An operation with its occurrence, such as `reserve#2`, the name of an event or a patch, or
-    /// the parent of a run that starts.
+    /// What the journal entry refers to: an operation and its occurrence number, such as
+    /// `reserve#2`, an event, a patch, or the parent of a starting run.
     pub name: Option<String>,
     /// An input, a result or a signal's value, as JSON.
     pub value: Option<Bytes>,
@@ -85,7 +85,7 @@ pub struct TimelineEntry {
     pub duration: Option<Duration>,
     /// The queue of a step's message, or the workflow of a child.
     pub queue: Option<String>,
-    /// The id of that message or child, or of a signal.
+    /// The id of a step's message, a child run or a signal.
     pub id: Option<String>,
     /// Whether it is a signal that the run has not consumed.
     pub is_unread: bool,
@@ -147,7 +147,7 @@ impl RunDetails {
         })
     }
 
-    /// The entries of the steps whose messages are published and have no outcome yet.
+    /// The journal entries of the steps whose messages are published and have no outcome yet.
     pub fn open_calls(&self) -> Vec<&TimelineEntry> {
         let mut open = std::collections::BTreeMap::new();
         for entry in &self.timeline {

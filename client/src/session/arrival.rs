@@ -16,8 +16,8 @@ pub(super) enum Wait {
     /// Waits unless the target is down or full. Used when the application itself commits a
     /// transaction with a lease, so that its loop is not blocked.
     UnlessBlocked,
-    /// Waits until the timeout, and then succeeds: the caller must learn which messages were
-    /// skipped.
+    /// Waits until the timeout, and then succeeds anyway, because the caller needs the response to
+    /// learn which messages were skipped.
     UntilTimeout,
     /// Waits until the timeout, and then fails with [`Error::is_committed`].
     Required,
@@ -39,8 +39,8 @@ impl Wait {
         }
     }
 
-    /// The arrival mode to request. Only a retry waits for a blocked relay, and it does so outside
-    /// the commit stream.
+    /// How long the server should wait for messages to reach other partitions. Only the retry of a
+    /// committed transaction waits for a blocked relay, and it does so outside the commit stream.
     pub(super) fn arrival(self, is_committed: bool) -> v1::Arrival {
         match self {
             Self::Never => v1::Arrival::Skip,
@@ -50,7 +50,8 @@ impl Wait {
     }
 }
 
-/// The error of a committed transaction whose wait ended early, or with `error`.
+/// The error for a committed transaction whose messages were not confirmed to have reached their
+/// partitions. `error` is what ended the wait, if anything.
 pub(super) fn not_arrived_error(error: Option<Error>) -> Error {
     if let Some(error) = error.filter(Error::is_committed) {
         return error;

@@ -89,7 +89,8 @@ impl Drop for Number<'_> {
     }
 }
 
-/// Ends the wait of a committed transaction for a partition that is down or full.
+/// A future that, when it resolves, stops a committed transaction from waiting for a partition that
+/// is down or full.
 pub(crate) type ArrivalCutoff = Shared<BoxFuture<'static, ()>>;
 
 /// What is known of a transaction's attempts.
@@ -249,7 +250,8 @@ impl Session {
             seq
         };
         let is_committed = attempts.lock().in_transit;
-        // A committed transaction has no attempt left to fence.
+        // Reopen the session to fence an unanswered attempt, unless the transaction is known to be
+        // committed.
         let mut unusable = before.filter(|_| !is_committed);
         let arrival = wait.arrival(is_committed).into();
         let commits = if wait == Wait::Never {
@@ -279,7 +281,8 @@ impl Session {
             };
             attempts.lock().unanswered = Some((producer, epoch));
             let sent = match is_committed {
-                // The commit stream answers in order, so a wait there would delay all others.
+                // Wait for the relay in a unary call: the commit stream answers in order, so
+                // waiting there would delay other transactions.
                 true => Box::pin(stream::call(&channel, request())).await,
                 false => commits.send(&channel, &link, request).await,
             };
@@ -392,7 +395,8 @@ async fn reopen(channel: &Channel, calls: &Caller, known: &Open) -> Result<Open,
     })
 }
 
-/// These rejections precede deduplication, so an earlier attempt may have been applied.
+/// Whether the server makes this rejection before deduplication, in which case an earlier attempt
+/// may have been applied.
 fn is_from_admission(reason: &Reason) -> bool {
     matches!(
         reason,

@@ -80,7 +80,8 @@ fn is_small(request: &v1::TransactRequest) -> bool {
 }
 
 impl Commits {
-    /// Makes one attempt.
+    /// Sends one attempt of a transaction, on the commit stream if possible and else as a unary
+    /// call.
     pub(super) async fn send(
         &self,
         channel: &Channel,
@@ -155,7 +156,7 @@ impl Commits {
     }
 }
 
-/// Runs one stream, and gives every job an answer.
+/// Runs one commit stream, and answers every transaction that is queued for it.
 async fn run(grpc: TransactionsClient<Channel>, mut waiting: mpsc::UnboundedReceiver<Job>) {
     let mut sent = VecDeque::new();
     let Err(status) = exchange(grpc, &mut waiting, &mut sent).await else {
@@ -223,7 +224,8 @@ async fn send_batch(
     if answers.is_empty() {
         return None;
     }
-    // The channel has capacity for every request in flight. If it is closed, the responses end too.
+    // The send can be ignored: the channel has capacity for every request in flight, and if it is
+    // closed, the response stream ends too.
     let _ = requests.try_send(v1::CommitRequest { transactions });
     Some(answers)
 }

@@ -29,7 +29,7 @@ pub struct SubscriptionOptions {
     pub keep_status: Duration,
     /// Maximum deliveries per `rate_period`; 0 means no limit.
     pub rate: u32,
-    /// Requires `rate`. Zero means one second.
+    /// The period that `rate` refers to. Requires `rate`. Zero means one second.
     pub rate_period: Duration,
     /// Maximum burst of deliveries after an idle time. Requires `rate`. 0 means the rate's share of
     /// 100 ms, at least 1.

@@ -13,7 +13,7 @@ use crate::settings::millis;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct QueueOptions {
-    /// At most 32, with 4 KiB in total.
+    /// The queue's labels: at most 32, with 4 KiB in total.
     pub labels: BTreeMap<String, String>,
     /// Deletes the queue when its last consumer leaves.
     pub auto_delete: bool,
@@ -29,8 +29,8 @@ pub struct QueueOptions {
     /// Where the `default` subscription sends messages that are parked, exhausted, expired or
     /// dropped.
     pub dead_letter: Option<DeadLetter>,
-    /// The queue's length limits apply to ready messages only. Needs format version 6, as do the
-    /// next two.
+    /// Applies the queue's length limits to ready messages only. Needs format version 6, as do
+    /// `single_active` and `normal_priority`.
     pub ready_limit: Option<ReadyLimit>,
     /// Only the oldest non-passive consumer of the `default` subscription gets messages. Fixed
     /// when the queue is created.
@@ -43,9 +43,9 @@ pub struct QueueOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReadyLimit {
-    /// A `max_length` of 1 stands for 0, which the settings cannot express.
+    /// Treats a `max_length` of 1 as 0, which the queue settings cannot express.
     pub zero_length: bool,
-    /// A `max_bytes` of 1 stands for 0, which the settings cannot express.
+    /// Treats a `max_bytes` of 1 as 0, which the queue settings cannot express.
     pub zero_bytes: bool,
 }
 
@@ -126,13 +126,13 @@ pub struct Exchange {
     pub name: String,
     /// How the exchange matches messages to bindings.
     pub kind: ExchangeKind,
-    /// Deletes it with its last binding.
+    /// Deletes the exchange when its last binding is removed.
     pub auto_delete: bool,
-    /// Clients cannot publish to it.
+    /// Whether clients are barred from publishing to the exchange directly.
     pub internal: bool,
     /// The exchange for messages that match no binding.
     pub alternate: Option<String>,
-    /// At most 32, with 4 KiB in total.
+    /// The exchange's labels: at most 32, with 4 KiB in total.
     pub labels: BTreeMap<String, String>,
     /// Messages that are published to it are delayed by their `x-delay` header, in milliseconds.
     /// Needs format version 6.

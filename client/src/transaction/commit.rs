@@ -12,9 +12,9 @@ use crate::producer::Receipt;
 use crate::runs::unsupported_error;
 use crate::transaction::{Committed, Placed, Skipped, Transaction};
 
-/// The detail that marks an unmet [`Transaction::require_length_below`].
+/// The error detail that marks an unmet [`Transaction::require_length_below`].
 pub(crate) const LENGTH_BELOW: (&str, &str) = ("condition", "length_below");
-/// The detail that marks a transaction which exceeds a queue's limit by itself.
+/// The error detail that marks a transaction which exceeds a queue's limit by itself.
 pub(crate) const NEVER_FITS: (&str, &str) = ("fits", "never");
 
 impl Transaction {
@@ -42,8 +42,8 @@ impl Transaction {
         Ok(done)
     }
 
-    /// Whether it has parts that an older server would silently ignore. A workflow journal record
-    /// needs no check, because such a server has no runs.
+    /// Whether the transaction has parts that an older server would silently ignore. A workflow
+    /// journal record needs no check, because such a server has no workflow runs.
     fn needs_version_7(&self) -> bool {
         let parts = &self.parts;
         !parts.joins.is_empty() || self.concerns_runs() && parts.record.is_none()
@@ -55,7 +55,8 @@ impl Transaction {
 
     async fn send_with_version_check(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut parts = self.parts.clone();
-        // An older server rejects this requirement.
+        // Add a requirement that an older server rejects, so that it cannot silently ignore the
+        // newer parts.
         parts.require.push(v1::Require {
             condition: Some(Condition::Joins(true)),
         });
@@ -95,9 +96,9 @@ impl Transaction {
         let commands = parts.addresses.iter().filter(|it| is_command(it)).count();
         let only_removes = publish.len() == commands && put.is_empty() && joins.is_empty();
         let only_settles = only_removes && cancel.is_empty() && take_parked.is_empty();
-        // A session needs the `publish` permission. Settles, cancels, records and removals of
-        // parked messages take effect only once, and a repeated resume is harmless. They are
-        // therefore safe without a session.
+        // A producer session needs the `publish` permission. Settles, cancels, journal records and
+        // removals of parked messages take effect only once, and a repeated resume is harmless, so
+        // these are safe without one.
         let without_session = || Box::pin(self.core.calls.write(parts.clone()));
         let transacting = async {
             if only_settles && settle.iter().any(|lease| lease.report.is_some()) {

@@ -17,7 +17,7 @@ pub(crate) struct JobLease {
 }
 
 impl JobLease {
-    /// `None` if the message has no lease: it was acknowledged automatically, or made by hand.
+    /// The delivery's lease; `None` if it has none, because it was auto-acknowledged or is a mock.
     pub(crate) fn of<T>(delivery: &Delivery<T>) -> Option<Self> {
         delivery.renewal().map(|_| Self {
             lease: delivery.pending_ack(),
@@ -36,7 +36,8 @@ impl<T> Delivery<T> {
 }
 
 impl Transaction {
-    /// Treats the transaction as that of a job, like [`Job::transaction`](crate::Job::transaction).
+    /// Makes the commit require this job's lease, like
+    /// [`Job::transaction`](crate::Job::transaction).
     #[doc(hidden)]
     pub fn of_job<T>(mut self, job: &Delivery<T>) -> Self {
         self.jobs.extend(JobLease::of(job));
@@ -46,7 +47,8 @@ impl Transaction {
     /// Like [`Transaction::try_commit`], but requires its jobs to still hold their leases.
     pub(crate) async fn commit_for_jobs(&mut self) -> Result<v1::TransactResponse, Error> {
         let mut jobs = std::mem::take(&mut self.jobs);
-        // A handler that has acknowledged its message itself has not lost it.
+        // Do not require leases that the handler acknowledged itself, earlier or in this
+        // transaction.
         jobs.retain(|job| !job.lease.is_committed() && !self.acks_job(job));
         if jobs.is_empty() {
             self.try_commit().await

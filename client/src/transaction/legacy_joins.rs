@@ -29,7 +29,7 @@ const KEPT: Duration = Duration::from_millis(KEPT_MS);
 const PAUSE_MS_MAX: u64 = 100;
 const FINALIZE: &str = "upgrade all nodes, and run `quorate cluster upgrade finalize`";
 
-/// A queue, and an encoded message in Base64.
+/// The message to publish when a fan-in or event completes: its queue, and its encoding in Base64.
 #[derive(Clone, Serialize, Deserialize)]
 struct Continuation {
     queue: String,
@@ -115,8 +115,8 @@ impl Transaction {
         }
     }
 
-    /// Checks that each waiter's timeout message is in its record's partition, since a signal has
-    /// to cancel that message.
+    /// Checks that each event's timeout message is in the same partition as the event's KV record,
+    /// since a signal has to cancel that message.
     async fn check_timers_are_local(&self) -> Result<(), Error> {
         let here = self.core.calls.bound_partition();
         for join in self
@@ -148,8 +148,9 @@ impl Transaction {
         Ok(())
     }
 
-    /// Makes sure that no name gets a second record. New records are only created in partition 0. A
-    /// transaction of just one step moves to the partition that has its record.
+    /// Makes sure that no fan-in or event gets a second KV record. New records are created only in
+    /// partition 0, and a transaction with just one such operation moves to the partition that has
+    /// its record.
     async fn move_to_record_partition(&mut self) -> Result<(), Error> {
         let here = self.core.calls.bound_partition().unwrap_or(0);
         for join in self.parts.joins.clone() {
@@ -193,8 +194,8 @@ impl Transaction {
         Ok(None)
     }
 
-    /// The request with the operations that follow from the current records, and the outcome of
-    /// each step.
+    /// Builds the request from the current KV records of its fan-ins and events. Also returns the
+    /// outcome of each of their operations.
     async fn build_request(
         &self,
         checks_timers: bool,
@@ -218,7 +219,8 @@ impl Transaction {
             if let Some(Record::Waiting(then)) = record.as_ref().filter(|_| checks_timers) {
                 is_late = !self.is_delayed(then).await?;
             }
-            // A transaction cannot cancel a timer that it sets itself.
+            // Apply signals first, because a transaction cannot cancel a timeout message that it
+            // publishes itself.
             steps.sort_by_key(|(_, join)| join.kind() != JoinKind::Signal);
             let mut ttl = Some(KEPT);
             for (index, join) in steps {
@@ -233,7 +235,7 @@ impl Transaction {
         Ok((std::mem::take(&mut all.parts), outcomes))
     }
 
-    /// Whether a waiter's timer is not due yet.
+    /// Whether the timeout message of an event is not due yet.
     async fn is_delayed(&self, then: &Continuation) -> Result<bool, Error> {
         let subs = Subscriptions::new(self.core.calls.clone(), then.queue.clone())
             .list()
@@ -246,7 +248,8 @@ impl Transaction {
     }
 }
 
-/// Returns the next record. `is_late`: the timer of a waiter has fired.
+/// Applies one fan-in or event operation to its KV record, and returns the new record. `is_late`
+/// means that the event's timeout has passed.
 fn apply(
     join: &v1::Join,
     record: Option<Record>,

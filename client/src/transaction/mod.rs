@@ -132,14 +132,14 @@ pub struct Placed {
     pub receipts: Vec<Receipt>,
 }
 
-/// Which messages to exchanges [`Transaction::commit_skipping`] skips.
+/// Which failures to publish through an exchange [`Transaction::commit_skipping`] tolerates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Tolerance {
-    /// Those that reach no queue.
+    /// Skips messages that reach no queue.
     Unroutable,
-    /// Also those that a queue rejects, for example because it is full. Other queues still get
-    /// them.
+    /// Also skips a queue that rejects a message, for example because it is full. Other queues
+    /// still get the message.
     Rejected,
 }
 
@@ -243,7 +243,8 @@ impl Transaction {
             .settle
             .iter()
             .any(|lease| settles_delivery(lease, delivery));
-        // Tokens repeat between partitions. A run's last record settles its message.
+        // Check the partition too, since tokens repeat between partitions. A workflow run's final
+        // journal record also settles its message.
         self.leases.admits(delivery) && is_settled || self.parts.record.is_some()
     }
 
@@ -353,7 +354,7 @@ impl Transaction {
         match body {
             Ok(body) => {
                 let encoded = Encoder::new(content_type).encode(meta, body);
-                // An addressed message needs a batch of its own.
+                // A message addressed to a workflow run needs a batch of its own.
                 let batches = self.parts.publish.len() as u32;
                 let is_addressed = self
                     .parts
@@ -414,7 +415,8 @@ impl Transaction {
 
     fn cancel_one(mut self, queue: &str, message: Which, if_delayed: bool) -> Self {
         let (position, id) = message.into_position_and_id();
-        // The server applies cancels before steps.
+        // The server applies cancels before event operations, so a transaction cannot cancel the
+        // message of an event that it also waits for or signals.
         if let Some(step) = self
             .parts
             .joins

@@ -14,7 +14,7 @@ use crate::partitioned::cross_partition_error;
 pub(crate) struct Leases {
     count: usize,
     partition: Option<u32>,
-    /// A second partition, which is an error.
+    /// The partition of a delivery that differs from the first. Committing is then an error.
     other: Option<u32>,
     /// Whether any delivery is from a partitioned queue.
     is_partitioned: bool,
@@ -102,7 +102,9 @@ impl Transaction {
         self.acks
             .iter()
             .for_each(|ack| ack.report_partition_count(queue, partitions));
-        // Before format version 7, a signal cancels a timer, which may be in any partition.
+        // A fan-in or event operation is repeated only if the partitioned queue is the one being
+        // settled: before format version 7, a signal cancels a timeout message that may be in any
+        // partition.
         let repeats =
             self.parts.joins.is_empty() || self.parts.settle.iter().any(|it| it.queue == queue);
         if repeats {
@@ -116,7 +118,7 @@ impl Transaction {
         self.parts.namespace = self.core.calls.namespace();
     }
 
-    /// Whether it reads or writes any KV key but that of a reply.
+    /// Whether the transaction reads or writes any KV key other than a reply's.
     fn uses_keys(&self) -> bool {
         let required = self
             .parts
@@ -130,7 +132,7 @@ impl Transaction {
         keys.any(|key| !key.starts_with(REPLY_PREFIX))
     }
 
-    /// Whether it depends on stored messages other than its deliveries.
+    /// Whether the transaction depends on stored messages other than its deliveries.
     fn names_other_messages(&self) -> bool {
         let v1::TransactRequest {
             require,

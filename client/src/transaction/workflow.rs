@@ -53,7 +53,8 @@ impl Transaction {
         self.leases.add(delivery);
         self.jobs.clear();
         self.parts.record = Some(Box::new(record));
-        // Steps keep their order without waiting, and a full queue must not hold up the worker.
+        // Do not wait for relays: a workflow's steps keep their order anyway, and a full queue must
+        // not hold up the worker.
         self.without_waiting_for_arrival()
     }
 
@@ -113,7 +114,8 @@ impl Transaction {
         true
     }
 
-    /// Gives each signal the partition of its run. Runs never move, so that stays correct.
+    /// Looks up the partition of each signal's workflow run. Runs never move, so the result stays
+    /// valid.
     pub(super) async fn locate_runs(&mut self) -> Result<(), Error> {
         let partitions = try_join_all(
             self.unlocated
@@ -149,7 +151,8 @@ impl Transaction {
         let (earlier, rest) = self.parts.publish.split_at(address.nth as usize);
         let workflow = &rest[0].queue;
         let partitions = self.core.counts().get(&self.core.calls, workflow).await?;
-        // The transaction may start the run itself.
+        // If this transaction also starts the workflow run, use the partition of that start
+        // message.
         let starts = earlier
             .iter()
             .filter(|batch| batch.queue == *workflow)
@@ -158,7 +161,8 @@ impl Transaction {
         if let Some((meta, ..)) = starts.find(|(meta, ..)| meta.id == signal.run.id) {
             return Ok(destination(&meta, partitions.max(1)).unwrap_or(0));
         }
-        // The commit itself refuses a signal for its own partition, but a relayed one only later.
+        // No lookup is needed if the commit runs in the workflow run's partition, because it then
+        // refuses a bad signal itself. A relayed signal would be refused only after the commit.
         let own = self.core.calls.bound_partition().unwrap_or(0);
         let certain = signal.run.known_partition(partitions);
         if certain == Some(own) || certain.is_some() && self.has_only_one_signal() {
@@ -169,7 +173,8 @@ impl Transaction {
         if certain.is_none() && may_wait {
             return Ok(found.await?.unwrap_or(0));
         }
-        // A partition that is down must not hold up the worker, or a commit that could relay.
+        // Limit the lookup, so that a partition that is down holds up neither a worker nor a commit
+        // that could relay the signal.
         match timeout(LOCATE_TIMEOUT, found).await {
             Ok(Ok(found)) => Ok(found.unwrap_or(0)),
             Ok(Err(error)) if !error.is_no_leader() && !error.is_out_of_time() => Err(error),
@@ -225,8 +230,8 @@ pub(crate) fn locate_receiver<'a>(
     })
 }
 
-/// A finished run accepts only the repeat of a signal, and stores nothing. Asks it directly,
-/// because the refusal of a relayed signal would go unnoticed.
+/// Sends a signal directly to a finished workflow run, which accepts it only as a duplicate and
+/// stores nothing. If it were relayed, a refusal would go unnoticed.
 async fn confirm_duplicate_signal(
     core: &Core,
     workflow: &str,

@@ -365,10 +365,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
     }
 }
 
-/// Lets the partitions share one wait, since a batch comes from only one of them.
+/// Shares one linger period among the partitions, since each batch comes from only one of them.
 struct Linger {
     time: Duration,
-    /// The partitions that have had a batch since the last wait; empty if that gave a full batch.
+    /// The partitions that have had a batch since the last linger; empty if that linger filled a
+    /// batch.
     served: BTreeSet<u32>,
 }
 
@@ -376,7 +377,7 @@ impl Linger {
     /// How long the next batch of a partition may wait.
     fn time_for(&mut self, partition: u32) -> Duration {
         if !self.served.is_empty() && self.served.insert(partition) {
-            // Its messages were in the buffer while another partition's batch waited.
+            // This partition's messages already waited while another partition's batch lingered.
             return Duration::ZERO;
         }
         self.served.clear();

@@ -174,8 +174,8 @@ impl<T> Handling<T> {
                     last,
                 },
         } = &self.message;
-        // A conflict names the version that it found, so the same text means that nothing has
-        // changed.
+        // A conflict's text includes the version found, so the same text twice means that nothing
+        // has changed and a rerun cannot help.
         if self.on_conflict == OnConflict::Retry || why.starts_with(CONFLICT) && why == *last {
             tracing::info!("retrying the message: {why}");
             delivery.settle_shared(Outcome::retry().because(why));
@@ -188,7 +188,8 @@ impl<T> Handling<T> {
             delivery.settle_shared(Outcome::snooze(SNOOZE));
             return None;
         }
-        // The commit stalled, so another message may have taken its handler slot.
+        // After a stalled commit, release the message instead of rerunning it, because another
+        // message may have taken its handler slot.
         if has_stalled {
             self.reruns.release(
                 delivery,
@@ -246,8 +247,8 @@ pub(super) fn with_acks<T>(
     transaction
 }
 
-/// Warns if a fan-in or event step came too late, since a handler that returns its transaction
-/// cannot read the outcomes.
+/// Warns if a fan-in or event operation came after its timeout, since a handler that returns its
+/// transaction cannot read the outcomes.
 pub(super) fn warn_if_late(done: &v1::TransactResponse) {
     if done
         .outcomes()
@@ -278,8 +279,8 @@ fn is_stale_lease(error: &Error) -> bool {
     }
 }
 
-/// Whether one fan-in or event has too many steps in transit. Unlike a full queue, that must not
-/// stop other messages.
+/// Whether the error says that one fan-in or event has too many operations in transit. Unlike a
+/// full queue, that must not stop other messages.
 fn is_join_backpressure(error: &Error) -> bool {
     matches!(error, Error::Refused(refusal) if refusal.details.get("what") == Some("steps in transit"))
 }

@@ -52,7 +52,7 @@ pub enum Handled {
     Again(String),
 }
 
-/// Marks the reason of an [`Handled::Again`] that is a conflict.
+/// The prefix that marks the reason of a [`Handled::Again`] as a conflict.
 pub(super) const CONFLICT: &str = "Conflict: ";
 
 impl Handled {

@@ -34,7 +34,8 @@ pub struct Job<T> {
     delivery: Arc<Delivery<T>>,
     core: Core,
     forgotten: Arc<AtomicBool>,
-    /// Dropped when the handler returns, or else with the last clone.
+    /// Signals the handler's exit by being dropped: when the handler returns, or else with the
+    /// job's last clone.
     running: Arc<Mutex<Option<oneshot::Sender<()>>>>,
     /// The handler's concurrency slot. Set only for a run of a partitioned workflow, while its
     /// handler runs.
@@ -71,8 +72,8 @@ impl<T> Job<T> {
         )
     }
 
-    /// Marks the handler as finished. If it dropped a transaction of this job, its acknowledgement
-    /// becomes a failure.
+    /// Marks the handler as finished. If it dropped one of this job's transactions unused, turns
+    /// its acknowledgement into a failure.
     pub(super) fn on_handler_return(&self, handled: Handled) -> Handled {
         self.running.lock().take();
         match handled {
@@ -133,8 +134,8 @@ impl<T> Job<T> {
         self
     }
 
-    /// Awaits a request to the job's partition. While it takes much longer than `expected`, other
-    /// partitions may use the handler's slot.
+    /// Awaits a request to the job's partition. If it takes much longer than `expected`, messages
+    /// of other partitions may use this handler's concurrency slot meanwhile.
     pub(crate) async fn await_partition<F: Future>(
         &self,
         expected: Duration,

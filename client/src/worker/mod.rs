@@ -184,20 +184,21 @@ impl<T, C> Worker<T, C> {
         self
     }
 
-    /// Makes it fail with reason `INVALID` if the subscription acknowledges on delivery, now or
-    /// later.
+    /// Makes the worker fail with reason `INVALID` if the subscription uses auto-ack, now or later.
     #[doc(hidden)]
     pub fn needs_leases(mut self) -> Self {
         self.consumer = self.consumer.needs_leases();
         self
     }
 
-    /// Makes it a worker of a workflow. Its handler must open an execution.
+    /// Marks the worker as one whose messages are workflow runs. Its handler must open an
+    /// `Execution` for each.
     #[doc(hidden)]
     pub fn executes_runs(mut self) -> Self {
         self.consumer = self.consumer.executes_runs();
         self.rules.executes_runs = true;
-        // A prefetched run counts as interrupted if the worker dies.
+        // Default to no prefetch, because a prefetched workflow run counts as interrupted if the
+        // worker dies.
         self.prefetch.get_or_insert(0);
         self
     }
@@ -334,7 +335,8 @@ impl Working {
     }
 }
 
-/// Returns `None` if the worker was stopped and the cluster does not respond.
+/// Attaches the worker's consumer. Returns `None` if the worker was stopped and the cluster does
+/// not respond.
 async fn attach<T, C>(
     consumer: ConsumerBuilder<T, C>,
     stop: impl Future<Output = ()>,

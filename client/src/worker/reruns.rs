@@ -22,11 +22,11 @@ const LIMIT_TIMEOUT: Duration = Duration::from_secs(2);
 /// it is evicted.
 const RELEASED_MAX: usize = 4096;
 
-/// The handler runs of one attempt that ended in a conflict or transient error.
+/// The conflicts and transient errors that made a handler rerun within one attempt.
 #[derive(Default)]
 pub(super) struct Conflicts {
     pub(super) count: u32,
-    /// The reason for the last one.
+    /// The reason for the most recent rerun.
     pub(super) last: String,
 }
 
@@ -54,9 +54,10 @@ impl Reruns {
         }
     }
 
-    /// Whether a rerun needs a new lease, because the subscription has a rate.
+    /// Whether a handler's rerun needs a new lease, because the subscription has a rate limit.
     pub(super) async fn needs_lease<T>(&self, calls: &Caller, delivery: &Delivery<T>) -> bool {
-        // An automatically acknowledged message cannot be released.
+        // Partitioned queues have no rate limit, and an auto-acknowledged message cannot be
+        // released.
         if delivery.partition().is_some_and(|partition| partition > 0)
             || delivery.renewal().is_none()
         {

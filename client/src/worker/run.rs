@@ -40,7 +40,8 @@ async fn next_paced<T, C: Codec<T>>(
 ) -> Option<Result<Delivery<T>, ReceiveError>> {
     loop {
         pace.wait().await;
-        // A rerun may take the token while this waits for a message.
+        // Check the rate limit at every poll, because a rerun may use up the allowance while this
+        // waits for a message.
         let mut next = pin!(consumer.next());
         let due = poll_fn(|cx| {
             if pace.is_due() {
@@ -73,12 +74,12 @@ pub(super) struct Run<T, C> {
     pub(super) background: Background,
 }
 
-/// Running handlers, and the lanes they occupy.
+/// Running handlers, and the lanes (keys, or the whole queue in `total` order) that they block.
 struct Running<T> {
     tasks: JoinSet<Option<WorkItem<T>>>,
     occupied: HashMap<Id, (Lane, HandlerExit)>,
-    /// Tasks that each vacate a cancelled handler's lane, once it has ended or the grace period is
-    /// over.
+    /// One task per cancelled handler, which unblocks its key once it has ended or the grace period
+    /// is over.
     cancelled: JoinSet<()>,
     grace: Duration,
 }
@@ -88,7 +89,7 @@ type Ended<T> = Result<(Id, Option<WorkItem<T>>), JoinError>;
 
 impl<T> Running<T> {
     /// Cleans up after a handler task. If the handler must run again, returns its message and the
-    /// lane that it still occupies.
+    /// lane that keeps later messages blocked.
     fn on_task_end(&mut self, ended: Ended<T>) -> Option<(WorkItem<T>, Option<Lane>)> {
         let (id, again) = ended.unwrap_or_else(|error| (error.id(), None));
         let occupied = self.occupied.remove(&id);
@@ -286,8 +287,8 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         let lends = self.rules.executes_runs && delivery.partition().is_some();
         let slot = lends.then(|| Slot::new(stalls));
         let job = job.with_slot(slot.as_ref());
-        // Each wrapper below would double an unboxed future, and overflow the stack in debug
-        // builds.
+        // Box the handler's future: each wrapper below would otherwise double its size, and
+        // overflow the stack in debug builds.
         let work =
             span.in_scope(|| catch_unwind(AssertUnwindSafe(|| Box::pin(handler(job.clone())))));
         let work = in_context(context, async move {
@@ -355,9 +356,11 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
             self.running.tasks.shutdown().await;
             let _ = tokio::time::timeout_at(end, self.background.finish()).await;
         };
-        // The messages behind a stalled commit or a running handler are still in the buffer.
+        // Keep renewing the buffered messages that wait behind a stalled commit or a running
+        // handler.
         self.consumer.renewing_prefetched(handlers).await;
-        // More may have arrived, and detaching would mark such runs as interrupted.
+        // Release any messages that arrived meanwhile, because detaching would mark workflow runs
+        // among them as interrupted.
         self.consumer.release_untaken();
         if ended.is_ok() {
             let _ = self.consumer.settled().await; // `detach` reports a closed consumer

@@ -28,7 +28,7 @@ pub(super) struct Stalls {
     permits: Arc<Semaphore>,
 }
 
-/// One stalled commit, until it is dropped.
+/// A guard that counts one commit as stalled until it is dropped.
 pub(super) struct Stall {
     count: watch::Sender<usize>,
     _leases: Stalled,
@@ -47,8 +47,8 @@ impl Stalls {
         self.count.subscribe()
     }
 
-    /// Runs the commit of these messages. If it stalls, the caller drops the stall once they are
-    /// settled.
+    /// Awaits the commit of these messages. If it was slow, also returns a `Stall`, which the
+    /// caller drops once they are settled.
     pub(super) async fn watch<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
@@ -85,8 +85,8 @@ impl Stalls {
     }
 }
 
-/// The handler slot of a workflow's run. Unlike other handlers, a run continues after a stall, so
-/// it has to get a slot back.
+/// The concurrency slot of a workflow run. Unlike other handlers, a run continues after a stalled
+/// request, so it must reacquire the slot that it gave up.
 pub(super) struct Slot {
     stalls: Stalls,
     permit: Mutex<Option<OwnedSemaphorePermit>>,
@@ -100,7 +100,8 @@ impl Slot {
         })
     }
 
-    /// Runs a request, and lends the slot while that takes much longer than `expected`.
+    /// Awaits a request. If it takes much longer than `expected`, gives up the concurrency slot,
+    /// and reacquires one afterwards.
     pub(super) async fn watch<T, F: Future>(
         &self,
         delivery: &Arc<Delivery<T>>,
@@ -159,7 +160,7 @@ impl Background {
         tasks.is_empty()
     }
 
-    /// Waits for all. Dropping the future cancels them.
+    /// Waits for all stalled commits. Dropping the future cancels them.
     pub(super) async fn finish(&self) {
         let mut tasks = std::mem::take(&mut *self.0.lock());
         while tasks.join_next().await.is_some() {}

@@ -38,7 +38,7 @@ pub type LocalStep<A, O> = StepBuilder<Local, A, O>;
 /// A step that a queue's consumer or a child workflow executes; see [`Run::call`].
 pub type QueueStep<A, O> = StepBuilder<Queued, A, O>;
 
-/// A step that can be issued.
+/// A workflow step with all its options, ready to be passed to the replay engine.
 pub(super) struct Prepared {
     pub(super) name: String,
     pub(super) spec: StepSpec,
@@ -119,8 +119,8 @@ impl<K, A, O> StepBuilder<K, A, O> {
         self
     }
 
-    /// Like [`Self::undo`], with a step that this queue serves. It gets the key and headers
-    /// of the step's message, if that has one.
+    /// Like [`Self::undo`], but the undo is a message published to this queue. It gets the key and
+    /// headers of the step's message, if the step has one.
     pub fn undo_on<C: Codec<A>>(mut self, queue: &Queue<A, C>) -> Self {
         self.undo = Some(Prepared::call(queue.name(), &queue.codec, &self.argument));
         self
@@ -128,7 +128,8 @@ impl<K, A, O> StepBuilder<K, A, O> {
 }
 
 impl<A, O> StepBuilder<Local, A, O> {
-    /// Fails the step after this many attempts. By default, the workflow's limit parks the run.
+    /// Fails the step after this many attempts. By default, the run is parked at the workflow's
+    /// attempt limit instead.
     pub fn attempts(self, attempts: u32) -> Self {
         self.change(|step| step.spec.attempts = Some(attempts))
     }

@@ -21,7 +21,7 @@ use super::step::{self, Attempt, Step};
 use crate::json;
 use crate::worker::panic_reason;
 
-/// A workflow's function, without its types.
+/// A type-erased workflow function.
 pub(super) type Code = Arc<dyn Fn(Run, Bytes) -> BoxFuture<'static, Ending> + Send + Sync>;
 
 pub(super) fn erase_types<I, O, F>(
@@ -61,7 +61,8 @@ impl Wake for Woken {
     }
 }
 
-/// The future of the workflow's code. Only results wake it, so it runs the same in each replay.
+/// The future of the workflow's code. Only operation results wake it, so it behaves the same in
+/// each replay.
 struct Task {
     future: Option<BoxFuture<'static, Ending>>,
     woken: Arc<Woken>,
@@ -145,7 +146,7 @@ pub(super) async fn drive(run: &Run, code: &Code) {
             Event::Stop => break,
         }
     }
-    // A step's closure may hold a clone of the run.
+    // Break the reference cycle: a step's closure may hold a clone of the run.
     drop(task);
     let ops = std::mem::take(&mut *run.0.ops.lock());
     drop(ops);

@@ -151,7 +151,8 @@ impl<I, O> Workflow<I, O> {
         &self.name
     }
 
-    /// Its queue. Any publish to it starts a run, also one in a transaction or a schedule.
+    /// The workflow's queue. Any message published to it starts a run, including from a transaction
+    /// or a schedule.
     pub fn queue(&self) -> Queue<I, Json> {
         Queue::new(self.core.clone(), self.name.clone(), Json)
     }
@@ -190,10 +191,10 @@ impl<I, O> Workflow<I, O> {
         match self.probe().await {
             Err(error) if error.reason() == Some(&Reason::UnknownQueue) => {
                 match self.create(&QueueSpec::new()).await {
-                    // Another client may have created it with other settings.
                     Err(refusal) if refusal.reason() == Some(&Reason::PermissionDenied) => {
                         return Err(error);
                     }
+                    // Another client may have just created the workflow with other settings.
                     Err(refusal) => self.probe().await.map_err(|_| refusal)?,
                     Ok(_) => {}
                 }

@@ -70,7 +70,7 @@ pub(super) struct Awaited {
     pub(super) waker: Option<Waker>,
 }
 
-/// Withdraws a wait whose future is dropped.
+/// A guard that withdraws a pending wait when its future is dropped.
 struct Issued<'a>(&'a Run, OpId);
 
 impl Drop for Issued<'_> {
@@ -269,8 +269,8 @@ impl Run {
         self.0.execution.patched(name).expect("the name of a patch")
     }
 
-    /// Replaces [`Run::patched`] once no run needs the old branch. The call can go when the runs
-    /// that `patched` has recorded have ended.
+    /// Replaces [`Run::patched`] once no run needs the old branch. This call can in turn be removed
+    /// once all runs that called `patched` have ended.
     ///
     /// # Panics
     /// If the name does not have 1 to 256 bytes.
@@ -303,7 +303,8 @@ impl Run {
         Ok(op)
     }
 
-    /// Returns the JSON, and an error for it if it is a signal that the run has skipped.
+    /// Waits for an operation's JSON result. For a signal that an earlier execution skipped, also
+    /// returns the recorded decoding error.
     async fn result_of(
         &self,
         issued: Result<OpId, Rejection>,
@@ -353,7 +354,8 @@ impl Run {
         })
     }
 
-    /// The code does not get such an error, because ignoring it would skip a step or its result.
+    /// Ends the execution with a bug, and never resolves. The workflow code does not get the error,
+    /// because ignoring it would skip a step or its result.
     fn end_with_bug<T>(&self, problem: String) -> Pending<T> {
         self.0.execution.end(Ending::Bug(problem));
         pending()

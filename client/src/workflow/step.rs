@@ -47,7 +47,7 @@ pub(super) struct Attempt {
     pub(super) run_id: String,
     pub(super) attempt: u32,
     pub(super) token: u64,
-    /// Bound to the run's partition.
+    /// The client state, bound to the run's partition.
     pub(super) core: Core,
     pub(super) transaction: Mutex<Option<Transaction>>,
 }
@@ -135,7 +135,7 @@ fn error_to_result(error: impl Display + 'static) -> StepResult {
     }
 }
 
-/// Makes one attempt.
+/// Runs one attempt of a local step.
 pub(super) async fn attempt(step: Step, body: Body, timeout: Option<Duration>) -> StepResult {
     let work = CURRENT.scope(step.clone(), async move { body().await });
     let work = AssertUnwindSafe(work).catch_unwind();

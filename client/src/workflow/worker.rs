@@ -17,7 +17,8 @@ use crate::queue::Queue;
 use crate::runs::RunInfo;
 use crate::worker::{Handled, Job, Worker, Working};
 
-/// A run spends most of its time waiting for commits, so a worker executes many.
+/// Default number of concurrent runs. High, because a run spends most of its time waiting for
+/// commits.
 const CONCURRENCY: usize = 64;
 
 /// Executes the runs of a workflow; see [`Workflow::worker`].

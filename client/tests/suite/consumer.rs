@@ -109,7 +109,8 @@ async fn next_after_a_commit(late_leases: bool) -> u64 {
     fake.state.lock().late_leases = late_leases;
     fake.state.lock().cut_settle = Some(false);
     first.ack().await.unwrap();
-    // The fake keeps the lease, like a leader that read it just before the commit.
+    // The fake server will still redeliver the lease, like a leader that read it just before the
+    // commit.
     transaction.commit().await.unwrap();
     consumer.set_credit(10);
     take(&mut consumer, 1).await[0].position

@@ -199,9 +199,9 @@ impl Connector for ByName {
     }
 }
 
-/// The leader's host disappears silently and another host takes its name. Every open stream finds
-/// the new host, even one that looks after the others have found it, and even if there is no other
-/// node to ask.
+/// The leader's host disappears silently and another host takes its name. Every open stream must
+/// find the new host, even one that checks later than the others, and even with no other node to
+/// ask.
 #[tokio::test]
 async fn all_streams_reconnect_when_the_leaders_hostname_moves_to_a_new_host() {
     for has_follower in [true, false] {

@@ -14,10 +14,11 @@ use super::state::{Replay, Stage, Step, bounded_error, entry_size, new_entry};
 use crate::error::{Error, Unmet};
 use crate::transaction::Transaction;
 
-/// No more is added to a record of this size. One more value still fits in a request.
+/// A journal record takes no more entries once it has this size, so that it still fits in a request
+/// with one more value.
 const RECORD_BYTES: u64 = 2 << 20;
-/// Once this many `Replay::notes` are pending, they get their own record, so that the record that
-/// ends the lease always has room for the rest.
+/// Once this many `Replay::notes` are pending, they get a journal record of their own, so that the
+/// record that ends the lease always has room for the rest.
 const NOTES_MAX: usize = RECORD_ENTRIES_MAX - 1;
 /// How long a step waits after its queue or its transaction has met backpressure.
 const BACKPRESSURE_DELAY: Duration = Duration::from_secs(2);
@@ -56,10 +57,10 @@ impl Batch {
 }
 
 impl Replay {
-    /// A batch with just the notes.
+    /// A batch with only the pending `Replay::notes`, and no step results or new operations.
     pub(super) fn notes_batch(&self) -> Batch {
-        // After a bug, keep only patch notes: the fixed code might not withdraw the same waits, but
-        // a patch still explains the steps that ran under it.
+        // After a bug in the workflow code, keep only patch entries: the fixed code might not
+        // withdraw the same waits, but a patch still explains the steps that ran under it.
         let is_valid =
             |note: &&JournalEntry| self.broken.is_none() || note.kind() == JournalKind::Patched;
         let mut batch = Batch::default();
@@ -67,8 +68,8 @@ impl Replay {
         batch
     }
 
-    /// Builds the next record, if one is needed. Unless `proceeds` is set, it has step results but
-    /// no new operations.
+    /// Builds the next journal record, if one is needed. Unless `proceeds` is set, it has step
+    /// results but no new operations.
     pub(super) fn next_batch(&mut self, proceeds: bool) -> Option<Batch> {
         if proceeds {
             self.fail_oversized_calls();
@@ -140,7 +141,8 @@ impl Replay {
         }
     }
 
-    /// Adds the messages of steps, and the cancellations of children, for one queue.
+    /// Adds the messages that steps publish, and the cancellations of child runs, for a single
+    /// queue.
     fn add_messages(&self, batch: &mut Batch) {
         for (id, name, step) in self.steps() {
             let Some(call) = &step.spec.call else {
@@ -210,7 +212,8 @@ impl Replay {
             && self.is_failing()
     }
 
-    /// Call once the batch is committed. Its entries take effect when they are applied.
+    /// Clears the pending step results of a batch that has been committed. Its journal entries take
+    /// effect later, when they are applied.
     pub(super) fn on_recorded(&mut self, batch: &Batch) {
         self.completions.drain(..batch.completions);
         if !batch.messages.is_empty() {
@@ -218,8 +221,8 @@ impl Replay {
         }
     }
 
-    /// Whether the run has failed or is cancelled, also by an entry that is not applied yet. A
-    /// refused signal must then not keep its step from being undone.
+    /// Whether the run has failed or is cancelled, even by a journal entry that is not applied yet.
+    /// A step's refused signal is then dropped, so that the step can be recorded and undone.
     pub(super) fn is_ending(&self) -> bool {
         let is_cancel = |entry: &JournalEntry| entry.kind() == JournalKind::Cancel;
         self.is_failing() || self.is_cancelled || self.pending.iter().any(is_cancel)
@@ -257,8 +260,8 @@ impl Replay {
             [(_, call, address)]
                 if error.is_backpressure() || address.kind() == RunAddressKind::CancelChild =>
             {
-                // Each try may need a replay, so a run that has been stuck for longer tries less
-                // often.
+                // Each retry may need a replay, so the delay grows with the time that the run has
+                // been stuck.
                 let stuck = Duration::from_millis(self.clock_ms.saturating_sub(self.now_ms));
                 let delay = (stuck / 2).clamp(
                     BACKPRESSURE_DELAY,

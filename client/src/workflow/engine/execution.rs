@@ -33,15 +33,15 @@ const SLOW_REPLAY: Duration = Duration::from_millis(20);
 /// After executing this long, a run suspends as soon as it waits, so that a polling run does not
 /// monopolize its worker.
 const TURN: Duration = Duration::from_secs(1);
-/// The longest wait of one read.
+/// The longest time that one journal read waits for new entries.
 const POLL_MAX: Duration = Duration::from_secs(1);
-/// The pause before a record is sent again.
+/// The pause before a failed journal record commit is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// How long the result of a step is kept while its transaction meets backpressure. It is short,
 /// because the run occupies a worker meanwhile.
 const BACKPRESSURE_WAIT: Duration = Duration::from_millis(300);
 
-/// What a worker can ask of its executions.
+/// Flags by which a worker controls the workflow runs that it executes.
 #[derive(Debug, Default)]
 pub struct Controls {
     /// The worker is stopping, so runs suspend as soon as their running steps have ended.
@@ -52,9 +52,10 @@ pub struct Controls {
 
 /// One execution of a run, from its replay until its lease ends.
 pub struct Execution {
-    /// Bound to the run's partition.
+    /// The client state, bound to the run's partition.
     core: Core,
-    /// `None` in a read-only replay that checks the code against the journal.
+    /// The run's leased message; `None` in a read-only replay that checks the code against the
+    /// journal.
     job: Option<Job<Bytes>>,
     controls: Arc<Controls>,
     replay: Mutex<Replay>,
@@ -63,9 +64,9 @@ pub struct Execution {
     verdict: Mutex<Option<Handled>>,
 }
 
-/// How far the journal is known.
+/// How much of the journal this execution has loaded and written.
 struct Progress {
-    /// The number of the first entry that is not loaded.
+    /// The number of the first journal entry that is not loaded.
     seen: u64,
     records: u64,
     /// A recent reading of the cluster's clock.
@@ -76,7 +77,7 @@ struct Progress {
     replays: bool,
 }
 
-/// Some of a journal's entries, up to its end.
+/// A journal's entries from some point up to its current end.
 struct Entries {
     entries: Vec<JournalEntry>,
     last_page: v1::ShowRunResponse,
@@ -240,12 +241,13 @@ impl Execution {
         self.replay.lock().identity.key.clone()
     }
 
-    /// The job whose lease it holds; `None` in a check.
+    /// The job whose lease this execution holds; `None` in a read-only replay check.
     pub fn job(&self) -> Option<&Job<Bytes>> {
         self.job.as_ref()
     }
 
-    /// Issues an operation. After [`Event::Undo`], it must be that undo.
+    /// Registers an operation that the workflow code has started. After [`Event::Undo`], it must be
+    /// the requested undo.
     ///
     /// # Errors
     /// See [`Rejection`].
@@ -259,8 +261,9 @@ impl Execution {
         self.replay.lock().withdraw(op)
     }
 
-    /// Reports that the signal of a wait cannot be decoded, before the code learns of that. If the
-    /// code goes on, each replay gets [`Resolution::Skipped`](super::Resolution::Skipped).
+    /// Reports that a wait's signal cannot be decoded. Call it before the workflow code sees the
+    /// error. If the code continues, each replay gets
+    /// [`Resolution::Skipped`](super::Resolution::Skipped).
     pub fn skip_signal(&self, op: OpId, reason: &str) {
         if self.job.is_some() {
             tracing::warn!("in the run {:?}, {reason}", self.id());
@@ -276,7 +279,8 @@ impl Execution {
         self.replay.lock().patched(name)
     }
 
-    /// Takes the new branch of a patch that no run may have passed by.
+    /// Takes the new branch of a patch unconditionally. A run that has already taken the old branch
+    /// fails its replay.
     ///
     /// # Errors
     /// The name is invalid.
@@ -284,7 +288,7 @@ impl Execution {
         self.replay.lock().deprecate_patch(name)
     }
 
-    /// The time of the last result, in Unix milliseconds.
+    /// The time of the last result that the workflow code received, in Unix milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.replay.lock().now_ms
     }
@@ -300,7 +304,7 @@ impl Execution {
         uuid(self.replay.lock().random(Draw::Uuid))
     }
 
-    /// Reports the end of the code. Only the first report counts.
+    /// Reports how the workflow code has ended. Only the first report counts.
     pub fn end(&self, ending: Ending) {
         self.replay.lock().end(ending);
     }
@@ -328,8 +332,8 @@ impl Execution {
             .map(|problem| failure::split(problem).0.into())
     }
 
-    /// Waits for the next event. The code must be blocked. If the future is dropped, the execution
-    /// must not be used again.
+    /// Waits for the next event for the host. Call it only while the workflow code is blocked. If
+    /// the future is dropped, the execution must not be used again.
     pub async fn next(&self) -> Event {
         if let Some(event) = self.replayed_event() {
             return event;
@@ -366,7 +370,8 @@ impl Execution {
             Some(Reason::StaleLease | Reason::UnknownRun)
         );
         if is_lost || is_uncertain(error) || error.is_no_leader() {
-            // The next replay finds out what was recorded.
+            // The commit may have been applied, so release the run: the next replay shows what was
+            // recorded.
             tracing::warn!(%error, "releasing the run");
             return Outcome::release().into();
         }
@@ -421,7 +426,7 @@ impl Execution {
         Outcome::retry().because(reason).with_stack(stack).into()
     }
 
-    /// The transaction that ends the lease. The worker commits it.
+    /// Builds the transaction that ends the run's lease. The worker commits it.
     fn build_settlement(
         &self,
         job: &Job<Bytes>,
@@ -453,7 +458,7 @@ impl Execution {
         transaction.with_record(job, record)
     }
 
-    /// Commits a batch, and loads its entries with any that came before them.
+    /// Commits a batch to the journal, and loads its entries along with any appended before them.
     async fn record(
         &self,
         job: &Job<Bytes>,
@@ -487,7 +492,8 @@ impl Execution {
             let Some(target) = committed.as_ref().err().and_then(absent_receiver) else {
                 break committed;
             };
-            // A cancellation may have arrived while the step was running.
+            // A signal's target cannot receive it. Read new entries: if the run was cancelled
+            // during the step, the signal is dropped instead.
             self.read_new_entries(job, progress, Duration::ZERO).await?;
             if !self.replay.lock().is_ending() || !transaction.remove_signal(target) {
                 break committed;
@@ -520,7 +526,7 @@ impl Execution {
         Ok(())
     }
 
-    /// Loads the entries that have arrived, or waits for one.
+    /// Loads new journal entries, waiting for one if there are none.
     async fn read_new_entries(
         &self,
         job: &Job<Bytes>,
@@ -563,7 +569,8 @@ impl Execution {
             .map(|until_ms| progress.instant_of(until_ms))
             .filter(|due| *due < limit);
         if due.is_some_and(|due| due <= Instant::now()) {
-            // The cluster's clock advances only with its log, so a record is needed to read it.
+            // The deadline has passed locally. Commit a record to learn the cluster time, which
+            // advances only with its log.
             let batch = self.replay.lock().notes_batch();
             return self.record(job, progress, batch).await;
         }
@@ -594,7 +601,8 @@ impl Progress {
         }
     }
 
-    /// When the cluster's clock is expected to reach a time. At most an hour from now.
+    /// The local instant at which the cluster's clock should reach `time_ms`; at most an hour from
+    /// now.
     fn instant_of(&self, time_ms: u64) -> Instant {
         let (read_at, clock_ms) = self.clock;
         read_at + Duration::from_millis(time_ms.saturating_sub(clock_ms).clamp(1, 3_600_000))

@@ -21,7 +21,8 @@ const ARGUMENT_BYTES_SHOWN: usize = 256;
 /// Conflicts in a row after which a step is postponed.
 const CONFLICTS_MAX: u32 = 20;
 const CONFLICT_DELAY: Duration = Duration::from_secs(1);
-/// A cancelled run that issues this many operations is ignoring the cancellation in a loop.
+/// After this many operations are rejected, a cancelled run is assumed to be ignoring the
+/// cancellation in a loop.
 const REJECTIONS_MAX: u64 = 100;
 
 fn millis(duration: Duration) -> u64 {
@@ -68,8 +69,8 @@ impl Replay {
             Action::Event(_) => check_name("an event", name).map(|()| format!("event {name}"))?,
         };
         if base != "sleep" {
-            // Clear the pending sleep mismatch: an inserted sleep can only be mistaken for the one
-            // right after it.
+            // Forget any pending mismatch of a sleep's duration: an inserted sleep can only be
+            // mistaken for a sleep that directly follows it.
             self.changed_arguments.remove("sleep");
         }
         let is_undo = undo.is_some();
@@ -157,7 +158,8 @@ impl Replay {
         }) = &mut spec.call
         {
             let meta = &mut message.meta;
-            // Steps may differ only in their ids or keys.
+            // Include the message's id and key in the fingerprint, since two steps may differ only
+            // in those.
             if !meta.id.is_empty() || !meta.key.is_empty() {
                 hashed = fingerprint(&hash(&[
                     &hashed.to_le_bytes(),
@@ -226,7 +228,8 @@ impl Replay {
         if let Some(known) = self.patches.get(name) {
             return Ok(*known);
         }
-        // Old code may have been interrupted in the next step, unless it was gone by then.
+        // An interrupted worker may have started the next step on the old branch, unless earlier
+        // runs show that the patch was already deployed.
         let may_be_old = self.was_interrupted
             && !self.is_live
             && self.earlier_patches.iter().all(|earlier| earlier != name);
@@ -238,8 +241,8 @@ impl Replay {
         Ok(is_new)
     }
 
-    /// Takes the new branch, and refuses a run that has taken the old one. Its entry keeps workers
-    /// that still call `patched` on the new branch, but later code need not ask about it.
+    /// Takes the patch's new branch, and fails a run that has taken the old one. The journal entry
+    /// keeps workers that still call `patched` on the new branch, but later code may omit the call.
     pub(super) fn deprecate_patch(&mut self, name: &str) -> Result<(), Rejection> {
         check_name("a patch", name)?;
         self.unasked_patches.remove(name);
@@ -277,8 +280,8 @@ impl Replay {
         self.identity.random(&self.last_result, kind, *count)
     }
 
-    /// Adjusts the code's ending for a cancellation. A child that has done all its work and has no
-    /// undo still returns, because only then does its parent undo it.
+    /// Turns a cancelled run's return or restart into `Cancelled`. A child run that has done all
+    /// its work and has no undo steps still returns, because only then does its parent undo it.
     pub(super) fn after_cancel(&self, ending: Ending) -> Ending {
         match ending {
             Ending::Return(_)
@@ -303,7 +306,7 @@ impl Replay {
         };
         match (too_large.map_or(ending, Ending::Bug), &self.ending) {
             (ending, None) => self.ending = Some(ending),
-            // The host has failed to issue an undo.
+            // A bug while compensating means that the host could not issue an undo step.
             (Ending::Bug(bug), Some(_)) if self.is_compensating => self.fail_execution(bug),
             _ => {}
         }
@@ -323,8 +326,8 @@ impl Replay {
         }
     }
 
-    /// Queues the entry for an attempt of a step, unless the step simply runs again.
-    /// `has_returned` is set if the function succeeded, and its transaction was refused.
+    /// Queues the journal entry for a step's attempt, unless the step simply runs again.
+    /// `has_returned` is set if the function succeeded but its transaction was refused.
     pub(super) fn conclude_attempt(&mut self, id: OpId, result: StepResult, has_returned: bool) {
         let result = match result {
             StepResult::Done(value, transaction) => match oversize_error("the result", &value) {
@@ -402,7 +405,8 @@ impl Replay {
     fn count_conflict(&mut self, id: OpId, conflict: String) -> Option<StepResult> {
         let step = self.step_mut(id)?;
         let (count, last) = std::mem::take(&mut step.conflicts);
-        // A conflict names the version that it found, so the same text means that nothing changed.
+        // A conflict's text includes the version found, so the same text twice means that nothing
+        // changed and a rerun cannot help.
         if conflict == last {
             return Some(StepResult::Retry(conflict, None));
         }
@@ -430,7 +434,7 @@ impl Replay {
     }
 }
 
-/// An entry about a step's next attempt.
+/// Builds a journal entry for a step's next attempt.
 pub(super) fn step_entry(kind: JournalKind, name: &str, step: &Step) -> JournalEntry {
     let argument = step.spec.argument.as_deref().unwrap_or_default();
     let shown = &argument[..argument.len().min(2 * ARGUMENT_BYTES_SHOWN)];

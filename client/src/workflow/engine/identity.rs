@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-/// Names a run. `seed` differs between all runs, and between the restarts of one.
+/// Identifies a workflow run. `seed` differs between all runs, and between the restarts of one.
 pub(super) struct Identity {
     pub(super) workflow: String,
     pub(super) id: String,
@@ -11,7 +11,7 @@ pub(super) struct Identity {
     pub(super) seed: [u8; 16],
 }
 
-/// Hashes a list of fields. The lengths keep different lists apart.
+/// Hashes a list of fields, including their lengths, so that field boundaries affect the hash.
 pub(super) fn hash(fields: &[&[u8]]) -> [u8; 16] {
     let mut hasher = Sha256::new();
     for field in fields {
@@ -57,7 +57,8 @@ pub(super) enum Draw {
 }
 
 impl Identity {
-    /// The seed after a restart. Unlike times and positions, it is the same after a restore.
+    /// The run's seed after a restart. It is derived, not taken from a time or position, so that it
+    /// is the same after a restore from backup.
     pub(super) fn next_seed(&self) -> String {
         uuid(hash(&[&self.seed, b"restart"]))
     }
@@ -71,8 +72,8 @@ impl Identity {
         ]))
     }
 
-    /// The `nth` random value of its kind after the result of the operation `after`. Code that
-    /// draws another value therefore changes none of those that follow a later operation.
+    /// The `nth` random value of its kind since the result of the operation `after`. Counting from
+    /// each result means that an added draw does not change the values after later operations.
     pub(super) fn random(&self, after: &str, kind: Draw, nth: u64) -> [u8; 16] {
         hash(&[
             &self.seed,

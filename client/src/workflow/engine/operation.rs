@@ -25,7 +25,8 @@ pub enum Action {
 /// A step's argument and options.
 #[derive(Default)]
 pub struct StepSpec {
-    /// The argument in a stable encoding. Without one, replay cannot notice that it has changed.
+    /// The step's argument in a stable encoding. Without it, a replay cannot detect a changed
+    /// argument.
     pub argument: Option<Bytes>,
     /// Set if a queue serves the step.
     pub call: Option<Call>,
@@ -33,11 +34,11 @@ pub struct StepSpec {
     pub attempts: Option<u32>,
     /// The first and the longest delay between attempts, if they are not the workflow's.
     pub backoff: Option<(Duration, Duration)>,
-    /// Whether the host has an undo for it.
+    /// Whether the workflow code has registered an undo for the step.
     pub has_undo: bool,
 }
 
-/// The message of a step.
+/// The message that a workflow step publishes to a queue.
 #[derive(Clone)]
 pub struct Call {
     /// Its queue.
@@ -49,7 +50,7 @@ pub struct Call {
     pub content_type: String,
     /// The message to publish. If it has no id, it gets the step's id.
     pub message: Message<Bytes>,
-    /// Whether it starts a run, which is cancelled with its parent.
+    /// Whether the message starts a child run, which is cancelled with its parent.
     pub is_child: bool,
 }
 
@@ -64,10 +65,10 @@ pub enum Rejection {
     Invalid(String),
 }
 
-/// What the host must do next.
+/// What the host (the language layer that runs the workflow code) must do next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// Give the code this result, and run it until it blocks.
+    /// Give the workflow code this operation's result, and run the code until it blocks.
     Resolved(OpId, Resolution),
     /// Start a local step in the background, and report its [`StepResult`].
     Execute {
@@ -89,7 +90,7 @@ pub enum Event {
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resolution {
-    /// JSON. A sleep has `null`.
+    /// The operation's result, as JSON. A sleep returns `null`.
     Value(Bytes),
     /// A step has failed for good.
     Failed {
@@ -98,8 +99,8 @@ pub enum Resolution {
         /// Its last error.
         error: String,
     },
-    /// A signal that an earlier execution has skipped. The code gets the error of decoding this
-    /// JSON again, or else this error.
+    /// A signal that an earlier execution skipped as undecodable: its JSON and the recorded error.
+    /// The workflow code gets a fresh decoding error, or the recorded one if decoding now succeeds.
     Skipped(Bytes, String),
     /// No signal came in time.
     TimedOut,
@@ -109,33 +110,33 @@ pub enum Resolution {
 
 /// How an attempt of a local step ended. Errors may include a stack trace.
 pub enum StepResult {
-    /// It returned this JSON. The transaction commits with its journal entry.
+    /// The step returned this JSON. Its transaction commits with its journal entry.
     Done(Bytes, Option<Box<Transaction>>),
-    /// It returned, but its result cannot be stored for this reason. The run parks.
+    /// The step returned, but its result cannot be stored, for this reason. The run parks.
     Unstorable(String, Option<Box<Transaction>>),
-    /// It failed, and is retried after this delay or its backoff.
+    /// The step failed, and is retried after this delay or its backoff.
     Retry(String, Option<Duration>),
-    /// It failed for good.
+    /// The step failed permanently.
     Fail(String),
-    /// It is repeated after this delay, without counting an attempt.
+    /// The step is repeated after this delay, without counting an attempt.
     Postpone(String, Duration),
-    /// A requirement of a transaction failed, so it is repeated with fresh data.
+    /// A transaction precondition failed, so the step is repeated with fresh data.
     Conflict(String),
-    /// It failed, and the run needs an operator.
+    /// The step failed, and the run is parked until an operator resumes it.
     Park(String),
 }
 
 /// How the workflow's code ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// It returned this JSON.
+    /// The workflow returned this JSON.
     Return(Bytes),
-    /// It begins again with this input.
+    /// The workflow restarts with this input.
     Restart(Bytes),
-    /// It failed with this error, so its steps are undone.
+    /// The workflow failed with this error, so its steps are undone.
     Fail(String),
-    /// It did not catch its cancellation.
+    /// The workflow did not catch its cancellation.
     Cancelled,
-    /// It raised any other error. The run is retried, and then parked.
+    /// The workflow raised any other error. The run is retried, and then parked.
     Bug(String),
 }

@@ -11,9 +11,10 @@ use super::state::{Replay, Stage, Step, Wait, bounded_error, entry_size, new_ent
 
 /// Maximum local steps of one run that have started but whose results are not recorded yet.
 const RUNNING_MAX: usize = 64;
-/// A run that sleeps for less may be pacing itself through a backlog of signals.
+/// A sleep shorter than this does not make a run count as idle, since the run may be pacing itself
+/// through a backlog of signals.
 const SHORT_SLEEP_MS: u64 = 60_000;
-/// How many open operations the description of a wait names.
+/// Maximum open operations listed in the description of what a run waits for.
 const DESCRIBED_MAX: usize = 3;
 
 pub(super) enum Plan {
@@ -25,8 +26,8 @@ pub(super) enum Plan {
     Wait(Waiting),
     /// End the lease with this record.
     Settle(Settlement),
-    /// End the lease without a record, and count this failure. The next worker still learns that a
-    /// step may have been interrupted.
+    /// End the lease without a journal record, and count this failure. The next worker then still
+    /// learns that a step may have been interrupted.
     Retry(String),
 }
 
@@ -47,10 +48,12 @@ pub(super) struct Settlement {
 }
 
 impl Replay {
-    /// Reports a bug that shows only at the end of the journal.
+    /// Fails the execution if the workflow code has a bug that shows only once the whole journal is
+    /// applied.
     pub(super) fn check_code(&mut self) {
         match &self.ending {
-            // A cancellation must also work for a run that is parked because of its bug.
+            // Ignore the bug in a cancelled run, so that a run parked because of it can still be
+            // cancelled.
             Some(Ending::Bug(bug)) if !self.is_cancelled => self.fail_execution(bug.clone()),
             None if self.ops.is_empty() => self.fail_execution(
                 "the workflow waits for something that is not one of its operations; move that into a step".into(),
@@ -59,21 +62,22 @@ impl Replay {
         }
     }
 
-    /// With `yields`, the run starts nothing new and suspends as soon as it can.
+    /// Decides the run's next action. With `yields`, it starts nothing new and suspends as soon as
+    /// it can.
     pub(super) fn plan(&mut self, yields: bool) -> Plan {
         if !std::mem::replace(&mut self.is_live, true) {
             self.mark_interrupted();
         }
         self.check_code();
         if self.is_cancelled && self.is_failing() && self.steps().all(|(.., it)| !it.must_run) {
-            // No step will act on these signals, so they stay unread.
+            // No step will act on the signals just received, so do not record them as read.
             self.notes
                 .retain(|note| note.kind() != JournalKind::Received);
         }
         let blocked = self.broken.clone().or_else(|| self.park_reason());
         let proceeds = blocked.is_none() && !yields;
-        // A step must not begin before the patches and signals that have led to it are recorded.
-        // Changed code could otherwise give its id to another step.
+        // Record the patch decisions and received signals that led to a step before starting it.
+        // Changed code could otherwise give the step's id to another step.
         let has_decision = self
             .notes
             .iter()
@@ -111,9 +115,11 @@ impl Replay {
     fn mark_interrupted(&mut self) {
         let clock_ms = self.clock_ms;
         let was_interrupted = self.was_interrupted && !planted(Bug::CancelSkipsInterruptedStep);
-        // Steps start in order, so later ones without a failure cannot have started.
+        // Count first attempts: steps start in order, at most `RUNNING_MAX` at once, so later ones
+        // cannot have started.
         let mut first_attempts = 0;
-        // After a cancel, a step is repeated only so that it, or this child, can be undone.
+        // In a cancelled run, an interrupted step is repeated only so that it can be undone, or so
+        // that the parent can undo this child run.
         let needs_every_step = !self.is_cancelled || self.is_child;
         for step in self.steps_mut() {
             if was_interrupted && step.spec.call.is_none() && step.is_ready(clock_ms) {
@@ -163,7 +169,8 @@ impl Replay {
     /// run that is ending, still write entries.
     fn journal_limit(&self) -> Option<String> {
         let policy = &self.policy;
-        // The server refuses signals at the limit, so a run that waits for nothing else is stuck.
+        // The server refuses signals at the journal limit, so a run that waits only for signals is
+        // stuck.
         let is_idle = |(.., wait): &(OpId, &str, &Wait)| {
             let ends_soon = wait.deadline_ms < Some(self.clock_ms + SHORT_SLEEP_MS);
             wait.is_recorded && (wait.event.is_some() || !ends_soon)
@@ -240,8 +247,8 @@ impl Replay {
         settlement
     }
 
-    /// The last record of a run whose code has ended, once nothing is left to wait for. A run that
-    /// succeeds leaves its published steps to their queues.
+    /// The final journal record of a run whose code has ended, once nothing is left to wait for. A
+    /// successful run does not wait for steps whose messages are already published.
     fn final_settlement(&self) -> Option<Settlement> {
         let is_undone = self.ops.is_empty() && self.to_undo.is_empty();
         let all_published = self.steps().all(|(.., step)| step.stage == Stage::Called);

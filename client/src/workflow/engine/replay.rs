@@ -12,10 +12,10 @@ use super::identity::{Identity, hash};
 use super::operation::{Ending, Event, OpId, Resolution};
 use super::state::{Policy, Replay, Stage, Step, entry_size, shorten};
 
-/// The `argument` of a patch's entry that `deprecate_patch` has recorded.
+/// The `argument` of the journal entry that `deprecate_patch` records.
 pub(super) const DEPRECATED: &str = "deprecated";
 const NULL: Bytes = Bytes::from_static(b"null");
-/// How much of a run's id is shown before an error, whose length is limited.
+/// Maximum bytes of a run's id that prefix an error message, whose length is limited.
 const LABEL_ID_BYTES: usize = 48;
 
 /// Whether an entry shows that the code has issued an operation, or has ended.
@@ -47,8 +47,8 @@ impl Replay {
         if journal.iter().any(is_start) {
             return None;
         }
-        // The parent or the previous start gives a seed, because times and positions are different
-        // when the run is repeated after a restore.
+        // Prefer the seed from the parent run or the previous start, because times and positions
+        // differ when the run is repeated after a restore.
         identity.seed = match start.id.as_bytes() {
             [] => hash(&[&identity.seed, &start.time_ms.to_le_bytes()]),
             given => hash(&[identity.workflow.as_bytes(), identity.id.as_bytes(), given]),
@@ -127,13 +127,15 @@ impl Replay {
         self.clock_ms = self.clock_ms.max(clock_ms);
     }
 
-    /// Applies entries until one concerns the host. Returns `None` at the end of the journal.
+    /// Applies journal entries until one yields an event for the workflow code. Returns `None` at
+    /// the end of the journal.
     pub(super) fn advance(&mut self) -> Option<Event> {
         if let Some(name) = self.next_undo.take() {
             self.fail_execution(format!("{name:?} was not issued"));
         }
         while self.broken.is_none() {
-            // Waits that began together must all be open before one of them ends.
+            // Apply consecutive `Waiting` entries together, so that waits that began together are
+            // all open before one of them ends.
             let is_wait = |entry: &JournalEntry| entry.kind() == JournalKind::Waiting;
             let is_among_waits = self.follows_wait && self.pending.front().is_some_and(is_wait);
             if !is_among_waits
@@ -223,7 +225,8 @@ impl Replay {
         None
     }
 
-    /// Finds the operation of a recorded entry. Its absence is a mismatch, unless it ended early.
+    /// Finds the open operation that a journal entry refers to. If there is none, reports a replay
+    /// mismatch, unless the operation ended early.
     pub(super) fn recorded_op(&mut self, entry: &JournalEntry) -> Option<OpId> {
         let found = self.by_name.get(&entry.name).copied();
         if found.is_none() && !self.closed_early.contains(&entry.name) {
@@ -232,9 +235,11 @@ impl Replay {
         found
     }
 
-    /// Checks a recorded note (see `Replay::notes`) against what this replay has derived.
+    /// Checks a journal entry that only confirms derived state (see `Replay::notes`) against what
+    /// this replay has derived.
     fn on_note(&mut self, entry: &JournalEntry) {
-        // A bug withdraws its waits. The corrected code may end them before it reaches the cancel.
+        // Buggy code withdraws its waits when it fails. In a cancelled run, the fixed code may end
+        // them differently, so match these entries by name only.
         let is_abandoned = self.is_cancelled && entry.kind() == JournalKind::Withdrawn;
         let is_same = |note: &JournalEntry| {
             note.name == entry.name
@@ -243,7 +248,8 @@ impl Replay {
         let found = self.notes.iter().position(is_same);
         let derived = found.and_then(|at| self.notes.remove(at));
         match (entry.kind(), derived) {
-            // Code that passes a patch without asking about it may take the old branch.
+            // The journal has a patch that the code did not ask about, so the code may have taken
+            // the old branch.
             (JournalKind::Patched, _) if self.unasked_patches.contains(&entry.name) => {
                 self.mismatch(entry, &format!("the patch {:?}", entry.name));
             }
@@ -335,10 +341,11 @@ impl Replay {
     }
 
     fn on_outcome(&mut self, entry: JournalEntry) -> Option<Event> {
-        // The outcome may be a duplicate, or belong to a step from before a restart.
+        // Ignore an outcome that is a duplicate, or that belongs to a step from before a restart.
         let id = *self.by_name.get(&entry.name)?;
         let step = self.step_mut(id).filter(|step| step.id == entry.id)?;
-        // A result may overtake, or follow, the report that its message is missing.
+        // Accept a step's result even if its message was reported missing: the two may arrive in
+        // either order.
         let is_late_result = entry.kind() == JournalKind::Returned
             && step.called.is_some()
             && step.stage != Stage::Running;
@@ -346,12 +353,12 @@ impl Replay {
             return None;
         }
         let is_early = step.stage != Stage::Called;
-        // The loss of a repeat does not show that the first message had no effect.
+        // If a republished message was lost unhandled, the first one may still have taken effect.
         let is_repeat_lost = step.may_have_returned
             && step.spec.has_undo
             && entry.error.starts_with(UNHANDLED_PREFIX);
         if entry.kind() == JournalKind::Missing || is_repeat_lost {
-            // A handler may have had the message.
+            // A handler may have processed the message before it went missing.
             step.may_have_returned = true;
             step.stage = Stage::Stuck(format!(
                 "the message of {} is missing: it was purged, skipped or dropped, or its queue or subscription is gone",
@@ -375,7 +382,7 @@ impl Replay {
             JournalKind::StepCancelled => Resolution::Cancelled,
             _ if step.is_undo => {
                 step.failures = step.failures.max(entry.attempt);
-                // A failed child keeps its id, so the next message needs another.
+                // A failed child run keeps its id, so the retry of this undo needs a new one.
                 if let Some(call) = step.spec.call.as_mut().filter(|_| entry.is_of_run) {
                     call.message.meta.id = format!("{}-{}", step.id, entry.number);
                 }
@@ -392,7 +399,8 @@ impl Replay {
             self.to_undo.push((id, entry.name.clone()));
         }
         self.close(id);
-        // A child that is cancelled with this run reports a failure.
+        // A child run cancelled along with this run reports a failure; pass it on as a
+        // cancellation.
         let resolution = match resolution {
             Resolution::Failed { .. } if self.is_cancelled => Resolution::Cancelled,
             other => other,
@@ -403,8 +411,8 @@ impl Replay {
     /// Resets the open steps' failure counts and makes them runnable. Any entry after `Parked`
     /// means that the run was resumed, so it has this effect too.
     fn on_resume(&mut self, entry: &JournalEntry) {
-        // These kinds of resume are also sent to healthy runs, so they must not cut a backoff
-        // short.
+        // Resumes that republish messages or accept changed arguments are also sent to healthy
+        // runs, so they must not cut a backoff short.
         let keeps_backoff = entry.republishes || entry.ignores_arguments;
         for step in self.steps_mut() {
             step.forgiven = step.failures;
@@ -420,7 +428,8 @@ impl Replay {
     }
 
     fn on_compensating(&mut self, entry: &JournalEntry) {
-        // The run may have been cancelled for a bug. The corrected code issues further steps.
+        // If the run was cancelled because of a bug, the fixed code may issue steps that the
+        // journal lacks. Drop those, and end the run as cancelled.
         let is_unrecorded =
             |step: &Step| step.stage == Stage::New && step.failures == 0 && step.called.is_none();
         if self.is_cancelled && self.steps().all(|(.., step)| is_unrecorded(step)) {
@@ -456,7 +465,7 @@ impl Replay {
             &format!("{recorded}, but the code {code}"),
             "Restore the code or use run.patched(), then",
         );
-        // The reason may be cut, so the stack trace has all of it.
+        // Store the problem as the stack trace too, because the reason may be truncated.
         self.broken = Some(failure::join(&problem, &problem));
     }
 
@@ -479,7 +488,8 @@ impl Replay {
     }
 }
 
-/// A message that is acknowledged without a result returns `null`, and so does an empty signal.
+/// Wraps a JSON result. An empty value, from an ack without a result or an empty signal, becomes
+/// `null`.
 pub(super) fn json_resolution(value: Bytes) -> Resolution {
     Resolution::Value(if value.is_empty() { NULL } else { value })
 }

@@ -13,7 +13,7 @@ use crate::transaction::Transaction;
 /// The workflow's settings that the engine applies.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Policy {
-    /// The failures of a step after which the run parks.
+    /// How many times a step may fail before the run is parked.
     pub(super) attempts: u32,
     pub(super) backoff_ms: (u64, u64),
     pub(super) jitter_percent: u32,
@@ -40,37 +40,37 @@ pub(super) struct Step {
     pub(super) stage: Stage,
     pub(super) is_undo: bool,
     pub(super) failures: u32,
-    /// The failures before the run was last parked. They no longer count.
+    /// The step's failures before the run was last resumed. They no longer count towards the limit.
     pub(super) forgiven: u32,
-    /// An attempt may have taken effect without a record, so it runs even if the run is ending.
+    /// An unrecorded attempt may have taken effect, so the step must run even if the run is ending.
     pub(super) must_run: bool,
     /// The step's function has returned, but its result is not in the journal.
     pub(super) has_returned: bool,
     /// An attempt was interrupted, or its message went missing, so it may have succeeded.
     pub(super) may_have_returned: bool,
-    /// How often it was repeated without counting an attempt.
+    /// How often the step was repeated without counting an attempt.
     pub(super) postponements: u32,
     /// The queue and id of the step's last published message. Changed code may now specify
     /// different ones.
     pub(super) called: Option<(String, String)>,
     pub(super) is_cancel_sent: bool,
-    /// The number of conflicts in a row, and the last one.
+    /// The number of consecutive transaction conflicts, and the text of the last one.
     pub(super) conflicts: (u32, String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// It can be started or published.
+    /// The step can be started, or its message published.
     New,
-    /// The host executes it, or its result is being recorded.
+    /// The step is executing in this worker, or its result is being recorded.
     Running,
     /// The step waits for a retry, and becomes `New` at `until_ms`.
     Backoff { until_ms: u64, error: String },
-    /// Its message is published.
+    /// The step's message has been published.
     Called,
-    /// Its message is published again, in case it was lost.
+    /// The step's message must be published again, in case it was lost.
     Recall,
-    /// It needs an operator, for this reason.
+    /// The step needs an operator, for this reason.
     Stuck(String),
 }
 
@@ -96,7 +96,7 @@ pub(super) struct Completion {
     pub(super) transaction: Option<Box<Transaction>>,
 }
 
-/// A journal that is being replayed, and the operations of the code.
+/// The replay state of one workflow run: its journal, and the operations that its code has issued.
 pub(super) struct Replay {
     pub(super) identity: Identity,
     pub(super) policy: Policy,
@@ -107,44 +107,49 @@ pub(super) struct Replay {
 
     /// All entries before this time are loaded.
     pub(super) clock_ms: u64,
-    /// The applied entries and their size, without unread signals.
+    /// The number and total size of the applied journal entries, excluding unread signals.
     pub(super) used: (u64, u64),
     /// The number and size of the unread signals.
     pub(super) unread: (u64, u64),
-    /// Changed arguments are accepted in entries with a lower number.
+    /// In journal entries numbered below this, a step's argument may differ from the code's.
     pub(super) ignores_before: u64,
-    /// The patches that the journal has, or that the code has asked about.
+    /// For each patch in the journal or asked about by the code, whether the run takes its new
+    /// branch.
     pub(super) patches: BTreeMap<String, bool>,
     /// The journal's patches that the code has not asked about.
     pub(super) unasked_patches: BTreeSet<String>,
-    /// The patches that other runs had taken an hour before this one was started.
+    /// The patches that other runs had already taken an hour before this run started, which shows
+    /// that the old code was gone.
     pub(super) earlier_patches: Vec<String>,
 
     pub(super) ops: BTreeMap<OpId, Op>,
     pub(super) last_op: OpId,
     pub(super) by_name: BTreeMap<String, OpId>,
     pub(super) occurrences: BTreeMap<String, u64>,
-    /// Operations that ended while one of their entries may have been on its way.
+    /// Names of operations that ended while a journal entry for them may still have been in flight.
+    /// Such an entry is not a replay mismatch.
     pub(super) closed_early: BTreeSet<String>,
-    /// By step name, the mismatch to report if that name repeats.
+    /// Steps whose argument differs from the journal, by name, with the mismatch to report if
+    /// another step uses that name.
     pub(super) changed_arguments: BTreeMap<String, String>,
     pub(super) deadlines: BTreeSet<(u64, OpId)>,
-    /// The waits, by event.
+    /// The open waits for a signal, by event name.
     pub(super) waiters: BTreeSet<(String, OpId)>,
     /// The unread signals, by event.
     pub(super) signals: BTreeMap<String, VecDeque<JournalEntry>>,
-    /// By their numbers, the signals that the journal records as skipped, with the reasons.
+    /// The signals that the journal records as skipped: the reason, by journal entry number.
     pub(super) skipped_signals: BTreeMap<u64, String>,
-    /// The wait that has consumed the last signal, and the number of that.
+    /// The wait that consumed the last signal, and that signal's journal entry number.
     pub(super) last_signal: Option<(OpId, u64)>,
     /// Whether the last applied entry began a wait.
     pub(super) follows_wait: bool,
     /// The time of the last applied entry.
     pub(super) applied_ms: u64,
-    /// Entries that only confirm what the journal implies. They go with the next record.
+    /// Pending journal entries that only confirm what replay derives anyway, such as a received
+    /// signal. They are written with the next record.
     pub(super) notes: VecDeque<JournalEntry>,
 
-    /// The time of the last result, and the name of its operation.
+    /// The time of the last result that the workflow code received.
     pub(super) now_ms: u64,
     pub(super) last_result: String,
     /// How many random numbers and UUIDs the code has generated since the last result.
@@ -154,9 +159,9 @@ pub(super) struct Replay {
     /// Whether the workflow code has been told of the cancellation.
     pub(super) has_seen_cancel: bool,
     pub(super) is_child: bool,
-    /// The operations that were refused because of the cancellation.
+    /// The number of operations refused because the run is cancelled.
     pub(super) rejections: u64,
-    /// Whether a wait may still have to learn of the cancellation.
+    /// Whether open waits may still have to be ended because the run is cancelled.
     pub(super) cancels_waits: bool,
     pub(super) ending: Option<Ending>,
     /// The successful steps that have an undo, in the order of their results.
@@ -164,7 +169,8 @@ pub(super) struct Replay {
     pub(super) is_compensating: bool,
     /// The name of the undo that the host is about to issue.
     pub(super) next_undo: Option<String>,
-    /// A mismatch or a bug. Only the results of running steps are still recorded.
+    /// The replay mismatch or bug that has stopped the code. Only the results of running steps are
+    /// still recorded.
     pub(super) broken: Option<String>,
     pub(super) is_stopped: bool,
 
@@ -175,7 +181,7 @@ pub(super) struct Replay {
     pub(super) running: usize,
     pub(super) completions: VecDeque<Completion>,
     pub(super) park_request: Option<String>,
-    /// Queues that have pushed back, with the time of the next try and the reason.
+    /// Queues that have signalled backpressure, with the time of the next try and the reason.
     pub(super) full_queues: BTreeMap<String, (u64, String)>,
     /// Maximum messages per record. Halved after each refusal, to find the message that causes it.
     pub(super) calls_per_record: usize,
@@ -236,7 +242,7 @@ impl Replay {
         has_failed || self.is_cancelled && self.ending.is_none()
     }
 
-    /// Whether a step is no longer started or retried.
+    /// Whether the step should no longer be started or retried, because the run is ending.
     pub(super) fn is_abandoned_step(&self, step: &Step) -> bool {
         let is_unwanted =
             self.is_failing() || self.is_cancelled || self.ending.is_some() && step.failures > 0;
@@ -267,7 +273,7 @@ impl Op {
 }
 
 impl Step {
-    /// Whether its next attempt is due.
+    /// Whether the step's next attempt is due.
     pub(super) fn is_ready(&self, clock_ms: u64) -> bool {
         match self.stage {
             Stage::New | Stage::Recall => true,
@@ -276,7 +282,7 @@ impl Step {
         }
     }
 
-    /// Whether it is a child whose id or key the code has chosen.
+    /// Whether the step starts a child run whose id or key the workflow code has chosen.
     pub(super) fn is_named_child(&self) -> bool {
         let child = self.spec.call.as_ref().filter(|call| call.is_child);
         child.is_some_and(|call| {
@@ -284,7 +290,7 @@ impl Step {
         })
     }
 
-    /// Whether a queue may have its message.
+    /// Whether the step's message may be in a queue.
     pub(super) fn is_published(&self) -> bool {
         matches!(self.stage, Stage::Called | Stage::Recall)
     }

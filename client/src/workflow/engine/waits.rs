@@ -21,15 +21,15 @@ impl Replay {
         self.resolve(id, name, self.now_ms, Resolution::Cancelled)
     }
 
-    /// Ends the wait whose signal or deadline came first. If that signal is for a wait which is not
-    /// recorded yet, the others stay open until it is.
+    /// Ends the wait whose signal or deadline came first. If the first signal is for a wait that is
+    /// not in the journal yet, no wait ends until it is.
     pub(super) fn end_wait(&mut self) -> Option<Event> {
         let due = self.due_wait();
         let Some((signal, id)) = self.first_awaited_signal() else {
             return self.expire(due?);
         };
-        // A sleep that is awaited again may have no time left. It then beats the signal if it was
-        // issued first.
+        // A deadline wins if it is no later than the signal. A re-awaited sleep with no time left
+        // also wins if it was issued before the signal's wait.
         let is_first = |due: &OpId| {
             self.wait(*due).is_some_and(|wait| {
                 let is_spent = wait.event.is_none() && wait.deadline_ms < Some(wait.closes_ms);
@@ -66,7 +66,8 @@ impl Replay {
         awaited.min_by_key(|(signal, _)| signal.number)
     }
 
-    /// A wait is due just before the first entry that is stamped at or after its deadline.
+    /// The wait whose deadline has passed, if any. In replay order, a deadline comes just before
+    /// the first journal entry stamped at or after it.
     fn due_wait(&self) -> Option<OpId> {
         let (deadline_ms, id) = *self.deadlines.first()?;
         let is_due = match self.pending.front() {
@@ -132,13 +133,15 @@ impl Replay {
 
     pub(super) fn on_receipt(&mut self, recorded: &JournalEntry, derived: &JournalEntry) {
         self.skipped_signals.remove(&recorded.link);
-        // The signal counts as read although the run is cancelled, so its steps must run.
+        // The journal records the signal as read although the run is cancelled, so the steps that
+        // act on it must still run.
         if self.is_live && self.is_cancelled {
             for step in self.steps_mut() {
                 step.must_run |= step.stage == Stage::New;
             }
         }
-        // Code that skips wrong signals would silently drop one that it has accepted before.
+        // The signal was decoded before but no longer is. Report a mismatch, because code that
+        // skips invalid signals would silently drop it.
         if recorded.error.is_empty() && !derived.error.is_empty() {
             let problem = format!(
                 "a signal for {:?} that its type no longer accepts",
@@ -182,7 +185,8 @@ impl Replay {
         None
     }
 
-    /// Sleeps have no names, so only the duration shows that one was inserted.
+    /// Compares a sleep with its journal entry. Sleeps have no names, so only a different duration
+    /// shows that the code has inserted one.
     fn check_sleep(&mut self, id: OpId, entry: &JournalEntry) {
         let fits = |wait: &Wait| {
             let has_same_end = entry.fingerprint == wait.until_ms;

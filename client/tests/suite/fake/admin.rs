@@ -14,7 +14,7 @@ impl Cluster for Fake {
     type BackupStream =
         tokio_stream::Iter<std::array::IntoIter<Result<v1::BackupResponse, Status>, 2>>;
 
-    /// Fails after the first chunk.
+    /// Streams a backup that fails after its first chunk.
     async fn backup(
         &self,
         _: Request<v1::BackupRequest>,

@@ -33,7 +33,7 @@ use tonic_types::{ErrorDetails, StatusExt as _};
 pub struct State {
     /// The queue: position = index + 1.
     pub log: Vec<Bytes>,
-    /// The same messages, with all their fields.
+    /// The messages of `log`, with all their fields.
     pub whole: Vec<v1::Message>,
     pub producer: Option<ProducerSession>,
     /// Sizes of the publish batches, in order of arrival.
@@ -117,8 +117,8 @@ impl Fake {
     where
         Io: quorate_client::Io + Connected,
     {
-        // Interest in a span is cached process-wide by the first thread that reaches it. So every
-        // thread needs a subscriber that enables it, or the tests that inspect spans and logs find
+        // `tracing` caches process-wide whether a span is enabled, as seen by the first thread to
+        // reach it. Without a global subscriber, the tests that inspect spans and logs could find
         // none.
         static RECORDED: std::sync::Once = std::sync::Once::new();
         RECORDED.call_once(|| {

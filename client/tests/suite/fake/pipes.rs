@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::Fake;
 
-/// The port is the index of the fake, plus one. Any host name leads to it.
+/// Connects to fake servers by port: port `n` is the fake at index `n - 1`. The host is ignored.
 struct Pipes(Vec<mpsc::Sender<DuplexStream>>);
 
 impl Connector for Pipes {
@@ -49,7 +49,8 @@ pub fn with_endpoints<const N: usize>(
     )
 }
 
-/// Sends connections to the fakes in turn. Connecting to their own addresses hangs.
+/// A load balancer that sends connections to the fake servers in turn. Connecting to their own
+/// addresses hangs.
 struct Balancer(Pipes, AtomicUsize);
 
 impl Connector for Balancer {
