@@ -46,11 +46,11 @@ impl<T: std::ops::Deref<Target: KafkaHost>> KafkaHost for T {
 pub struct KafkaConnection {
     /// The byte stream.
     pub io: BoxedIo,
-    /// The user that its certificate names.
+    /// The user that the client's certificate names.
     pub user: Option<String>,
     /// The address of the client, if it is known.
     pub ip: Option<std::net::IpAddr>,
-    /// Its slot among the node's connections.
+    /// The connection's slot, which counts towards the client connection limit.
     pub seat: Seat,
 }
 

@@ -1,11 +1,12 @@
-//! Which web sites may reach a node through their visitors' browsers.
+//! Decides which web sites may reach a node through their visitors' browsers.
 
 use std::net::IpAddr;
 
 use http::HeaderMap;
 use http::header::{HOST, ORIGIN};
 
-/// IP addresses and names under `localhost` are safe, because they involve no DNS lookup.
+/// Checks a `Host` header, to prevent DNS rebinding. Besides `hosts`, it allows IP addresses and
+/// names under `localhost`, because they involve no DNS lookup.
 pub fn is_allowed_host(host: &str, hosts: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
@@ -34,7 +35,7 @@ pub fn is_allowed_origin(allowed: &[String], headers: &HeaderMap) -> bool {
         host.is_some_and(|(one, other)| one.eq_ignore_ascii_case(other))
     };
     let is_own = match text("sec-fetch-site") {
-        // Also correct behind a proxy that rewrites `Host`.
+        // The browser's own verdict holds even behind a proxy that rewrites `Host`.
         Some("same-origin") => true,
         Some("none") | None => origin.is_none_or(is_own_host),
         Some(_) => false,

@@ -34,9 +34,11 @@ pub struct Config {
     /// `host:port` for the AMQP gateway, which takes its listener with
     /// [`crate::Node::take_amqp_port`].
     pub amqp_addr: Option<String>,
-    /// The same for the MQTT gateway, and [`crate::Node::take_mqtt_port`].
+    /// `host:port` for the MQTT gateway, which takes its listener with
+    /// [`crate::Node::take_mqtt_port`].
     pub mqtt_addr: Option<String>,
-    /// The same for the STOMP gateway, and [`crate::Node::take_stomp_port`].
+    /// `host:port` for the STOMP gateway, which takes its listener with
+    /// [`crate::Node::take_stomp_port`].
     pub stomp_addr: Option<String>,
     /// The ports of the Kafka gateway, which takes them with [`crate::Node::take_kafka_ports`].
     pub kafka: KafkaListeners,

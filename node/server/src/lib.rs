@@ -25,7 +25,7 @@ pub use quorate_net::{kafka, websocket};
 pub use quorate_service::{clock, random, shards};
 pub use start_error::StartError;
 
-/// The crate `quorate-service`, under the paths that programs have always used.
+/// Re-exports `quorate-service` under the paths that existing programs import.
 pub mod service {
     pub use quorate_service::access::users;
     pub use quorate_service::admin::{

@@ -46,7 +46,7 @@ use crate::{disk, offline, pod};
 /// A running node.
 pub struct Node {
     base: Base,
-    /// Its replica of shard 0, unless it started as a data node.
+    /// The node's replica of shard 0, unless it started as a data node.
     first: Option<Running>,
     /// Signals a fatal condition of a data node or of a data shard's replica.
     end: End,
@@ -91,8 +91,7 @@ impl Drop for Started {
 impl Node {
     /// Starts a node, and returns once it is a working member. A new node first waits for the other
     /// nodes in its `bootstrap` list.
-    // Boxed here and below, so that the future is compiled once in this crate instead of in every
-    // caller.
+    // The future is boxed, so that it is compiled once in this crate instead of in every caller.
     pub fn start(
         config: Config,
         parts: Components,
@@ -341,8 +340,8 @@ async fn mark_ready_when_caught_up(base: Base, dir: DataDir, first: Option<Shard
     let directory = base.service.directory();
     let note_pod = || pod::record_uid(&dir, base.config.pod_uid.as_deref());
     match &first {
-        // The node learned of its removal before this start. It is the only voter in its own
-        // membership, so it would not poll the others and learn of it again.
+        // The node learned of its removal before this start, so stop again. As the only voter in
+        // its own membership, it would not poll the others and rediscover the removal.
         Some(first) if left_out::is_marked(dir.path()) => return first.replica.end_as_removed(),
         Some(first) => {
             cluster::caught_up(first.replica.me(), &first.replica, &base.parts.transport).await;

@@ -88,8 +88,8 @@ pub fn split(
             None
         }
     };
-    // The slots already limit concurrent handshakes. A lower limit here could keep a new connection
-    // from evicting a silent one.
+    // Connection slots already limit concurrent handshakes. A lower limit here could keep a new
+    // connection from evicting one that sends nothing.
     let raft_connections = incoming
         .map(classify)
         .buffer_unordered(usize::MAX)
@@ -106,7 +106,8 @@ async fn accept(
     if Some(leader) != me {
         return Err(io::Error::other("it is meant for another node or cluster"));
     }
-    // Only TLS proves that the sender is a member, and without TLS no client has a certificate.
+    // Trust a forwarded certificate user only over TLS, which proves that the sender is a member.
+    // Without TLS, no client has a certificate anyway.
     if user.is_some() && !io.is_encrypted() {
         return Err(io::Error::other(
             "it names a user, but the peer port has no TLS",

@@ -38,7 +38,8 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a stopping node still relays the answers to requests in flight.
 const RELAY_AFTER_STOP: Duration = Duration::from_secs(1);
 
-/// A client connection's links to the leaders, by shard. They close with that connection.
+/// One client connection's links to the leaders that its requests are forwarded to, by shard. They
+/// close with the client connection.
 #[derive(Default)]
 pub struct Upstream(parking_lot::Mutex<BTreeMap<u32, Arc<Mutex<Option<Link>>>>>);
 
@@ -98,7 +99,8 @@ impl Link {
             .handshake(TokioIo::new(Guarded::new(io, Arc::clone(&slot), 0)))
             .await
             .map_err(io::Error::other)?;
-        // The task ends once the sender and all calls are dropped. Its errors surface in the calls.
+        // The connection's task ends once the sender and all calls are dropped. Its errors surface
+        // in the calls.
         tokio::spawn(connection);
         Ok(Self {
             leader,

@@ -59,7 +59,7 @@ impl Drop for RequestGuard {
 pub(super) struct HeadTimeoutIo<T> {
     io: T,
     heads: HeadTracker,
-    /// The request counter's value and the time at which the current request head began to arrive.
+    /// The request counter's value, and the time, when the current request head began to arrive.
     begun: Option<(u64, Instant)>,
     /// The timer for the deadline, created only if a request head does not arrive in one piece.
     timer: Option<Pin<Box<Sleep>>>,

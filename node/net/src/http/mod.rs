@@ -38,8 +38,8 @@ const STREAMS_MAX: u32 = 16;
 const KEEP_ALIVE_INTERVAL: std::time::Duration = std::time::Duration::from_secs(5);
 
 /// Accepts connections on the HTTP port. When its `own` slots are full, it borrows from `clients`
-/// while under half of those slots are taken, so that new connections in a burst do not evict each
-/// other before their first requests are read.
+/// while those are less than half full. Otherwise a burst of new connections would evict each other
+/// before their first requests are read.
 pub fn incoming(
     listener: Box<dyn Listener>,
     own: Slots,

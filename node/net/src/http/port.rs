@@ -63,7 +63,7 @@ pub struct Port {
     pub forwarder: Forwarder,
     /// The slots that limit the number of client connections.
     pub clients: Slots,
-    /// The budget for request bodies.
+    /// The memory budget for partially received request bodies.
     pub half_read: HalfRead,
 }
 

@@ -17,7 +17,8 @@ use tonic::body::Body;
 
 use super::slots::Call;
 
-/// The send budget permit of a unary response, stored in its extensions.
+/// The reservation of send budget (memory for unread responses) for a unary response, stored in the
+/// response's extensions.
 #[derive(Clone)]
 pub struct Whole {
     _permit: Arc<Permit>,

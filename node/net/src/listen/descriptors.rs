@@ -17,10 +17,10 @@ const LOW_OPEN_FILES: u64 = 4096;
 // A common open file limit is 1024, and enough of it must remain for clients.
 const _: () = assert!(RESERVED < 512);
 
-/// What each replica of a data shard adds: inbound peer connections, and total descriptors.
+/// What each data shard replica needs: (inbound peer connections, total file descriptors).
 const PER_REPLICA: (usize, usize) = (12, 48);
-/// What each node of a cluster with data shards adds: inbound peer connections, and total
-/// descriptors.
+/// What each other node needs in a cluster with data shards: (inbound peer connections, total file
+/// descriptors).
 const PER_NODE: (usize, usize) = (2, 4);
 
 /// Divides a node's descriptors between its clients and its replicas.
@@ -41,7 +41,8 @@ impl Budget {
         self.peers
             .resize(PEER_CONNECTIONS_MAX + replicas * PER_REPLICA.0 + nodes * PER_NODE.0);
         let lacking = (replicas * PER_REPLICA.1 + nodes * PER_NODE.1).saturating_sub(self.spare);
-        // The estimates are worst cases, so clients always keep a quarter of their limit.
+        // The descriptor estimates are worst cases, so clients always keep at least a quarter of
+        // their connection limit.
         self.clients.resize(
             self.clients_max
                 .saturating_sub(lacking)

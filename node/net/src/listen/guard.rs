@@ -237,7 +237,8 @@ mod tests {
         assert!(more.is_err(), "it still waits");
     }
 
-    /// When a client stops reading, the server stops reading from it too.
+    /// When a client stops reading, the server stops reading from it too, so only a write can
+    /// notice the eviction.
     #[tokio::test(start_paused = true)]
     async fn write_fails_after_the_server_evicts_the_connection() {
         let slots = Slots::new("tests", 1);

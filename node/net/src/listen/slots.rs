@@ -18,8 +18,8 @@ use tokio::time::Instant;
 
 /// A connection without a call is closed after this long. HTTP/2 pings do not count as activity.
 pub const IDLE_MAX: Duration = Duration::from_secs(300);
-/// How many gRPC messages of a connection may be collected as uploads at once. Each can hold a
-/// frame beyond the connection's flow-control window.
+/// The limit on one connection's concurrent uploads (gRPC messages that are still arriving). Each
+/// can buffer one frame beyond the connection's flow-control window.
 const UPLOADS_MAX: usize = 8;
 /// The minimum interval between warnings about refused connections.
 const WARN_INTERVAL: Duration = Duration::from_secs(10);
@@ -101,7 +101,8 @@ impl Slots {
         self.0.max.load(Ordering::Relaxed)
     }
 
-    /// A slot for a new connection; `None` if all are taken by connections that are in use.
+    /// Takes a slot for a new connection, evicting an idle one if needed. Returns `None` if every
+    /// connection is busy.
     pub fn take(&self) -> Option<Arc<Slot>> {
         self.acquire_with_signal(Arc::default())
     }
@@ -233,7 +234,7 @@ impl Slot {
         self.is_closing()
     }
 
-    /// `None` if the connection has [`UPLOADS_MAX`] already.
+    /// Counts an upload on this connection. Returns `None` if it already has [`UPLOADS_MAX`].
     pub(super) fn try_begin_upload(self: &Arc<Self>) -> Option<UploadGuard> {
         let guard = UploadGuard(Arc::clone(self));
         (self.uploads.fetch_add(1, Ordering::Relaxed) < UPLOADS_MAX).then_some(guard)

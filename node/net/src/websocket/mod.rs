@@ -26,9 +26,9 @@ use crate::origin::{is_allowed_host, is_allowed_origin};
 const WRITE_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES: usize = 4096;
 
-/// What a port accepts.
+/// Which WebSocket connections a port accepts.
 pub struct Rules {
-    /// The names of the protocol, best first.
+    /// The accepted WebSocket subprotocols, most preferred first.
     pub subprotocols: &'static [&'static str],
     /// Whether the protocol forbids text messages.
     pub is_binary: bool,
@@ -38,11 +38,11 @@ pub struct Rules {
     pub hosts: Vec<String>,
 }
 
-/// Wraps a new connection, whose first read tells whether it is a WebSocket. The protocol's own
-/// first byte must not be `G`, and the caller sets the deadline.
+/// Wraps a new connection, and detects on its first read whether it is a WebSocket handshake
+/// (`GET`). The plain protocol must therefore not start with `G`. The caller enforces a timeout.
 pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
     Box::new(Detecting::Pending(Box::pin(async move {
-        // Larger reads bypass this buffer.
+        // Buffer one byte, to peek at it. Larger reads bypass the buffer.
         let mut io = BufReader::with_capacity(1, io);
         if io.fill_buf().await? != b"G" {
             return Ok(Box::new(io) as BoxedIo);
@@ -50,7 +50,7 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
         let config = WebSocketConfig::default()
             .read_buffer_size(READ_BYTES)
             .write_buffer_size(0)
-            // Bounds the pongs for a client that does not read.
+            // Bounds the pong frames that pile up for a client that pings but does not read.
             .max_write_buffer_size(2 * WRITE_BYTES_MAX)
             .max_frame_size(Some(SLICE_BYTES))
             .max_message_size(Some(SLICE_BYTES));
@@ -76,8 +76,8 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
 }
 
 impl Rules {
-    /// A site that is not listed could be the node's own only through DNS rebinding, unless that
-    /// is one of the node's names.
+    /// Whether the request's `Origin` may connect: it is absent, listed, or the node's own. The
+    /// last case also needs a known `Host`, to prevent DNS rebinding.
     fn allows(&self, headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or("null"));
         text(ORIGIN).is_none_or(|origin| self.origins.iter().any(|it| it == origin))
@@ -171,7 +171,7 @@ impl AsyncRead for Stream {
                     return Poll::Ready(Err(self.refuse(CloseCode::Unsupported, reason)));
                 }
                 Ok(Some(Message::Binary(data))) => self.unread = data,
-                // The library answers pings and closes.
+                // The WebSocket library answers ping and close frames itself.
                 Ok(Some(_)) => {}
                 Ok(None) => return Poll::Ready(Ok(())),
                 Err(error) => return Poll::Ready(Err(io::Error::other(error))),
@@ -190,7 +190,8 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // Flushing first bounds the library's buffer.
+        // Flush the previous message first, so that the WebSocket library's write buffer stays
+        // bounded.
         ready!(self.as_mut().poll_flush(cx))?;
         let part = &bytes[..bytes.len().min(WRITE_BYTES_MAX)];
         let message = Message::Binary(Bytes::copy_from_slice(part));

@@ -1,5 +1,5 @@
-//! Cuts incoming WebSocket messages into small binary ones. The library buffers a whole message,
-//! which would be outside the node's budgets.
+//! Cuts incoming WebSocket messages into small binary ones (slices). The WebSocket library buffers
+//! each message whole, and that memory is outside the node's budgets.
 
 use std::io::{self, Cursor};
 use std::pin::Pin;
@@ -9,7 +9,8 @@ use tokio::io::{AsyncBufRead as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio_tungstenite::tungstenite::protocol::frame::FrameHeader;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::{Data, OpCode};
 
-/// A multiple of the mask's size, so that each slice can repeat its frame's mask.
+/// The maximum payload of a slice. It is a multiple of the 4-byte WebSocket mask, so that each
+/// slice can reuse the mask of the original frame.
 pub(super) const SLICE_BYTES: usize = 4096;
 
 pub(super) struct Sliced<T> {
@@ -29,7 +30,7 @@ struct Slicer {
     /// The part of a slice's header that has not been read yet.
     unread: Vec<u8>,
     slice_left: usize,
-    /// The bytes of the frame after the current slice.
+    /// How many bytes of the original frame follow the current slice.
     frame_left: u64,
     /// Whether the next data frame must continue a message.
     is_continued: bool,
@@ -53,7 +54,8 @@ impl<T: AsyncRead> Sliced<T> {
 }
 
 impl Slicer {
-    /// Converts as much as fits into `out`, and returns how much of `input` that has used.
+    /// Rewrites the frames in `input` as slices, as far as they fit into `out`. Returns the number
+    /// of input bytes consumed.
     fn convert(&mut self, input: &[u8], out: &mut ReadBuf<'_>) -> io::Result<usize> {
         let mut rest = input;
         while out.remaining() > 0 {

@@ -26,8 +26,8 @@ use tokio::time::timeout;
 
 /// How long to wait before retrying a failed backup, unless the next backup is due earlier.
 const RETRY: Duration = Duration::from_secs(60);
-/// A split causes a backup once no other has followed for this long. A backup for each of a series
-/// would displace the older ones that are kept.
+/// A shard split triggers a backup once no further split has followed for this long. One backup per
+/// split in a series would push the older backups out of retention.
 const SPLITS_SETTLE: Duration = Duration::from_secs(30);
 
 /// The bytes of a backup, or the error that ended it.
@@ -54,7 +54,7 @@ pub struct Schedule {
     pub every: Duration,
     /// The number of backups to keep; 0 keeps all.
     pub keep: usize,
-    /// The rate limit; 0 is unlimited.
+    /// The write rate limit. 0 means unlimited.
     pub bytes_per_second: u64,
 }
 
@@ -78,7 +78,7 @@ impl Schedule {
                     RETRY.min(self.every)
                 }
             };
-            // Either ends the pause.
+            // Wait until the next backup is due, or a shard split calls for one earlier.
             let _ = timeout(pause, await_splits(&service, newest)).await;
         }
     }
@@ -140,19 +140,21 @@ impl Schedule {
     }
 }
 
-/// The last shard that a split has created. No earlier backup can restore it on its own.
+/// The newest shard that a split has created. A backup from before that split cannot restore this
+/// shard individually.
 fn newest_split_shard(layout: &Layout) -> Option<u32> {
     let shards = layout.shards.iter();
     let split_off = shards.filter(|entry| entry.is_active && entry.imports > 0);
     split_off.map(|entry| entry.id).max()
 }
 
-/// Returns once splits have created a shard after `known`, and then have paused.
+/// Waits until a split has created a shard newer than `known`, and no further split has followed
+/// for `SPLITS_SETTLE`.
 async fn await_splits(service: &Service, known: Option<u32>) {
     let directory = service.directory();
     let after = |known| async move {
         let mut catalogues = directory.subscribe();
-        // The directory has the sender.
+        // Cannot fail: `directory` keeps the channel's sender alive.
         let _ = catalogues
             .wait_for(|now| newest_split_shard(&now.layout) != known)
             .await;

@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Invalid, REPLICAS_PER_NODE_MAX, Sharding};
 
 const ZONE_BYTES_MAX: usize = 128;
-/// The minimum for the durations. Nodes report once a second, and a
-/// shorter limit could expire between two reports.
+/// The minimum for the sharding timeouts. Nodes report to shard 0 once a second, and a shorter
+/// timeout could expire between two reports.
 const SILENCE_MIN: Duration = Duration::from_secs(5);
 
 pub(super) fn check(settings: &Sharding) -> Result<(), Invalid> {

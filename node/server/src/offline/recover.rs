@@ -35,8 +35,8 @@ pub async fn recover_shard(
     recover_shard_above_floor(config, parts, shard, 0).await
 }
 
-/// Like [`recover_shard`], but supersedes an earlier recovery, whose positions and tokens began at
-/// `floor`.
+/// Like [`recover_shard`], but new message positions and lease tokens start above `floor`, where
+/// those of an earlier recovery began. This recovery thus supersedes that one.
 pub(crate) async fn recover_shard_above_floor(
     config: &Config,
     parts: &Components,

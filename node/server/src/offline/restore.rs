@@ -132,7 +132,7 @@ pub(super) async fn begin(
     Ok(node)
 }
 
-/// The node's peer record, without addresses. The node records its addresses when it starts.
+/// Builds the node's Raft membership record without addresses, which the node adds when it starts.
 pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     let Identity {
         name, incarnation, ..

@@ -103,7 +103,8 @@ pub(super) fn new_layout(first: &Stopped, shards: &[Restored]) -> Result<Vec<Op>
                 .unwrap_or_default(),
             is_active: restored.is_some(),
             nodes: vec![first.identity.name.clone()],
-            // A shard that formed during the backup starts empty.
+            // A shard that was still forming during the backup is missing from it, and starts
+            // empty.
             was_lost: restored.is_none(),
             ..ShardEntry::default()
         }

@@ -32,7 +32,7 @@ use crate::{disk, offline};
 
 /// The pause after a replica could not be created or deleted.
 const RETRY: Duration = Duration::from_secs(2);
-/// A join restarts after this long, with the catalogue's latest addresses.
+/// An attempt to join a shard restarts after this long, with the catalogue's latest addresses.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The member id of a shard's founder.
@@ -185,7 +185,7 @@ impl Keeper {
                 };
                 let disposal = match opening.await {
                     Ok(Some(running)) => self.serve(running).await,
-                    // The directory has no identity, and so no data.
+                    // The replica's directory has no member identity, so it holds no data.
                     Ok(None) => Disposal::Delete,
                     Err(e) => {
                         tracing::warn!(shard = id, "failed to start a replica, will retry: {e}");
@@ -227,7 +227,8 @@ impl Keeper {
         let path = shard_dirs::path(&config.data_dir, id);
         let root = self.0.root.clone();
         let open = move || {
-            // Opening would recreate a deleted root, without the node's identity.
+            // Fail if the data directory was deleted. Opening the replica would recreate it without
+            // the node's identity.
             root.check_exists()?;
             DataDir::open_to_restore(&path)
         };
@@ -429,8 +430,8 @@ impl Keeper {
             }
             let is_superseded = match catalogue.layout.shard(id) {
                 None => id <= catalogue.layout.last_shard,
-                // Keep the replica until the listed group has a leader: it may be a restored copy
-                // from which the shard will be refounded.
+                // Keep this replica until the Raft group in the catalogue has a leader: this one
+                // may be a restored copy from which the shard will be recreated.
                 Some(entry) => {
                     !entry.cluster_id.is_empty()
                         && directory.ask_hosts(id).await.is_some_and(|it| it.leads)

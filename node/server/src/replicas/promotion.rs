@@ -19,7 +19,7 @@ use super::{Base, Running};
 use crate::disk;
 use crate::start_error::StartError;
 
-/// A join restarts after this long, with the catalogue's latest addresses.
+/// An attempt to join shard 0 restarts after this long, with the catalogue's latest addresses.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(500);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -64,7 +64,8 @@ impl Promotion {
         running.close(&self.base).await;
     }
 
-    /// Never returns. The nodes in `--join` and `--bootstrap` may all be gone by the next start.
+    /// Keeps the addresses of shard 0's members saved on disk, because the nodes in `--join` and
+    /// `--bootstrap` may all be gone by the next start. Never returns.
     async fn save_member_addresses(&self) {
         let directory = self.base.service.directory();
         let mut catalogue = directory.subscribe();
@@ -86,7 +87,8 @@ impl Promotion {
         }
     }
 
-    /// Returns the index of a membership that includes this node.
+    /// Joins shard 0 once the catalogue asks for it. Returns the log index of a membership that
+    /// includes this node.
     async fn join(&self) -> u64 {
         let directory = self.base.service.directory();
         // After a crash, the leader may have added this node already.
@@ -105,7 +107,8 @@ impl Promotion {
         };
         loop {
             drop(directory.subscribe().wait_for(is_wanted).await);
-            // A node that was removed would otherwise be admitted as a new one.
+            // Join only if shard 0 has recently confirmed this node. Otherwise a removed node would
+            // be admitted as a new one.
             if directory.is_confirmed_within(JOIN_TIMEOUT) {
                 match timeout(JOIN_TIMEOUT, joiner.join(&directory.seeds(FIRST))).await {
                     Ok(Ok(it)) if it.node_id == self.me.node_id && it.joined_at != DATA_NODE => {
@@ -135,7 +138,8 @@ impl Promotion {
         Ok(running)
     }
 
-    /// Never returns. Until the replica has caught up, the node answers like a data node.
+    /// Starts serving the new replica once it has caught up; until then, the node answers like a
+    /// data node. Never returns.
     async fn serve(&self, running: &mut Running, members: Members) {
         let shard = running.shard.clone();
         while shard.replica.applied_membership().0 < shard.replica.me().joined_at {
