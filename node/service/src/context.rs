@@ -23,7 +23,7 @@ pub struct Context {
     is_preauthorized: bool,
     /// Whether auditable commands are recorded in the audit log.
     is_audited: bool,
-    /// The client knows neither shards nor partitions.
+    /// Whether the client predates shards and partitions.
     pub(super) is_legacy: bool,
 }
 

@@ -13,7 +13,7 @@ use crate::{Service, rates, schedules};
 pub struct Chores {
     /// Samples message rates for the console.
     pub samples_rates: bool,
-    /// Compacts members with more than this many bytes of free pages; 0: never.
+    /// Compacts members with more than this many bytes of free pages. 0 means never.
     pub compact_above_bytes: u64,
 }
 

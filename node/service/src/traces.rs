@@ -83,7 +83,7 @@ impl Tracer {
 
     /// Finds the traced messages in a batch for `queue`.
     pub(super) fn find_traced(&self, queue: &str, messages: &[Bytes]) -> Traced {
-        // The name has not been validated yet.
+        // The queue name has not been validated yet, so do not copy an oversized one.
         if self.collector.is_none() || queue.len() > quorate_terms::limits::QUEUE_NAME_BYTES_MAX {
             return Traced::default();
         }

@@ -21,7 +21,7 @@ pub enum Target {
     NamespaceIn(String, Option<ShardId>),
     /// A shard as a whole.
     Shard(ShardId),
-    /// The node itself: any node can answer the request.
+    /// The node itself, not a shard. Any node can answer the request.
     Node,
 }
 

@@ -28,7 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Default)]
 pub(crate) struct Watches(Mutex<BTreeMap<WatchKey, Weak<CancellationToken>>>);
 
-/// The replica's address in memory, and the user's id, revision and expiry.
+/// Identifies a shared check: the replica's address in memory, then the user's id, revision and
+/// token expiry.
 type WatchKey = (usize, (u64, u64, u64));
 
 /// The result of looking up credentials.

@@ -65,7 +65,7 @@ pub struct Fetched {
 
 #[derive(Default)]
 struct Fetches {
-    /// How many fetches have started.
+    /// How many fetches of the keys have started.
     begun: u64,
     /// The sequence number of the last successful fetch.
     succeeded: u64,
@@ -170,9 +170,9 @@ struct TokenCache {
 pub struct Shown {
     /// Name of the user.
     pub user: String,
-    /// When it expires, in milliseconds since 1970.
+    /// When the token expires, in milliseconds since 1970.
     pub until_ms: u64,
-    /// When it becomes valid.
+    /// When the token becomes valid, in milliseconds since 1970.
     from_ms: u64,
 }
 
@@ -306,7 +306,8 @@ impl Jwt {
             .and_then(|key| DecodingKey::from_jwk(key).ok())
             .ok_or(Rejected::KeysPending)?;
         let decoded = decode::<Claims>(token, &key, &rule).map_err(|error| match error.kind() {
-            // The issuer may have replaced the key under the same id.
+            // The issuer may have rotated the key and kept its id, so fetch the keys again before
+            // rejecting the token.
             ErrorKind::InvalidSignature | ErrorKind::InvalidAlgorithm => Rejected::KeysPending,
             _ => Rejected::Invalid,
         });

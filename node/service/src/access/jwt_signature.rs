@@ -12,7 +12,8 @@ static PROVIDER: CryptoProvider = CryptoProvider {
     key_utils: KeyUtils::new_unimplemented(),
 };
 
-/// Makes this the process's provider, unless a program that embeds the node has its own.
+/// Installs the ring verifier as `jsonwebtoken`'s process-wide crypto provider, unless a program
+/// that embeds the node has installed its own.
 pub(super) fn install_provider() {
     if CryptoProvider::try_get_default().is_none() {
         let _ = PROVIDER.install_default(); // fails only if another thread has just installed one

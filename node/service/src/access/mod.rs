@@ -50,7 +50,7 @@ pub struct Identified {
     pub name: String,
     /// How the user authenticated.
     pub by: Proof,
-    /// When the authentication expires, in milliseconds since 1970; 0: never.
+    /// When the authentication expires, in milliseconds since 1970. 0 means never.
     pub until_ms: u64,
     /// The user's grants.
     pub grants: Vec<Grant>,
@@ -92,7 +92,7 @@ pub enum Unauthenticated {
 }
 
 impl Principal {
-    /// Builds the principal for a stored user, authenticated until `until_ms`; 0: no expiry.
+    /// Builds the principal for a stored user, authenticated until `until_ms`. 0 means no expiry.
     pub(super) fn user(info: read::UserInfo, by: Proof, until_ms: u64) -> Self {
         let read::UserInfo {
             id,

@@ -336,7 +336,8 @@ impl Identified {
             Need::To(_, Subject::Key(AMQP_POLICIES_KEY)) => {
                 here.any(|grant| grant.gives(Permission::Admin))
             }
-            // MQTT's keys belong to their topic or client, whatever the grants for keys say.
+            // KV keys that store MQTT state need the permissions for their topic or client id.
+            // Grants on keys do not apply.
             Need::To(permission, Subject::Key(key))
                 if let Some(topic) = key.strip_prefix(mqtt::RETAINED_PREFIX) =>
             {

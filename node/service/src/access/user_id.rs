@@ -95,8 +95,8 @@ mod tests {
 
     #[test]
     fn amqp_user_id_property_is_stripped_only_if_it_names_another_user() {
-        // A content type, an empty table, a delivery mode, a timestamp, a user id and an
-        // application id.
+        // AMQP properties: a content type, empty headers, a delivery mode, a timestamp, the user id
+        // `root` and an application id.
         let given = b"\xb0\x58\x01t\0\0\0\0\x0212345678\x04root\x01a";
         let cleaned = b"\xb0\x48\x01t\0\0\0\0\x0212345678\x01a";
         assert_eq!(

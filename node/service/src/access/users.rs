@@ -199,7 +199,7 @@ impl Service {
             };
             user.tokens
                 .retain(|token| token.expires_ms == 0 || now_ms < token.expires_ms);
-            // Tokens are in the order of their creation.
+            // Tokens are stored in creation order, so the first browser session is the oldest.
             if user.tokens.len() >= TOKENS_MAX
                 && let Some(oldest) = user.tokens.iter().position(is_session)
             {
@@ -421,7 +421,8 @@ impl Service {
         done: Result<(), CommandError>,
         revokes: bool,
     ) -> Result<(), CommandError> {
-        // A repeated revocation finds nothing left to revoke, but must still wait.
+        // A retried revocation finds nothing left to revoke, but must still wait until the first
+        // attempt has reached every shard.
         let is_repeated = matches!(
             done,
             Err(CommandError::Refused(

@@ -28,8 +28,8 @@ const SPACE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 pub(crate) type Pieces = mpsc::Sender<Result<Bytes, QueryError>>;
 
 impl Service {
-    /// Streams a backup of everything acknowledged before the call, at up to `bytes_per_second` (0:
-    /// unlimited). It continues across a leader change.
+    /// Streams a backup of everything acknowledged before the call, at up to `bytes_per_second` (0
+    /// means unlimited). It continues across a leader change.
     ///
     /// # Errors
     /// See [`QueryError`], both here and in the stream. Only the leader can start a backup.
@@ -116,7 +116,7 @@ impl Service {
         };
         let sending = async {
             for mut part in parts {
-                // If this shard's part of the backup has ended, its stream reports why.
+                // Ask the shard to start sending. If it has already failed, `pieces` reports why.
                 let _ = part.steps.send(true).await;
                 while let Some(bytes) = part.pieces.next().await {
                     send(

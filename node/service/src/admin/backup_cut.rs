@@ -29,7 +29,7 @@ use crate::shards::{FIRST, Shard, ShardId};
 /// How long a backup waits for a shard to have a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 const LEADER_POLL: Duration = Duration::from_millis(250);
-/// The longest pause of a shard's incoming relays.
+/// The longest that a backup may pause the relays that a shard receives from other partitions.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 const ATTEMPTS_MAX: u32 = 3;
 
@@ -170,8 +170,8 @@ async fn open_paused(
     } else {
         Some(served.relays.gate.write().await)
     };
-    // Commit a no-op command as a barrier. It follows every relay that was admitted before the
-    // pause, on this node or under an earlier leader.
+    // Commit a no-op command as a barrier. Once it is applied, so is every relay that was admitted
+    // before the pause, on this node or under an earlier leader.
     let flushed = shard.proposer.propose(TrimRelayed::default().into()).await;
     drop(flushed.map_err(|e| shard.not_done(e))?);
     confirm_and_wait(pieces, steps).await?;
@@ -181,7 +181,8 @@ async fn open_paused(
     let backup = Backup::of(shard.state(), cluster_id)
         .await
         .map_err(|e| QueryError::Internal(e.to_string()))?;
-    // The namespaces of a split must be in exactly one part.
+    // Fail while a split is handing namespaces over, because each namespace must be in exactly one
+    // shard's snapshot.
     if shard.is_importing() || has_unpublished_release(shard)? {
         return Err(Unavailable::NoQuorum.into());
     }

@@ -133,7 +133,8 @@ impl Service {
         if membership.members.is_empty() || is_starting || Some(membership.index()) < joined_at {
             return Err(Unavailable::Forming);
         }
-        // A restored member has no address until a later entry gives it one.
+        // A member restored from a backup has no address until the entry that records it is
+        // applied.
         let has_no_address =
             |member: &Member| member.id != me.node_id && member.peer.peer_addr.is_empty();
         if !directory.is_caught_up() && membership.members.iter().any(has_no_address) {

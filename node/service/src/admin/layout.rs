@@ -27,8 +27,8 @@ pub struct Overview {
     pub voters: u32,
     /// The moves planned after those in progress.
     pub planned: Vec<Move>,
-    /// The latest split, with the namespaces in which the caller has a permission, and the disk
-    /// space that its target uses.
+    /// The latest shard split, and the disk space that its new shard uses. It lists only the
+    /// namespaces in which the caller has a permission.
     pub split: Option<(Split, u64)>,
 }
 
@@ -41,7 +41,7 @@ pub struct ShardInfo {
     pub leader: String,
     /// The shard's namespaces in which the caller has a permission. Empty for shard 0.
     pub namespaces: Vec<String>,
-    /// How many log entries the target node of the move lacks.
+    /// During a replica move: how many log entries the receiving node still lacks.
     pub lag_entries: u64,
     /// The size of the leader's state file.
     pub state_bytes: u64,
@@ -122,7 +122,7 @@ impl Service {
         })
     }
 
-    /// The layout, and the planner's view of it as the nodes answer now.
+    /// Returns the layout, and a planner view built from the nodes' current status.
     pub(super) async fn current_view(
         &self,
         context: &Context,
@@ -305,12 +305,12 @@ fn shard_info(entry: &ShardEntry, accounts: &[NodeStatus]) -> ShardInfo {
             replicas.iter().filter(|(node, _)| node.voter).count(),
             accounts.iter().filter(|it| it.voter).count(),
         ),
-        // The target of a move does not add to the voter count: it either replaces a voter or does
-        // not vote yet.
+        // The node that receives a moving replica does not add to the voter count: it either
+        // replaces a voter or does not vote yet.
         _ => {
             let voters =
                 entry.nodes.len() - usize::from(entry.from.is_empty() && !entry.to.is_empty());
-            // A recovered shard has fewer voters than the catalogue wants.
+            // After a forced recovery, a shard has fewer voters than the catalogue assigns.
             let recovered = leader.filter(|(_, it)| it.data_loss_epoch > 0 && it.voters > 0);
             let voters = recovered.map_or(voters, |(_, it)| voters.min(it.voters as usize));
             let answering = replicas.iter().filter(|(_, it)| it.voter).count();

@@ -14,23 +14,23 @@ use crate::error::QueryError;
 use crate::shards::{FIRST, ShardId};
 use crate::{Context, Service};
 
-/// How many namespaces are listed by traffic, and as many by size.
+/// A load report lists this many of the busiest namespaces, and this many of the largest.
 const LISTED_MAX: usize = 64;
 
 /// The cluster's load.
 #[derive(Debug, Clone)]
 pub struct Load {
-    /// The nodes that are up and stay.
+    /// The load of each node that is up and not leaving.
     pub nodes: Vec<NodeLoad>,
     /// The shards that have a leader.
     pub shards: BTreeMap<ShardId, ShardView>,
     /// The busiest and the largest namespaces and partitions, the busiest first.
     pub parts: Vec<Part>,
-    /// A part with more traffic overloads any node that leads it.
+    /// The traffic above which a single namespace or partition overloads any node that leads it.
     pub hot_traffic: u64,
-    /// The moves that follow if the load stays as it is.
+    /// The replica and leadership moves that the planner will make if the load stays as it is.
     pub moves: Vec<Move>,
-    /// The splits that would help. There are none while a node or a shard is unavailable.
+    /// The shard splits that would even out the load. Empty while a node or a shard is unavailable.
     pub splits: Vec<Proposal>,
 }
 

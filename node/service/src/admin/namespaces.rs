@@ -116,7 +116,8 @@ impl Service {
         }
     }
 
-    /// Replaces a namespace's quotas if it still has `revision` (0: any). Returns the new revision.
+    /// Replaces a namespace's quotas if it still has `revision` (0 means any). Returns the new
+    /// revision.
     ///
     /// # Errors
     /// See [`CommandError`].
@@ -144,7 +145,8 @@ impl Service {
         result
     }
 
-    /// A moving partition would refuse a change that the other partitions have already made.
+    /// Refuses to change a namespace while a split moves one of its partitions. That partition
+    /// would reject the change after the others had already made it.
     fn refuse_while_moving(&self, context: &Context, name: &str) -> Result<(), CommandError> {
         let layout = read::layout(&self.shard(context)?.state().read())?;
         let mut moving = layout.open_split().into_iter().flat_map(|it| it.names());
@@ -205,7 +207,8 @@ impl Service {
         self.put_namespace(context, name, None, 0).await.map(drop)
     }
 
-    /// Changes or deletes the hidden namespaces of the partitions after the first.
+    /// Updates the quotas of every partition except 0, or deletes those partitions if `quotas` is
+    /// `None`.
     async fn put_partitions(
         &self,
         context: &Context,
@@ -362,8 +365,8 @@ impl Service {
         ))
     }
 
-    /// Like [`Self::namespaces`], for the context's shard only. `with_hidden` includes the hidden
-    /// namespaces of partitions.
+    /// Like [`Self::namespaces`], for the context's shard only. `with_hidden` also lists
+    /// partitions, which are stored as hidden namespaces named `name@k`.
     pub(crate) async fn stored_namespaces(
         &self,
         context: &Context,

@@ -1,5 +1,5 @@
-//! Creates, lists and deletes namespaces that are stored in data shards. Shard 0 has only their
-//! placements.
+//! Creates, lists and deletes namespaces that are stored in data shards. Shard 0 stores only their
+//! placements, which say where they are.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -33,11 +33,11 @@ pub struct Peek {
     pub from_position: u64,
     /// The maximum number of messages; 0 means 20.
     pub count: u32,
-    /// Only messages in this state; `None`: any state except done.
+    /// Returns only messages in this state. `None` means any state except done.
     pub state: Option<State>,
 }
 
-/// What a create request specifies for a subscription.
+/// The subscription settings in a request to create a queue or a subscription.
 #[derive(Clone, Copy)]
 pub(crate) struct DeliveryRules<'a> {
     pub(crate) settings: &'a Settings,

@@ -13,7 +13,7 @@ use crate::error::{CommandError, QueryError};
 use crate::{Context, Service};
 
 impl Service {
-    /// Creates a queue, or renews it.
+    /// Creates a queue, or keeps an existing one from expiring.
     pub async fn declare_queue(
         &self,
         context: &Context,
@@ -194,7 +194,8 @@ impl Service {
             .0)
     }
 
-    /// Like [`Self::bindings`], for the bindings whose owners lack the required permissions.
+    /// Like [`Self::bindings`], for the bindings that have stopped routing because their owners
+    /// lack the required permissions.
     pub async fn stopped_bindings(
         &self,
         context: &Context,

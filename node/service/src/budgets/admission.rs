@@ -81,7 +81,7 @@ pub struct Admission {
     commands: Budget,
     /// An additional limit for large requests.
     long: Arc<Semaphore>,
-    /// Whether the shard's voters lack space.
+    /// Reports when too few of the shard's voters have free disk space.
     voters: Option<watch::Receiver<Option<Shortage>>>,
 }
 

@@ -14,9 +14,9 @@ use crate::{Context, Service};
 pub type ConnectionId = (&'static str, u64);
 
 impl Service {
-    /// Checks that this node may count a gateway's connection against its quotas. The returned
-    /// future completes when it no longer may: leadership is lost, the user changes, or the node
-    /// stops.
+    /// Checks that this node may count a gateway's client connection against the connection quotas.
+    /// The returned future completes when that ends: leadership is lost, the user changes, or the
+    /// node stops.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -13,9 +13,9 @@ use tokio::time::Instant;
 
 /// How much unused allowance can be spent as a burst.
 const BURST: Duration = Duration::from_secs(1);
-/// During a debt, requests of each size keep a share of the rate, so that none waits for a much
-/// larger one. Each class has its highest cost, as time at the allowed rate, and the divisor of its
-/// share. A single message is always in the first.
+/// Request size classes: (highest cost as time at the allowed rate, divisor of the rate). While a
+/// large request's debt is paid off, each class still gets its fraction of the rate, so small
+/// requests are not starved. A single message is always in the first class.
 const CLASSES: [(Duration, u32); 4] = [
     (Duration::from_millis(100), 2),
     (Duration::from_secs(1), 4),
@@ -27,19 +27,19 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The debt above which borrowers (publishers that send first and pause afterwards) are refused. It
 /// is high because some clients do not retry.
 const DEBT_MAX: Duration = Duration::from_secs(3600);
-/// The lower debt limit for a request whose cost, as time at the allowed rate, exceeds the longest
-/// pause.
+/// Replaces `DEBT_MAX` for a request so large that the longest pause cannot pay for it at the
+/// allowed rate.
 const LARGE_DEBT_MAX: Duration = Duration::from_secs(300);
-/// A borrower's pause grows by the cost of its request for each multiple of this duration that the
-/// debt has reached.
+/// For each multiple of this duration in the rate limit debt, a publisher that sends first and
+/// pauses afterwards pauses for its request's cost once more.
 const PRICE_STEP: Duration = Duration::from_secs(10);
-/// Above this many entries, idle ones are evicted.
+/// Above this many tracked namespaces or users, idle ones are evicted.
 const ENTRIES_MAX: usize = 1024;
 
 /// Per-user limits on one node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct UserLimits {
-    /// Calls, batches and transactions per second; 0: unlimited.
+    /// Calls, batches and transactions per second. 0 means unlimited.
     pub requests_per_second: u64,
     /// The maximum number of connections with producers or consumers.
     pub connections_max: u64,
@@ -56,14 +56,15 @@ pub struct RateLimiter {
 struct Usage {
     per_second: u64,
     refreshed_at: Instant,
-    /// The time at which all usage so far is paid off.
+    /// The time at which all usage so far is paid off at the allowed rate.
     until: Instant,
-    /// The time at which the debt of borrowers and large requests is paid off.
+    /// The time at which the debt is paid off that large requests and `borrow` have run up.
     borrowed_until: Instant,
-    /// Like `until`, for the share that each of the [`CLASSES`] keeps during that debt.
+    /// Like `until`, for the fraction of the rate that each of the size [`CLASSES`] keeps until
+    /// `borrowed_until`.
     shares_until: [Instant; CLASSES.len()],
-    /// Like `until`, for the half of the rate that borrowers get with the shortest pause, so that
-    /// an old debt does not block small borrowers.
+    /// Like `until`, for the half of the rate that `borrow` grants with the shortest pause, so that
+    /// an old debt does not block small publishes.
     cheap_until: Instant,
 }
 
@@ -103,7 +104,7 @@ impl Usage {
         }
         self.until = paid_off_at(self.until, cost, now);
         if is_shared || class > 0 {
-            // What was taken while there was no debt does not count against the share.
+            // Usage from before the debt does not count against this size class's share.
             let before = if is_shared { *share_until } else { now };
             *share_until = paid_off_at(before, CLASSES[class].1 * cost, now);
             self.borrowed_until = self.until;
@@ -111,8 +112,8 @@ impl Usage {
         Ok(())
     }
 
-    /// Consumes `amount` in advance, and returns how long the borrower must pause. If the existing
-    /// debt is too high, returns it as the error.
+    /// Consumes `amount` in advance, and returns how long the publisher must pause afterwards.
+    /// Fails with the existing debt if that is too high.
     fn borrow(
         &mut self,
         amount: u64,
@@ -132,8 +133,8 @@ impl Usage {
         }
         self.until = paid_off_at(self.until, cost, now);
         self.borrowed_until = self.until;
-        // A borrower pauses for the cost of its own request times `price`. The price rises with the
-        // debt, until all borrowers together stay within the rate.
+        // The publisher pauses for the cost of its own request times `price`. The price rises with
+        // the debt, until all such publishers together stay within the rate.
         let mut price = 1 + (debt.as_secs() / PRICE_STEP.as_secs()) as u32;
         let cheap_until = paid_off_at(self.cheap_until, 2 * cost, now);
         if cheap_until <= now {

@@ -1,4 +1,5 @@
-//! Keeps uploads that do not fit in memory in the data directory.
+//! Spools uploads (partially received messages) to the data directory when they do not fit in
+//! memory.
 
 use std::io;
 use std::path::PathBuf;
@@ -9,7 +10,8 @@ use quorate_storage::disk::DiskRunner;
 use quorate_storage::spool::SpoolFile;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Bounds the reads and writes that cancelled uploads can leave in the queue.
+/// The limit on queued disk reads and writes. Cancelled uploads leave theirs in the queue, which
+/// could otherwise grow without bound.
 const QUEUED_JOBS_MAX: usize = 8;
 
 type Job = Box<dyn FnOnce(&mut SpoolFile) + Send>;
@@ -19,7 +21,8 @@ pub struct DiskSpool {
     runner: Arc<dyn DiskRunner>,
     directory: PathBuf,
     reserve_bytes: u64,
-    /// The thread starts with the first job, and ends when this is dropped.
+    /// Sends jobs to the disk thread, which starts with the first job and ends when this is
+    /// dropped.
     jobs: OnceLock<mpsc::UnboundedSender<Job>>,
     queue_slots: Arc<Semaphore>,
 }

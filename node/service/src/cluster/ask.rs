@@ -153,8 +153,8 @@ impl MemberPoller {
             .iter()
             .find(|it| it.shard == me.shard)
             .ok_or("it no longer has the replica")?;
-        // A member from before this replica's recovery is believed only while this replica is still
-        // the sole voter.
+        // The other member predates this replica's forced recovery. Trust its report of a removal
+        // only while this replica is still the sole voter.
         let is_former =
             other.data_loss_epoch < own.data_loss_epoch && (own.voters > 1 || !own.voter);
         let is_stale = match parts.directory.last_recovery(me.shard) {

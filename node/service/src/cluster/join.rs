@@ -53,7 +53,7 @@ impl Parts {
             .iter()
             .find(|member| member.peer.incarnation == new.incarnation);
         if let Some(known) = known {
-            // A retry after a lost response.
+            // The node is already a member, so this is a retry after a lost response.
             return Ok(Ok(Joined::Member {
                 id: known.id,
                 joined_at: membership.index(),
@@ -142,7 +142,8 @@ impl Parts {
         read::layout(&self.replica.state().read()).map_err(|e| NotChanged::Busy(e.to_string()))
     }
 
-    /// Whether shard 0 has or awaits enough members, and this name replaces none of them.
+    /// Whether shard 0 has enough members, counting pending promotions. False if `name` would
+    /// replace one of them.
     fn is_full(&self, membership: &Membership, name: &str) -> bool {
         let layout = read::layout(&self.replica.state().read()).unwrap_or_default();
         let members = membership.members.iter().map(|it| it.peer.name.as_str());

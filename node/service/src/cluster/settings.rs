@@ -11,7 +11,7 @@ pub const REPLICAS_PER_NODE_MAX: usize = 64;
 pub struct Sharding {
     /// This node's failure domain; empty if it has none.
     pub zone: String,
-    /// Nodes that join when shard 0 has this many members become data nodes; 0: never.
+    /// Nodes that join when shard 0 has this many members become data nodes. 0 means no limit.
     pub voters_max: usize,
     /// Whether a new cluster keeps a fixed number of voters in shard 0; see [`Self::first_voters`].
     pub keeps_voters: bool,
@@ -19,7 +19,7 @@ pub struct Sharding {
     pub replicas: usize,
     /// A node that is silent for this long has its replicas replaced.
     pub replace_after: Duration,
-    /// A node that has too much traffic or data for this long is relieved.
+    /// The planner moves load off a node once it has had too much traffic or data for this long.
     pub balance_after: Duration,
     /// Once the cluster has this many data shards per node, new namespaces share the existing ones.
     pub shards_per_node: usize,

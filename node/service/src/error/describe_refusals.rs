@@ -34,7 +34,8 @@ impl Describe for Refusal {
 
 fn reason(refusal: &Refusal) -> Reason {
     match refusal {
-        // Released producers isolate a bad message from its batch only for this reason.
+        // Report a schema violation as `Invalid`: released clients isolate a bad message from its
+        // batch only for that reason code.
         Refusal::Invalid { .. } | Refusal::SchemaViolation { .. } => Reason::Invalid,
         Refusal::UnknownNamespace(_) => Reason::UnknownNamespace,
         Refusal::NamespaceExists(_) => Reason::NamespaceExists,

@@ -58,7 +58,8 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
     .with([("shard", &id)])
 }
 
-/// Released clients retry `NO_QUORUM`, and then learn the namespace's new shard.
+/// The error for a namespace that a split is moving. It uses `NO_QUORUM`, because released clients
+/// retry that, and then learn the namespace's new shard.
 pub(crate) fn moving() -> Description {
     Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
         .with([("cause", &"split")])

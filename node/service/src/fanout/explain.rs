@@ -18,7 +18,7 @@ pub enum Kind {
     Empty,
     /// Messages wait to be relayed to another partition.
     InTransit,
-    /// The new partitions wait for the older messages.
+    /// The queue's new partitions wait until its messages from before the partitioning are done.
     Partitioning,
     /// Any other obstacle.
     Other,
@@ -56,7 +56,7 @@ struct Merger<T> {
     partitions: u32,
     kind_of: fn(&T) -> Kind,
     answered: u32,
-    /// Each finding with its rank in its partition.
+    /// Each finding with its rank among its partition's obstacles, where lower is more serious.
     ranked: Vec<(usize, Finding<T>)>,
     /// The kinds that may concern the whole queue, and how many partitions report each.
     common: [(Kind, u32); 3],
@@ -97,7 +97,8 @@ impl<T> Merger<T> {
         let is_complete = self.answered == self.partitions;
         let is_in_transit = all.iter().any(|one| kind_of(one) == Kind::InTransit);
         for (kind, count) in self.common {
-            // The partition that did not answer may be the only one with a consumer.
+            // Except for a pause, an obstacle concerns the whole queue only if every partition
+            // answered: a silent one may be the only one with a consumer.
             let is_common = count == self.answered
                 && (kind == Kind::Paused || is_complete)
                 && (kind != Kind::Empty || !is_in_transit);
@@ -109,7 +110,8 @@ impl<T> Merger<T> {
                 all.retain(|one| kind_of(one) != kind || one.partition.is_none());
             }
         }
-        // Partition 0 names the message that the others wait for.
+        // Keep only partition 0's `Partitioning` obstacle, which names the message that the other
+        // partitions wait for.
         all.retain(|one| kind_of(one) != Kind::Partitioning || one.partition == Some(0));
         all.truncate(OBSTACLES_MAX);
         all

@@ -24,7 +24,7 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<T>, E> {
     }
 }
 
-/// Status lookups. The question's input is how long to wait, in milliseconds.
+/// Status lookups across partitions. The `u64` input is how long to wait, in milliseconds.
 impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
     /// The status of the latest message with an id, whose key may have placed it in any partition.
     ///
@@ -65,7 +65,8 @@ impl<T: Send + 'static, E: AskError> Question<u64, T, E> {
                 answer => Some(published_at_ms(&answer?)),
             });
         }
-        // Without a match, partition 0 reports that the id is unknown.
+        // If no partition has the id, ask partition 0, which then returns the error for an unknown
+        // id.
         Ok(merge::latest(times, |time| *time).map_or(0, |(partition, _)| partition))
     }
 }

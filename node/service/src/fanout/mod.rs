@@ -35,27 +35,28 @@ use crate::shards::ShardId;
 use crate::{Service, Target};
 pub use changes::{UnparkCursor, UnparkPage};
 
-/// The time that all partitions together have to answer, unless the request itself waits.
+/// The total time for all partitions to answer, unless the request is itself a long poll.
 pub const TIMEOUT: Duration = Duration::from_secs(20);
 const CONCURRENCY: usize = 16;
-/// How long a retrying question looks for a new leader, and the delay between its attempts.
+/// How long a request is retried while it looks for a new leader, and the delay between attempts.
 const LEADER_WAIT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
-/// Whether a question changes anything, which determines what a timeout means.
+/// Whether a request to a partition changes anything, which determines what a timeout means.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Effect {
-    /// The question only reads.
+    /// The request only reads.
     Read,
-    /// The question changes state, and may have taken effect even if it timed out.
+    /// The request changes state, and may have taken effect even if it timed out.
     Change,
 }
 
-/// Why another node did not answer a question.
+/// Why a request that was to be forwarded to another node got no answer.
 pub enum ForwardError<E> {
-    /// Nothing was sent, so this node answers: it either leads now, or reports that it does not.
+    /// Nothing was sent, so this node handles the request: it either leads now, or reports that it
+    /// does not.
     Unsent,
-    /// The leader refused the question, or the question or its answer was lost.
+    /// The leader refused the request, or the request or its answer was lost.
     Failed(E),
 }
 
@@ -65,11 +66,11 @@ impl<E> From<E> for ForwardError<E> {
     }
 }
 
-/// A question's deadline has passed.
+/// The deadline of a request to a partition has passed.
 pub enum Late {
-    /// The question was never sent.
+    /// The request was never sent.
     Unasked,
-    /// The question was sent, but no answer arrived in time.
+    /// The request was sent, but no answer arrived in time.
     Unanswered(Effect),
 }
 
@@ -86,7 +87,8 @@ impl Describe for Late {
     }
 }
 
-/// A protocol's error type, for questions whose answers are merged.
+/// A protocol's error type, for requests that go to several partitions and whose answers are
+/// merged.
 pub trait AskError:
     PartitionError
     + From<Late>
@@ -160,7 +162,8 @@ where
     T: Send + 'static,
     E: From<Late> + Send + 'static,
 {
-    /// `answer` runs if this node leads the target's shard, and `forward` otherwise.
+    /// Creates a request that runs `answer` if this node leads the target's shard, and `forward`
+    /// otherwise.
     pub fn new<A, F>(
         service: &Service,
         namespace: &str,
@@ -182,7 +185,8 @@ where
         }
     }
 
-    /// Repeats the question briefly after the errors that mean a leader change.
+    /// Retries the request for a short time after errors that `is_retried` identifies as a leader
+    /// change.
     #[must_use]
     pub fn retry_if(self, is_retried: fn(&E) -> bool) -> Self {
         Self { is_retried, ..self }
@@ -205,8 +209,8 @@ where
         }
     }
 
-    /// Asks the leader of the target's shard. Without a deadline, the question must bound its own
-    /// time.
+    /// Asks the leader of the target's shard. Without a `deadline`, the request must enforce its
+    /// own timeout.
     pub fn ask_leader(
         &self,
         target: Target,

@@ -20,9 +20,10 @@ use crate::error::reason::Reason;
 use crate::error::{CommandError, Unavailable};
 use crate::messages::ready::CountsDigest;
 
-/// How many partitions are probed ahead of their turn.
+/// How many partitions are probed for ready messages ahead of the one that is being received from.
 const PROBES_AHEAD: usize = 8;
-/// A partition whose probe takes longer than this loses its turn.
+/// A partition whose probe for ready messages takes longer than this is passed over for the next
+/// one.
 const SLOW_PROBE_AFTER: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delays before a partition is probed again after an empty receive, or after a failure.
@@ -35,7 +36,7 @@ const STOPPING: CommandError = CommandError::Unavailable(Unavailable::ShuttingDo
 pub struct Probe {
     /// How long to wait for a ready message.
     pub wait_ms: u64,
-    /// The digest of the counts at which a receive last returned nothing.
+    /// The digest of the subscription's message counts when a receive last returned nothing.
     pub tried: Option<CountsDigest>,
 }
 
@@ -52,12 +53,12 @@ pub enum Polled<T> {
 
 type WatchLock = tokio::sync::Mutex<()>;
 
-/// The polls that this node serves.
+/// The long polls over partitioned queues that this node serves.
 #[derive(Default)]
 pub(crate) struct Polls {
     count: AtomicU64,
-    /// Only the first poll that waits for a subscription watches its partitions. Otherwise one
-    /// message would make every poll write to the log.
+    /// One lock per subscription, so that only one of its waiting polls watches the partitions.
+    /// Otherwise one message would make every poll write to the log.
     watch_locks: Mutex<BTreeMap<[String; 3], Weak<WatchLock>>>,
 }
 
@@ -80,8 +81,8 @@ impl Polls {
     }
 }
 
-/// For this question, each partition receives without waiting, and answers `None` if it has no
-/// messages.
+/// Long polls. The request receives from one partition without waiting, and yields `None` if that
+/// has no messages.
 impl<T: Send + 'static, E: AskError> Question<(), Option<T>, E> {
     /// Waits up to `wait` for messages in any partition.
     ///
@@ -145,8 +146,8 @@ impl<T: Send + 'static, E: AskError> Poll<T, E> {
         let probe = self.probe.clone();
         let partitions = self.partitions;
         let mut slow = Vec::new();
-        // Probes are spawned, because one that is not polled could block the link that the receive
-        // needs.
+        // Run each probe as a task: an unpolled future could block the connection to the leader
+        // that the receive also needs.
         let start = move |step| {
             let partition = (first + step) % partitions;
             let now = Instant::now();

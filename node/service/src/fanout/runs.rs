@@ -13,11 +13,12 @@ use crate::error::reason::Reason;
 /// How long a lookup waits for the run's likely partition before it also asks the others.
 const HEAD_START: Duration = Duration::from_millis(200);
 
-/// The number of runs in each state.
+/// The number of workflow runs in each state.
 type Counts = [u64; RunState::ALL.len()];
 
 impl<E: AskError> Question<(), (), E> {
-    /// The partition that has a run. The question must fail with `UNKNOWN_RUN` in the others.
+    /// Finds the partition that has a workflow run. The request must fail with `UNKNOWN_RUN` in the
+    /// other partitions.
     ///
     /// # Errors
     /// No partition has the run, or one that may have it failed.
@@ -48,7 +49,7 @@ impl<E: AskError> Question<(), (), E> {
                 found => return found,
             }
         }
-        // Without a match, the likely partition reports that the run is unknown.
+        // If no partition has the run, return the likely one, which then reports it as unknown.
         failure.map_or(Ok(likely), Err)
     }
 }

@@ -11,7 +11,7 @@ use crate::error::{AdmitError, QueryError};
 use crate::messages::find::Matches;
 use crate::{Context, Service};
 
-/// Matches up to this size need no send budget.
+/// Search results up to this total size are not charged to the send budget.
 const UNCHARGED_BYTES_MAX: usize = 64 * 1024;
 
 /// A page of a search in the context's partition, or else in partition 0.
@@ -78,8 +78,8 @@ impl<T: Send + 'static, E: AskError> Question<(), Vec<Encoded<T>>, E> {
         partitioned: &BTreeMap<String, u32>,
     ) -> Result<Vec<T>, E> {
         let budget = self.service.send_budget();
-        // Partition 0 has every queue, so the other partitions' pages reach at least as far as its
-        // page.
+        // Partition 0 has every queue, so one page from each other partition covers at least the
+        // queues on partition 0's page.
         let partitions = partitioned.values().copied().max().unwrap_or(0);
         let mut answers = self.ask_each(1..partitions, ());
         let mut bytes = found.iter().map(|one| one.bytes).sum();

@@ -20,7 +20,7 @@ const PAGE_SUBSCRIPTIONS: usize = 2000;
 pub struct Summary {
     /// The queue's name.
     pub name: String,
-    /// 0 if it is not partitioned.
+    /// The number of partitions. 0 means that the queue is not partitioned.
     pub partitions: u32,
     /// Whether its messages are workflow runs.
     pub is_workflow: bool,
@@ -72,7 +72,7 @@ pub struct Names {
     pub last: String,
 }
 
-/// A partition answers with [`Service::partition_summaries`].
+/// Queue listings. Each partition answers the request with [`Service::partition_summaries`].
 impl<E: AskError> Question<Names, Vec<Summary>, E> {
     /// Calls `each` for the queues in order of name, until it returns false.
     ///

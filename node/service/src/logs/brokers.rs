@@ -112,7 +112,8 @@ impl PeerStatus {
 }
 
 impl Brokers {
-    /// `call` asks another gateway for its [`Self::hello`], and `read_answer` decodes the answer.
+    /// Creates the view of the cluster's gateways. `call` is the encoded request for another
+    /// gateway's [`Self::hello`], and `read_answer` decodes the answer.
     pub fn new(
         service: Service,
         listeners: Vec<String>,

@@ -29,7 +29,7 @@ pub struct LedgerPage {
 /// Changes that apply together.
 #[derive(Debug, Clone, Default)]
 pub struct LedgerWrite {
-    /// Keys with the versions that they must have; 0: absent.
+    /// Keys with the versions that they must have. 0 means that the key must not exist.
     pub requires: Vec<(String, u64)>,
     /// Writes and deletions.
     pub puts: Vec<Put>,

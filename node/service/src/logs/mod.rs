@@ -160,7 +160,8 @@ impl Service {
         })
     }
 
-    /// See [`read::offset_at`].
+    /// An offset before which all messages have event times earlier than `time_ms`; see
+    /// [`read::offset_at`].
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -226,7 +227,7 @@ impl Service {
             .watch_queue(context.owner(), log.queue)
     }
 
-    /// See [`read::log_bytes`].
+    /// The size of a partition as Kafka would measure it; see [`read::log_bytes`].
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -237,7 +238,8 @@ impl Service {
         })
     }
 
-    /// See [`read::sub_identity`].
+    /// A subscription's settings, and two numbers that distinguish it from other subscriptions that
+    /// have had its name; see [`read::sub_identity`].
     ///
     /// # Errors
     /// See [`QueryError`].
@@ -308,7 +310,8 @@ impl Service {
         batch.sent_bytes = batch
             .sent_bytes
             .filter(|_| served.shard.replica.written_version() >= JOINS);
-        // An invalid batch may be the retry of a stored one, which only the state machine knows.
+        // Do not reject a sequenced batch for a schema violation yet: it may be the retry of a
+        // stored batch, which only the state machine can tell.
         let violation;
         (batch.rule, violation) = match self.validate_append(context, &batch).await {
             Err(error @ CommandError::Refused(_)) if batch.sequence.is_some() => (0, Some(error)),
@@ -352,7 +355,7 @@ impl Service {
         }))
     }
 
-    /// Begins or resolves transactions in partitions of one shard.
+    /// Writes markers that begin, commit or abort Kafka transactions in partitions of one shard.
     ///
     /// # Errors
     /// The first failure. A transaction in a deleted queue needs no resolution.

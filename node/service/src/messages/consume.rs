@@ -96,7 +96,8 @@ struct Session<E> {
     session_timeout: Duration,
     /// The replicated time at which the attach was requested.
     now_ms: u64,
-    /// Whether the subscription's other partitions waited for this one at the attach.
+    /// Whether, at the attach, the subscription's other partitions were waiting for this one to
+    /// finish its older messages.
     holds_others: bool,
     _old: Option<OldStream>,
     events: Outgoing<Result<Event, ConsumerEnded<E>>>,
@@ -117,7 +118,7 @@ impl Service {
         self.consume_with(context, attach, false, requests).await
     }
 
-    /// Like [`Self::consume`].
+    /// Like [`Self::consume`], for a caller that may need explicit acknowledgements.
     ///
     /// # Errors
     /// With `needs_leases`, a subscription that acknowledges on delivery is refused too.
@@ -191,7 +192,8 @@ impl Service {
         Ok(ready)
     }
 
-    /// Ends a session before its stream has acknowledged anything, which releases its leases.
+    /// Refuses a subscription that acknowledges on delivery. Detaches the session first, which
+    /// releases its leases before any is acknowledged.
     async fn refuse_auto_ack(&self, context: &Context, attached: &Attached) -> CommandError {
         let detach = Detach {
             consumer: attached.consumer,
@@ -208,7 +210,8 @@ impl Service {
     }
 }
 
-/// Whether the subscription's other partitions wait for the one that `context` names.
+/// Whether `context` names partition 0 of a newly partitioned queue, whose other partitions deliver
+/// nothing until its older messages are done.
 fn blocks_other_partitions(
     shard: &Shard,
     context: &Context,
@@ -262,8 +265,8 @@ impl<E> Session<E> {
         }
     }
 
-    /// Returns when the queue has been partitioned under a stream that names no partition, or when
-    /// the other partitions stop waiting for this one. The client learns it at its next attach.
+    /// Returns when the client must attach again to learn of a change: its queue was partitioned
+    /// while it names no partition, or the other partitions no longer wait for this one.
     async fn await_partitioning(&self) {
         let namespace = self.context.namespace();
         if !namespace.contains('@') {
@@ -275,7 +278,7 @@ impl<E> Session<E> {
         };
         let mut moves = self.shard.hub.moves();
         while *moves.borrow_and_update() == 0 || !has_changed() {
-            // The hub has the sender.
+            // Cannot fail: the hub keeps the channel's sender alive.
             let _ = moves.changed().await;
         }
     }
@@ -357,8 +360,8 @@ impl<E> Session<E> {
                     credit,
                     away: 0,
                 };
-                // A credit of 0 is not urgent: no delivery waits for it, and it still precedes
-                // every later publish in the log.
+                // A credit of 0 need not be proposed at once: no delivery waits for it, and it
+                // still precedes every later publish in the log.
                 let urgency = if credit == 0 {
                     Urgency::WithNext
                 } else {

@@ -57,7 +57,8 @@ impl Service {
         let limit = checked_count("limit", limit, PAGE_MAX, PAGE_MAX)?;
         let needs = [Need::To(Permission::Peek, Subject::Keys(prefix))];
         self.visible_keys(context, needs, prefix, after, limit, |entry| {
-            // A grant for the prefix does not cover MQTT's keys.
+            // Check each key too, because a grant for the prefix does not cover the keys that store
+            // MQTT state.
             let need = Need::To(Permission::Peek, Subject::Key(&entry.key));
             permit_key(context, entry).is_ok() && context.permit(need).is_ok()
         })
@@ -138,7 +139,8 @@ impl Service {
         }
     }
 
-    /// Returns a key as soon as its version differs from `version` (0: absent), or after `wait_ms`.
+    /// Returns a key as soon as its version differs from `version` (0 means absent), or after
+    /// `wait_ms`.
     ///
     /// # Errors
     /// See [`QueryError`].

@@ -130,7 +130,7 @@ impl Service {
                 Err(CommandError::Refused(Refusal::PreconditionFailed { .. })) => {
                     Ok(Err(Refusal::StaleLease))
                 }
-                // This concerns the request, and not one of its leases.
+                // `PartitionRequired` fails the whole request, not only this lease.
                 Err(error @ CommandError::Refused(Refusal::PartitionRequired { .. })) => Err(error),
                 Err(CommandError::Refused(refusal)) => Ok(Err(refusal)),
                 done => done.map(|_| Ok(None)),

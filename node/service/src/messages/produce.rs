@@ -222,7 +222,8 @@ impl Session {
             .find_traced(&batch.queue, &batch.messages);
         let outcome = match self.sequence.refusal(first_seq) {
             Some(refusal) if !batch.close => {
-                // It counts as a request. Its messages count when they are sent again.
+                // A refused batch counts against the user's request rate. Its messages count
+                // against the publish rate only when they are resent.
                 self.service.enforce_rate_limit(&self.context, 0).await;
                 BatchOutcome::Refused(refusal.into())
             }
@@ -384,7 +385,7 @@ pub(crate) fn pack(messages: &[Bytes], shard: &Shard) -> Result<(Vec<u32>, Bytes
     pack_with(messages, shard, false)
 }
 
-/// Like [`pack`]. Only a workflow's step keeps the headers that identify one.
+/// Like [`pack`]. The headers that identify a workflow step are kept only if `is_step` is set.
 pub(crate) fn pack_with(
     messages: &[Bytes],
     shard: &Shard,
@@ -434,8 +435,8 @@ fn needs_disk_space(batch: &Batch, last_seq: u64) -> bool {
     batch.first_seq == 0 || end > last_seq.saturating_add(1)
 }
 
-/// How many of the batch's messages were stored when the session was opened, at most. They keep
-/// their receipts under a stricter rule.
+/// An upper bound on how many of the batch's messages were already stored when the session was
+/// opened. They skip schema validation, so a resend gets its receipt even under a stricter schema.
 fn stored_count(batch: &Batch, last_seq: u64) -> usize {
     match batch.first_seq {
         0 => 0,

@@ -131,7 +131,7 @@ impl Service {
     }
 }
 
-/// Splits a run into runs of one message.
+/// Splits a range of consecutive positions into ranges of one message each.
 pub fn one_by_one(run: PositionRun) -> impl Iterator<Item = PositionRun> {
     (0..run.count).map(move |count| PositionRun {
         first_position: PositionRun { count, ..run }.end(),

@@ -24,7 +24,7 @@ pub struct Wanted {
     pub queue: String,
     /// Where to start.
     pub start: Start,
-    /// The maximum number of messages; 0: all.
+    /// The maximum number of messages. 0 means all.
     pub count: u64,
     /// Keeps streaming messages that are published later.
     pub follow: bool,

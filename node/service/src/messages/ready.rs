@@ -15,8 +15,8 @@ use crate::{Context, Service};
 
 /// The minimum interval between reads, for a busy queue whose messages go to other consumers.
 const READ_INTERVAL_MIN: Duration = Duration::from_millis(25);
-/// When to retry with unchanged counts, since a message can become deliverable without changing
-/// them.
+/// How long until a receive is retried although the subscription's counts are unchanged. A message
+/// can become deliverable without changing them.
 const RETRY_UNCHANGED: Duration = Duration::from_secs(2);
 
 /// A digest of a subscription's counts. Messages that wait for an earlier one with the same key
@@ -68,7 +68,8 @@ impl Service {
             if ready.is_some() && (ready != tried || Instant::now() >= retry_at) {
                 return Ok(ready);
             }
-            // A queue that was created again needs another watch.
+            // If the queue was deleted and recreated, the watch is stale, so let the caller start
+            // over.
             if Instant::now() >= deadline || now.queue != first.queue {
                 return Ok(None);
             }

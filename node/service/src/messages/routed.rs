@@ -1,5 +1,6 @@
-//! Completes transactions that publish through exchanges. One entry does only a limited amount of
-//! routing per namespace, so a transaction may be postponed, or leave copies to later entries.
+//! Completes transactions that publish through exchanges. One Raft entry does only a limited amount
+//! of routing per namespace, so a transaction may be postponed, or its fan-out may continue in
+//! later entries.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ const FAN_OUT_INTERVAL: Duration = Duration::from_millis(10);
 const FAN_OUT_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Service {
-    /// Proposes a postponed transaction until it is no longer postponed. `cost` is the
-    /// transaction's size in memory.
+    /// Proposes a transaction again until the state machine stops postponing it for lack of routing
+    /// budget. `cost` is the transaction's size in memory.
     pub(crate) async fn propose_postponed(
         &self,
         context: &Context,

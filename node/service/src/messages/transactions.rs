@@ -27,7 +27,8 @@ use crate::{Context, Service, check};
 /// The memory overhead of each part of an in-flight transaction, in addition to its own bytes. It
 /// covers both the request and the command.
 const PART_BYTES: usize = 256;
-/// How often a waiting response checks whether its relay is blocked.
+/// How often a response that waits for messages to reach other partitions checks whether their
+/// relay is blocked.
 const BLOCKED_POLL: Duration = Duration::from_millis(10);
 
 /// Whether a response waits for the messages that are relayed to other partitions.
@@ -66,14 +67,15 @@ pub struct Transaction {
     pub publish: Vec<(String, Vec<Bytes>)>,
     /// The keys to write.
     pub put: Vec<Put>,
-    /// Steps of fan-ins and events.
+    /// Changes to fan-ins and events, such as a finished part or a signal.
     pub joins: Vec<Join>,
     /// Entries for the journal of a workflow run.
     pub record: Option<Box<Record>>,
     /// Connects some of the batches in `publish` with workflow runs.
     pub addresses: Vec<Address>,
 
-    /// A [`Tolerance`](quorate_machine::command::Tolerance).
+    /// Which routing failures do not fail the transaction, as a
+    /// [`Tolerance`](quorate_machine::command::Tolerance).
     pub tolerance: i32,
     /// The encoded size of the request, in bytes.
     pub bytes: usize,
@@ -106,9 +108,9 @@ pub(crate) fn check_key(put: &Put) -> Result<(), Refusal> {
 /// How many parts a transaction has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// Requirements.
+    /// The number of preconditions.
     pub require: usize,
-    /// Leases.
+    /// The number of leases to settle.
     pub settle: usize,
     /// Messages that are cancelled.
     pub cancel: usize,
@@ -120,7 +122,7 @@ pub struct Counts {
     pub messages: usize,
     /// Keys that are written.
     pub put: usize,
-    /// Steps of fan-ins and events.
+    /// Changes to fan-ins and events.
     pub joins: usize,
     /// The workflow record, if any, and its journal entries.
     pub record: usize,
@@ -215,8 +217,8 @@ impl Transaction {
         }
     }
 
-    /// The MQTT sessions whose keys it deletes. They end before the transaction, which therefore
-    /// must not be able to fail.
+    /// The client ids of the MQTT sessions whose keys the transaction deletes. Those sessions end
+    /// before it commits, so it may contain nothing that could fail: only deletions.
     fn ended_mqtt_sessions(&self) -> Result<BTreeSet<&str>, Refusal> {
         let deletes = self.put.iter().filter(|put| put.delete);
         let ended = (deletes.clone()).filter_map(|put| put.key.strip_prefix(SESSION_PREFIX));
@@ -240,7 +242,8 @@ impl Transaction {
     /// the disk is full.
     fn needs_disk_space(&self) -> bool {
         let grows = |record: &Record| !record.entries.is_empty() || !record.value.is_empty();
-        // A forced cancel stores no message, and is the only way to end a run on a full disk.
+        // A forced cancel stores no message, and is the only way to end a workflow run on a full
+        // disk.
         let forced = self
             .addresses
             .iter()
@@ -251,14 +254,14 @@ impl Transaction {
             || self.record.as_deref().is_some_and(grows)
     }
 
-    /// Whether it stores nothing but a few packet ids, which an MQTT subscriber needs to drain its
-    /// queue at QoS 2.
+    /// Whether the transaction stores nothing but a few MQTT packet ids, which a subscriber needs
+    /// to drain its queue at QoS 2.
     fn only_records_mqtt_packets(&self) -> bool {
         let is_record = |put: &Put| put.key.starts_with(PACKETS_PREFIX) && put.value.len() <= 4096;
         matches!(&self.put[..], [put] if is_record(put)) && self.publish.is_empty()
     }
 
-    /// How long a split may delay it.
+    /// How long the transaction may be throttled while a shard split copies its namespace.
     fn throttle_patience(&self) -> Duration {
         match (self.needs_disk_space(), self.settle.is_empty()) {
             (false, _) => Duration::ZERO,
@@ -394,7 +397,8 @@ impl Service {
             .await
     }
 
-    /// Checks a transaction's size and rate, and prepares its messages and joins.
+    /// Checks a transaction's size and rate, removes forged user ids, and checks its changes to
+    /// fan-ins and events.
     async fn prepare(
         &self,
         context: &Context,
@@ -441,7 +445,8 @@ impl Service {
             true => Box::pin(self.probe(context, &mut transaction)).await?,
             false => Default::default(),
         };
-        // This precedes the admission, because a permit that is held delays other namespaces.
+        // Validate before taking an admission permit, because holding one meanwhile would delay
+        // other namespaces.
         let validated = self
             .validate_transaction(context, &transaction, &routes)
             .await?;
@@ -523,7 +528,8 @@ impl Service {
         Ok(done)
     }
 
-    /// Waits for the copies that were left to later entries, and counts unroutable messages.
+    /// Waits until a fan-out that spans several Raft entries has reached its target queues, and
+    /// counts unroutable messages.
     async fn finish_routing(
         &self,
         context: &Context,
@@ -538,8 +544,8 @@ impl Service {
         Ok(())
     }
 
-    /// Waits for relayed messages as `arrival` specifies. Returns the span if its messages may not
-    /// have arrived yet.
+    /// Waits, as `arrival` specifies, for the messages that are relayed to other partitions.
+    /// Returns their `span` if they may not have arrived yet.
     async fn await_arrival(
         &self,
         context: &Context,

@@ -17,7 +17,7 @@ use crate::{Context, Service};
 /// How often a waiting call reads the run again, because a deletion wakes no watchers.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// What to read of a run.
+/// What to read of a workflow run.
 #[derive(Clone, Debug, Default)]
 pub struct RunQuery {
     /// The workflow's queue.
@@ -32,7 +32,7 @@ pub struct RunQuery {
     pub wait_ms: u64,
     /// Whether the wait also ends once the journal has the entry numbered `from`.
     pub until_entry: bool,
-    /// Selects the run by the position of its message; 0: by its id.
+    /// Selects the run by the position of its message. 0 means that `id` selects it.
     pub position: u64,
 }
 
@@ -86,7 +86,8 @@ impl Service {
             };
             Ok::<_, QueryError>(self.query(context, [need], lookup).await?.0)
         };
-        // A call that waits for the end must not read a page at each check.
+        // While waiting for the run to end, skip its journal at each check, and read it once at the
+        // end.
         let limit = if query.wait_ms == 0 || query.until_entry {
             query.limit
         } else {

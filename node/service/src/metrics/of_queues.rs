@@ -27,7 +27,7 @@ struct SubscriptionStats {
     labels: [String; 5],
     queue: QueueSettings,
     stat: Stat,
-    /// Set for a workflow.
+    /// The counts of workflow runs, if the queue is a workflow.
     runs: Option<RunCounts>,
 }
 

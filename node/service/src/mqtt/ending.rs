@@ -28,12 +28,13 @@ use crate::served::Served;
 use crate::served::mqtt_sessions::SessionId;
 use crate::{Context, Service};
 
-/// How long a connection has to resume its hold before it counts as failed.
+/// How long a connection has to reopen the stream that keeps its MQTT session alive. After that, it
+/// counts as failed.
 pub(super) const GRACE_MS: u64 = 10_000;
-/// The delay before a failed step is retried. It also caps every sleep, because replicated time
-/// may advance faster than the local timer.
+/// The delay before a failed attempt to publish a will or expire a session is retried. It also caps
+/// every sleep, because replicated time may advance faster than the local timer.
 const PAUSE_MS: u64 = 1000;
-/// Leaves the rest of the row for subscriptions.
+/// The maximum size of a will. The rest of the session's KV value is left for its subscriptions.
 pub(super) const WILL_BYTES_MAX: usize = 16 << 10;
 const WILL_RETRY_MS: u64 = 3000;
 /// How many sessions are ended at a time.
@@ -61,7 +62,8 @@ impl Will {
 }
 
 impl Session {
-    /// Records the end of the connection, does what is due, and sets the next deadline.
+    /// Records the end of the connection, publishes the will and ends the session if they are due,
+    /// and sets the next deadline.
     pub(super) async fn close_and_advance(&mut self) -> Result<(), CommandError> {
         let now_ms = self.now_ms()?;
         let was_open = self.row.connection != 0;
@@ -72,7 +74,7 @@ impl Session {
             self.save().await?;
         }
         let mut deadline_ms = self.row.deadline_ms().filter(|_| self.version != 0);
-        // A will that is still due has found no space.
+        // A deadline that has already passed means that the will found no space, so retry later.
         if let Some(at_ms) = deadline_ms.as_mut().filter(|at_ms| **at_ms <= now_ms) {
             if now_ms - *at_ms < WILL_RETRY_MS {
                 self.warn("an MQTT will waits for space in a queue, a quota or the disk");
@@ -91,9 +93,10 @@ impl Session {
         let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         let has_ended = is_due(self.row.ends_ms());
         let mut is_cleared = false;
-        // The queue goes first, because the will may need its space.
+        // Delete the session's queue first, because the will may need the space that this frees.
         if has_ended && (self.row.has_queue || !self.row.subscriptions.is_empty()) {
-            // If the cleanup is interrupted, the session must not look intact.
+            // Store the closed session first, so that it does not look intact if the cleanup is
+            // interrupted.
             self.save().await?;
             self.remove_subscriptions().await?;
             self.row.has_queue = false;
@@ -143,7 +146,7 @@ impl Session {
         tracing::warn!(namespace, client_id = self.client_id, "{text}");
     }
 
-    /// Publishes the will for its owner, and stores the row without it.
+    /// Publishes the will on behalf of the session's user, and stores the session without the will.
     async fn publish_will(
         &mut self,
         will: &Will,
@@ -204,7 +207,8 @@ fn never_fits(error: &CommandError) -> bool {
     matches!(error, CommandError::Refused(Refusal::QueueFull { more, limit, .. }) if more > limit)
 }
 
-/// Whether the command certainly had no effect, and the session is as it was read.
+/// Whether the failed command certainly had no effect, and the stored session is unchanged since it
+/// was read.
 pub(super) fn is_final(error: &CommandError) -> bool {
     match error {
         CommandError::Refused(refusal) => !matches!(refusal, Refusal::PreconditionFailed { .. }),
@@ -214,7 +218,7 @@ pub(super) fn is_final(error: &CommandError) -> bool {
 }
 
 impl Service {
-    /// Attends to the shard's sessions whenever this node leads it.
+    /// Publishes due wills and expires MQTT sessions whenever this node leads the shard.
     pub(crate) async fn expire_mqtt_sessions(self, served: Arc<Served>) {
         let mut leadership = served.shard.leadership.clone();
         let mut moves = served.shard.hub.moves();
@@ -230,7 +234,7 @@ impl Service {
 
     async fn attend_sessions(&self, served: &Arc<Served>) {
         let pause = |ms: u64| tokio::time::sleep(Duration::from_millis(ms.min(PAUSE_MS)));
-        // The wait lets the new leader apply the rows that its predecessor wrote.
+        // Pause, so that a new leader can apply the sessions that its predecessor stored.
         pause(PAUSE_MS).await;
         while served.shard.is_importing()
             || served.shard.read(|_| ()).await.is_err()

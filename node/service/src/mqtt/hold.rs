@@ -1,5 +1,5 @@
-//! Keeps a connection the holder of its MQTT session, and tells it when there are messages. An idle
-//! connection therefore needs no consumer.
+//! The stream that keeps a connection's MQTT session alive, and notifies the connection when there
+//! are messages. An idle connection therefore needs no consumer.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,8 @@ use crate::served::mqtt_sessions::{Holder, SessionId};
 use crate::shards::Shard;
 use crate::{Context, Service};
 
-/// How often a queue that has messages is reported, and one without a watch is read.
+/// How often a connection is told that its queue still has messages, and how often a queue that
+/// cannot be watched is polled.
 const INTERVAL: Duration = Duration::from_secs(1);
 
 /// What a connection must know about its session.
@@ -28,7 +29,7 @@ pub enum HoldEvent {
     NeedsConsumer,
 }
 
-/// The connection counts as alive until this is dropped.
+/// A connection's claim on its MQTT session. The connection counts as alive until this is dropped.
 pub struct Hold {
     service: Service,
     context: Context,
@@ -84,7 +85,7 @@ impl Hold {
     }
 }
 
-/// Returns when the session's queue has messages, or the `known` one is gone.
+/// Returns when the session's queue has messages, or the queue with the id `known` was deleted.
 async fn await_messages(
     shard: &Shard,
     (namespace, client_id): &SessionId,

@@ -36,7 +36,8 @@ use row::Row;
 pub use row::{Subscription, Will};
 use session::Session;
 
-/// How long a new connection waits for the previous one to store what it has received.
+/// How long a new connection waits for the client's previous connection to store what it has
+/// received.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// One connection of an MQTT client.
@@ -44,7 +45,7 @@ const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct Connection {
     /// The client's id.
     pub client_id: String,
-    /// Random and not 0.
+    /// Distinguishes the client's connections. It is random, and never 0.
     pub number: u64,
 }
 
@@ -57,7 +58,8 @@ pub struct Open {
     pub expiry_seconds: u32,
     /// What is published if the connection fails.
     pub will: Option<Will>,
-    /// Only replaces a lost [`Hold`], and never takes the session from another connection.
+    /// Reopens a lost [`Hold`] for the same connection. It never takes the session from another
+    /// connection.
     pub resume: bool,
     /// The gateway's connection that carries the request.
     pub transport: Option<ConnectionId>,
@@ -65,11 +67,11 @@ pub struct Open {
 
 /// A session that a connection holds.
 pub struct Opened {
-    /// Whether it existed before this connection.
+    /// Whether the session existed before this connection.
     pub present: bool,
-    /// The version of its key.
+    /// The version of the KV key that stores the session.
     pub version: u64,
-    /// Its subscriptions.
+    /// The session's subscriptions.
     pub subscriptions: Vec<Subscription>,
     /// The filters whose retained messages are still being copied.
     pub needs_retained: BTreeSet<String>,
@@ -80,8 +82,8 @@ pub struct Opened {
 }
 
 impl Service {
-    /// Makes a connection the holder of its client's session. `None` if it resumes, and has lost
-    /// the session meanwhile.
+    /// Opens or takes over the client's session for this connection. Returns `None` if
+    /// `open.resume` is set and the connection has lost the session meanwhile.
     ///
     /// # Errors
     /// See [`CommandError`]. The request may be repeated.
@@ -95,10 +97,12 @@ impl Service {
             check_connection(context, connection)?;
             let served = context.served()?;
             let id = (context.namespace().into(), connection.client_id.clone());
-            // A client that takes over its own session counts once. Quotas close no connection.
+            // Count by client id, so that a client that takes over its own session counts once. A
+            // resume ignores the quota, which must not close an existing connection.
             let mut hasher = DefaultHasher::new();
             id.hash(&mut hasher);
-            // The gateway's own connection counts from now on, so that consuming cannot fail later.
+            // Also count the gateway's own connection now, so that consuming cannot hit the
+            // connection quota later.
             let mut shares = Vec::new();
             for counted in open
                 .transport
@@ -120,12 +124,14 @@ impl Service {
             }
             let mut session = Session::load(self, context, &connection.client_id).await?;
             let is_holder = session.row.connection == connection.number;
-            // After a change, the client must connect again to find what it now has.
+            // Do not resume a session that was taken over or has changed. The client must reconnect
+            // to learn its new state.
             if open.resume && !(is_holder && session.is_unchanged(connection).await?) {
                 return Ok(None);
             }
             if !is_holder {
-                // If this request is cancelled, its write may still take effect.
+                // Set the deadline before the write, which may take effect even if this request is
+                // cancelled.
                 let at_ms = session.now_ms()? + GRACE_MS;
                 served.mqtt_sessions.set_deadline(&id, Some(at_ms));
                 session.take_over(connection, open).await?;
@@ -215,7 +221,8 @@ impl Service {
         if let Some(will) = &open.will {
             will.check(context)?;
         }
-        // An older leader would neither publish wills nor expire sessions.
+        // MQTT needs format version 7, because an older leader would neither publish wills nor
+        // expire sessions.
         if self.shard(context)?.replica.written_version() < JOINS
             && !self.is_version_active(context, JOINS).await?
         {

@@ -24,17 +24,20 @@ use crate::error::CommandError;
 use crate::messages::transactions::Transaction;
 use crate::{Context, Service};
 
-/// How many pages without a match one request reads.
+/// The most pages of retained messages that one request scans without finding a match.
 const PAGES_MAX: usize = 64;
-/// Leaves one of a transaction's conditions for the cursor.
+/// The keys per page. Each becomes a precondition of one transaction, and one more is needed for
+/// the cursor.
 const PAGE_KEYS: u32 = TRANSACTION_PARTS_MAX as u32 - 1;
-/// Nothing is copied to a longer queue, which the copies could make drop messages.
+/// Retained messages are not copied to a queue with a larger backlog, because they could make it
+/// drop messages.
 const BACKLOG_MAX: u64 = 4096;
 const BACKLOG_BYTES_MAX: u64 = 16 << 20;
-/// The most unfinished copies of a session. Their cursors share a key.
+/// The most subscriptions of one session that may be waiting for retained messages. Their cursors
+/// must fit in one KV value.
 const COPIES_MAX: usize = 100;
 
-/// The outcome of [`Service::copy_retained`].
+/// The outcome of copying a page of retained messages with [`Service::copy_retained`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Copied {
     /// No page is left.
@@ -45,7 +48,7 @@ pub enum Copied {
     Nothing,
 }
 
-/// The matching messages among some keys.
+/// The retained messages that match a topic filter, from one page of KV keys.
 struct Page {
     entries: Vec<KvEntry>,
     /// The key after which the next page begins.
@@ -109,7 +112,8 @@ impl Service {
 }
 
 impl Session {
-    /// Refuses a subscription that would need one cursor too many.
+    /// Refuses a subscription that needs retained messages if `COPIES_MAX` others are still waiting
+    /// for theirs.
     pub(super) async fn check_copy_limit(&self, filter: &str) -> Result<(), CommandError> {
         let cursors = &self.copies.cursors;
         if cursors.len() < COPIES_MAX
@@ -125,7 +129,8 @@ impl Session {
         .into())
     }
 
-    /// Stores the first cursor of a subscription that has just been bound, if it needs one.
+    /// Stores the cursor for copying retained messages to a new subscription, if any may match its
+    /// filter.
     pub(super) async fn begin_copy(&mut self, filter: &str) -> Result<(), CommandError> {
         if self.may_have_retained(filter).await? {
             (self.copies.cursors).insert(filter.into(), Cursor::default());
@@ -139,7 +144,7 @@ impl Session {
         Ok(!page.entries.is_empty() || page.next.is_some())
     }
 
-    /// Skips pages without a match.
+    /// Reads the next page that has matching retained messages, skipping at most `PAGES_MAX` pages.
     async fn next_page(&self, filter: &str, cursor: &Cursor) -> Result<Page, CommandError> {
         let mut page = Page {
             entries: Vec::new(),
@@ -196,8 +201,9 @@ impl Session {
         Ok(count.max(usize::from(backlog == 0)))
     }
 
-    /// A message that is replaced meanwhile is left out. The subscription's binding delivers its
-    /// successor, which the older message must not follow.
+    /// Publishes a page of retained messages to the session's queue, and advances the cursor. A
+    /// message that was replaced meanwhile is skipped: the binding delivers the newer one, and the
+    /// older must not arrive after it.
     async fn copy(&mut self, page: &mut Page, filter: &str) -> Result<(), CommandError> {
         let mut copies = self.copies.clone();
         match (&page.next, copies.cursors.get_mut(filter)) {
@@ -244,7 +250,8 @@ fn topic_of(entry: &KvEntry) -> &str {
     &entry.key[RETAINED_PREFIX.len()..]
 }
 
-/// `None` if the value has expired, or is not a valid message.
+/// Builds the copy of a retained message for a subscription. Returns `None` if the stored value has
+/// expired, or is not a valid message.
 fn copy_of(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
     quorate_machine::admit(&entry.value, || u64::MAX).ok()?;
     let mut message = addressed(Message::decode(entry.value.clone()).ok()?, topic_of(entry));
@@ -252,14 +259,15 @@ fn copy_of(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
         0 => 0,
         at_ms => at_ms.checked_sub(now_ms).filter(|left| *left > 0)?,
     };
-    // No message that has passed through an exchange lacks this header, so none can pose as a copy.
+    // Every message that passes through an exchange has this header, so removing it marks a
+    // retained copy in a way that publishers cannot forge.
     message.headers.retain(|it| it.name != EXCHANGE_HEADER);
     message.headers.push(header(RETAINED_FOR_HEADER, filter));
     let encoded = message.encode_to_vec().into();
     quorate_machine::admit(&encoded, || 0).ok().map(|_| encoded)
 }
 
-/// Routes a stored message to its topic, and nowhere else that its writer may have named.
+/// Addresses a stored message to its topic only, removing any routing headers that its writer set.
 pub(super) fn addressed(message: Message, topic: &str) -> Message {
     let mut headers = message.headers;
     headers.retain(|it| !it.name.starts_with("quorate-") && it.name != RETAINED_FOR_HEADER);

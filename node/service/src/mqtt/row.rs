@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// An expiry that never comes.
+/// The expiry interval of a session that never expires.
 const FOREVER: u32 = u32::MAX;
 
 /// A topic filter that a session receives.
@@ -19,7 +19,8 @@ pub struct Subscription {
     /// The subscription identifier; 0 if there is none.
     #[prost(uint32, tag = "3")]
     pub identifier: u32,
-    /// Nothing may be delivered for it on the current connection.
+    /// Whether delivery is suspended on the current connection, for example for lack of a
+    /// permission.
     #[prost(bool, tag = "4")]
     pub is_withheld: bool,
 }
@@ -36,26 +37,27 @@ pub struct Will {
     /// Whether it becomes the topic's retained message.
     #[prost(bool, tag = "3")]
     pub retain: bool,
-    /// How long the client has to come back first.
+    /// How long the client has to reconnect before the will is published.
     #[prost(uint32, tag = "4")]
     pub delay_seconds: u32,
 }
 
-/// The subscriptions whose retained messages are still being copied. They have a key of their own,
-/// because a write to the row would fail the connection's transaction in flight.
+/// The subscriptions whose retained messages are still being copied. They are stored apart from the
+/// session's key, because changing that would fail the connection's in-flight transaction.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Copies {
-    /// By filter.
+    /// The copy's progress for each topic filter.
     #[prost(btree_map = "string, message", tag = "1")]
     pub(super) cursors: BTreeMap<String, Cursor>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct Cursor {
-    /// The last key that was read.
+    /// The KV key of the last retained message that was read.
     #[prost(string, tag = "1")]
     pub(super) after: String,
-    /// A message with a higher version came through the binding. 0 means the version of this key.
+    /// Retained messages with a higher KV version are skipped, because the binding has already
+    /// delivered them. 0 means the version of the key that stores this cursor.
     #[prost(uint64, tag = "2")]
     pub(super) newest_version: u64,
 }
@@ -80,13 +82,14 @@ pub(super) struct Row {
     /// Whether the session's queue may exist.
     #[prost(bool, tag = "7")]
     pub(super) has_queue: bool,
-    /// Whether the session existed before its connection, for a repeated request.
+    /// Whether the session existed before its current connection. It is stored so that a retried
+    /// open gets the same answer.
     #[prost(bool, tag = "8")]
     pub(super) was_present: bool,
 }
 
 impl Row {
-    /// Records the end of the connection, unless that is recorded.
+    /// Records the end of the connection, unless it is already recorded.
     pub(super) fn close(&mut self, now_ms: u64) {
         if std::mem::take(&mut self.connection) != 0 {
             self.closed_ms = now_ms;
@@ -104,7 +107,7 @@ impl Row {
         Some(self.after(delay_seconds.min(self.expiry_seconds)))
     }
 
-    /// When the closed session next needs attention.
+    /// When the closed session's will or expiry is next due.
     pub(super) fn deadline_ms(&self) -> Option<u64> {
         self.will_ms().or_else(|| self.ends_ms())
     }

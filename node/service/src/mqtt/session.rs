@@ -16,16 +16,16 @@ use crate::{Context, Service};
 
 pub(super) struct Session {
     pub(super) service: Service,
-    /// Skips the permission checks, which the caller has made.
+    /// A context that skips permission checks, because the caller has already made them.
     pub(super) context: Context,
     pub(super) client_id: String,
     pub(super) row: Row,
-    /// The version of the row's key; 0 if there is no session.
+    /// The version of the KV key that stores `row`. 0 means that there is no session.
     pub(super) version: u64,
-    /// The value of the key that the gateway keeps for QoS 2.
+    /// The gateway's stored record of unfinished QoS 2 exchanges.
     pub(super) packets: Bytes,
     pub(super) copies: Copies,
-    /// The version of their key.
+    /// The version of the KV key that stores `copies`.
     copies_version: u64,
     pub(super) lock: OwnedMutexGuard<()>,
 }
@@ -84,12 +84,12 @@ impl Session {
         }
     }
 
-    /// Makes a transaction fail if the row has changed since it was read.
+    /// A precondition that fails a transaction if the stored session has changed since it was read.
     pub(super) fn fence(&self) -> Require {
         require_version(format!("{SESSION_PREFIX}{}", self.client_id), self.version)
     }
 
-    /// The write that stores the row.
+    /// Builds the KV write that stores the session.
     pub(super) fn put(&self) -> Put {
         Put {
             key: format!("{SESSION_PREFIX}{}", self.client_id),
@@ -98,14 +98,14 @@ impl Session {
         }
     }
 
-    /// Stores the row. That works at a quota and on a full disk too, so that subscribers can
-    /// return and drain their queues.
+    /// Stores the session. That works at a quota and on a full disk too, so that subscribers can
+    /// reconnect and drain their queues.
     pub(super) async fn save(&mut self) -> Result<(), CommandError> {
         self.version = self.write(vec![self.put()]).await?;
         Ok(())
     }
 
-    /// The write that stores `copies`, and its condition.
+    /// Builds the KV write that stores `copies`, and the precondition that their key is unchanged.
     pub(super) fn put_copies(&self, copies: &Copies) -> (Put, Require) {
         let key = format!("{COPIES_PREFIX}{}", self.client_id);
         let put = Put {
@@ -117,7 +117,7 @@ impl Session {
         (put, require_version(key, self.copies_version))
     }
 
-    /// Stores the cursors, like [`Self::save`].
+    /// Stores the cursors for copying retained messages, like [`Self::save`].
     pub(super) async fn save_copies(&mut self) -> Result<(), CommandError> {
         self.copies_version = self.write(vec![self.put_copies(&self.copies).0]).await?;
         Ok(())
@@ -136,7 +136,8 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the new version of the first key.
+    /// Commits KV writes if the stored session is unchanged. Returns the new version of the first
+    /// key.
     async fn write(&self, put: Vec<Put>) -> Result<u64, CommandError> {
         let quota_use = match self.version {
             0 => QuotaUse::Normal,

@@ -1,7 +1,7 @@
 //! Keeps the queues and bindings of an MQTT session in step with its subscriptions.
 //!
-//! The row lists a subscription before its binding is made and until that is removed, so the end of
-//! the session finds everything that belongs to it.
+//! The stored session lists a subscription from before its binding is created until after that is
+//! removed, so the cleanup at the end of the session misses nothing.
 
 use futures::future::BoxFuture;
 use prost::Message as _;
@@ -24,7 +24,8 @@ use crate::error::describe::Describe as _;
 use crate::{Context, Service};
 
 const SUBSCRIPTIONS_MAX: usize = 1024;
-/// Leaves space in the row for a will with its topic.
+/// The maximum total size of a session's subscriptions. They share one KV value with the will and
+/// its topic.
 const SUBSCRIPTION_BYTES_MAX: usize = KV_VALUE_BYTES_MAX - WILL_BYTES_MAX - 1024;
 /// A subscriber's queue drops its oldest waiting messages beyond these limits.
 const QUEUE_LENGTH_MAX: u64 = 100_000;
@@ -48,7 +49,8 @@ impl Service {
             let filter = permit_filter(context, connection, &text)?;
             let mut session = Session::load(self, context, &connection.client_id).await?;
             session.check_holder(connection.number)?;
-            // A new queue would hide that the other subscriptions have lost their bindings.
+            // Do not recreate a deleted queue: that would hide that the session's other
+            // subscriptions have lost their bindings.
             if session.has_lost_queue(&text).await? {
                 return Err(invalid("holder", "the session's queue was deleted").into());
             }
@@ -157,7 +159,8 @@ fn queue_of(filter: &Filter<'_>, client_id: &str) -> String {
 }
 
 impl Session {
-    /// Each member of a group has a binding of its own, so the bindings are the list of members.
+    /// Builds the exchange binding for a topic filter. Each member of a shared subscription has its
+    /// own labelled binding, so the bindings are the list of members.
     fn binding(&self, filter: &Filter<'_>) -> Binding {
         let member = filter.shared_queue.as_ref().map(|_| Label {
             name: "mqtt.client".into(),
@@ -192,7 +195,8 @@ impl Session {
         Box::pin(service.bind(context, binding, false)).await
     }
 
-    /// Also removes a shared queue with its last member.
+    /// Removes a filter's binding. For the last member of a shared subscription, also deletes the
+    /// shared queue.
     async fn unbind(&self, filter: &Filter<'_>) -> Result<(), CommandError> {
         let context = self.as_node()?;
         let sessions = &context.served()?.mqtt_sessions;
@@ -212,7 +216,7 @@ impl Session {
         unless_missing(Box::pin(leave).await)
     }
 
-    /// Removes the session's queue, and leaves its groups.
+    /// Deletes the session's queue, and leaves its shared subscriptions.
     pub(super) async fn remove_subscriptions(&self) -> Result<(), CommandError> {
         for subscription in &self.row.subscriptions {
             let filter = parse(&subscription.filter)?;
@@ -226,16 +230,18 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the session's own queue was deleted, with the subscriptions that it served. The
-    /// `unfinished` one does not count, because its request may have been interrupted.
+    /// Whether the session's own queue was deleted while subscriptions still use it. The filter
+    /// `unfinished` is ignored, because its subscribe may have been interrupted before it created
+    /// the queue.
     pub(super) async fn has_lost_queue(&self, unfinished: &str) -> Result<bool, CommandError> {
         let mut all = (self.row.subscriptions.iter()).filter(|it| it.filter != unfinished);
         let has_own = all.any(|it| parse(&it.filter).is_ok_and(|it| it.shared_queue.is_none()));
         Ok(has_own && !self.exists(&client_queue(&self.client_id)).await?)
     }
 
-    /// Withholds the subscriptions that the caller may not have. Binds the others again if their
-    /// shared queue is missing, or if they belonged to another user.
+    /// Takes over the stored subscriptions for a new connection. Suspends those that the caller is
+    /// not permitted, and binds the others again if their shared queue is missing or they belonged
+    /// to another user.
     pub(super) async fn adopt_subscriptions(
         &mut self,
         connection: &Connection,
@@ -263,7 +269,8 @@ impl Session {
                     self.warn(&format!(
                         "withholding the MQTT subscription {text:?}: {why}"
                     ));
-                    // Otherwise it would keep routing with the grants of its former owner.
+                    // Remove the binding, or it would keep routing with its former owner's
+                    // permissions.
                     if has_new_owner {
                         self.unbind(&parse(text)?).await?;
                     }
@@ -276,14 +283,15 @@ impl Session {
         Ok(())
     }
 
-    /// Whether the subscriptions are still as the connection has found them.
+    /// Whether the session's subscriptions are still as they were when the connection opened it.
     ///
     /// # Errors
     /// The caller has lost a grant for one of them.
     pub(super) async fn is_unchanged(&self, connection: &Connection) -> Result<bool, CommandError> {
         for subscription in &self.row.subscriptions {
             match permit_filter(&self.context, connection, &subscription.filter) {
-                // A quota may still be the reason.
+                // The subscription is permitted but suspended. It counts as unchanged only if
+                // binding it still fails, for example at a quota.
                 Ok(filter) if subscription.is_withheld => match self.bind(&filter).await {
                     Err(error) if is_final(&error) => {}
                     _ => return Ok(false),
@@ -325,7 +333,8 @@ impl Session {
         self.service.remove_queue(&self.as_node()?, command).await
     }
 
-    /// For cleanup, which must work even if the user has lost a permission.
+    /// A context with the node's full permissions, because cleanup must work even if the user has
+    /// lost a permission.
     fn as_node(&self) -> Result<Context, CommandError> {
         let served = Some(self.context.served()?.clone());
         let namespace = self.context.namespace().into();

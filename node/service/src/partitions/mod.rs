@@ -188,7 +188,8 @@ impl Service {
         let namespace = context.namespace();
         let lookup = |state: &StateReader<'_>| {
             if !command.remaps_keys {
-                // The command is refused anyway, or leaves the count as it is.
+                // An already partitioned queue needs no checks: without `remaps_keys`, the command
+                // is either refused or keeps the count.
                 if read::partitions(state, namespace, &name)? > 0 {
                     return Ok(None);
                 }
@@ -251,9 +252,9 @@ impl Service {
         Ok(())
     }
 
-    /// Completes a partitioning command by noting whether the namespace has too few partitions. The
-    /// client would then add partitions, which can create shards permanently, so the state machine
-    /// first gets the chance to reject the command for any other reason.
+    /// Builds a partitioning command, and notes in it whether the namespace has too few partitions.
+    /// The state machine reports that last, because the client would then add partitions, which can
+    /// create shards permanently.
     async fn partition_command(
         &self,
         context: &Context,
@@ -292,12 +293,12 @@ impl Service {
     }
 
     /// The partition of a message key, if a local replica knows the queue as partitioned. The
-    /// answer may be outdated, so it serves only to choose where a publish enters.
+    /// answer may be outdated, so use it only to choose which partition receives a publish first.
     pub fn partition_of_key(&self, namespace: &str, queue: &str, key: &[u8]) -> Option<u32> {
         let count = (0..SHARDS_MAX).find_map(|partition| {
             let bound = bind(namespace, partition);
             let served = self.served(self.shard_for(&Target::Namespace(bound.clone())))?;
-            // An older leader would expect the publish in partition 0.
+            // Before format version 7, a leader expects every such publish in partition 0.
             let is_current = served.shard.replica.written_version() >= JOINS;
             let count = read::partitions(&served.shard.state().read(), &bound, queue);
             match count.ok().filter(|_| is_current) {
@@ -354,7 +355,8 @@ impl Service {
             let catalogue = self.0.directory.catalogue();
             let split = catalogue.layout.open_split();
             if split.is_some_and(|split| split.names().any(|moving| moving == name)) {
-                // A new partition could be left in shard 0, where partition 0 would not find it.
+                // A split is moving partition 0 away. A new partition could stay behind in shard 0,
+                // where partition 0 would not find it.
                 return Err(Refusal::Moved.into());
             }
             let add =
@@ -414,7 +416,8 @@ impl Service {
         }
     }
 
-    /// The hidden namespaces of a namespace's partitions, with their usage.
+    /// Lists a namespace's partitions with their usage. Partition `k` is stored as the hidden
+    /// namespace `name@k`.
     pub(super) async fn list_partitions(
         &self,
         context: &Context,

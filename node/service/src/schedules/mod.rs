@@ -49,9 +49,9 @@ pub struct Schedule {
     pub message: Bytes,
     /// Skips missed occurrences instead of publishing them late.
     pub skip_missed: bool,
-    /// When the schedule publishes next, by replicated time in milliseconds; 0: never again.
+    /// When the schedule publishes next, by replicated time in milliseconds. 0 means never again.
     pub next_ms: u64,
-    /// The time of the last occurrence that was published; 0: none yet.
+    /// The time of the last occurrence that was published. 0 means none yet.
     pub last_ms: u64,
     /// Why the schedule cannot publish; empty if no cause is known.
     pub problem: String,

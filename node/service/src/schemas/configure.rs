@@ -6,10 +6,11 @@ use super::Level;
 use super::registry::{Registry, Result, permit, permit_admin};
 use crate::{Context, Service};
 
-/// Settings. Where a subject has none, those of its namespace apply.
+/// The schema registry settings of a subject or a namespace. A subject inherits unset ones from its
+/// namespace.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Config {
-    /// What a new version must preserve.
+    /// The compatibility level that a new version must meet.
     pub level: Option<Level>,
     /// Which changes are accepted.
     pub mode: Option<Mode>,
@@ -29,12 +30,12 @@ impl Config {
 /// Which changes a subject accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
-    /// Registrations and deletions.
+    /// Accepts registrations and deletions.
     #[default]
     ReadWrite,
-    /// Neither.
+    /// Accepts neither registrations nor deletions.
     ReadOnly,
-    /// Imports and deletions.
+    /// Accepts imports and deletions.
     Import,
 }
 
@@ -84,7 +85,8 @@ impl Service {
         let before = row.config.to_config();
         let mut config = before;
         change(&mut config);
-        // KafkaJS sets the level of a subject that it registers, by default to the default.
+        // KafkaJS sets the compatibility level whenever it registers a subject. If that only
+        // repeats the inherited level, `publish` permission is enough.
         let only_repeats_level = config.mode == before.mode
             && before.level.is_none()
             && config.level == Some(registry.level(&row));

@@ -16,7 +16,8 @@ use crate::{Context, Service};
 
 /// Bodies are left undecoded once the JSON of a response has this size.
 const JSON_BYTES_MAX: usize = 8 << 20;
-/// What a body that fails to decode counts as, because it may have taken as long as a large one.
+/// The bytes charged against `JSON_BYTES_MAX` for a body that fails to decode, because the attempt
+/// may have taken as long as a large body.
 const FAILURE_BYTES: usize = 128 << 10;
 
 impl Service {
@@ -72,7 +73,8 @@ impl Service {
     }
 }
 
-/// Returns the texts with their indexes, and what is left of the limit.
+/// Decodes bodies to JSON until `bytes_left` is used up. Returns each text with its body's index,
+/// and the remaining bytes.
 fn decode_all(
     bundle: &Bundle,
     bodies: Vec<(usize, Bytes)>,

@@ -1,4 +1,5 @@
-//! Deletes versions. A soft-deleted one is hidden, but its schema still decodes stored messages.
+//! Deletes schema versions. A soft-deleted version is hidden, but its schema still decodes stored
+//! messages.
 
 use quorate_machine::command::{Act, Permission};
 use quorate_machine::read::{self, QueueRule};
@@ -87,7 +88,7 @@ impl Service {
 }
 
 impl Registry<'_> {
-    /// The ids that no visible version will have once these are deleted.
+    /// The schema ids that no visible version will use once the `chosen` versions are deleted.
     async fn last_uses(&self, subject: &str, chosen: &[VersionRow]) -> Result<Vec<u32>> {
         let mut ids = Vec::new();
         for &VersionRow { id, .. } in chosen {
@@ -127,7 +128,7 @@ impl Registry<'_> {
         Ok(())
     }
 
-    /// Removes a version, and its schema unless another version has that.
+    /// Permanently deletes a version, and also its schema unless another version uses it.
     async fn erase(&mut self, subject: &mut SubjectRow, number: u32, id: u32) -> Result<()> {
         let schema = self.schema(id)?;
         let link = LinkRow {

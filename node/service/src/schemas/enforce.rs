@@ -1,5 +1,5 @@
-//! Finds the rules of the queues that a request publishes to, and validates its bodies. The command
-//! then names the rules, and the state machine refuses it if one has changed.
+//! Validates a request's message bodies against the schema rules of its target queues. The command
+//! then names the rules that were used, and the state machine refuses it if one has changed.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ use crate::partitions::relay::probe::{Routes, decode, fail_unless_committed};
 use crate::served::Served;
 use crate::{Context, Service};
 
-/// A message's body. Other fields are skipped, so that none can hide it by failing to decode.
+/// A message decoded for its body only, so that a malformed other field cannot hide the body from
+/// validation.
 #[derive(prost::Message)]
 struct Payload {
     #[prost(bytes = "bytes", tag = "5")]
@@ -34,19 +35,19 @@ fn body_of(encoded: &Bytes) -> Bytes {
     payload.body
 }
 
-/// A transaction's bodies for one queue.
+/// The message bodies that a transaction publishes to one queue.
 #[derive(Default)]
 struct Target {
-    /// Those that refuse the transaction if they are invalid.
+    /// The bodies that fail the whole transaction if they are invalid.
     strict: Vec<Body>,
-    /// Those that are rejected singly.
+    /// The bodies that are rejected individually if they are invalid.
     tolerated: Vec<Body>,
     routed: Vec<u32>,
 }
 
 impl Service {
-    /// Validates the messages of a producer's batch, except for the first `stored`. Returns the
-    /// queue's rule.
+    /// Validates a producer's batch against the queue's schema, except for the first `stored`
+    /// messages, which are resends. Returns the schema rule that was applied.
     pub(crate) async fn validate_batch(
         &self,
         context: &Context,
@@ -98,7 +99,8 @@ impl Service {
         Ok(rule.rule)
     }
 
-    /// Validates a transaction's messages. `routes` has what partition 0 has said about them.
+    /// Validates a transaction's messages against their queues' schemas. `routes` has the routes
+    /// and schema rules that partition 0 reported for them.
     pub(crate) async fn validate_transaction(
         &self,
         context: &Context,
@@ -112,7 +114,8 @@ impl Service {
         }
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         match Box::pin(self.validate_targets(context, all, routes)).await {
-            // A retry of a committed transaction gets its receipt, even under a stricter rule.
+            // A retry of a committed transaction gets its receipt, even if the schema has since
+            // become stricter.
             Err(error) if all.producer != 0 => {
                 Box::pin(fail_unless_committed(&served.shard, all, error)).await?;
                 Ok(Vec::new())
@@ -159,7 +162,8 @@ impl Service {
     }
 }
 
-/// Groups a transaction's bodies by their queues. A join's index follows those of the messages.
+/// Groups a transaction's message bodies by target queue. The messages of joins are numbered after
+/// the published ones.
 fn find_targets(
     served: &Served,
     namespace: &str,
@@ -186,7 +190,7 @@ fn find_targets(
                 .subjects
                 .iter()
                 .find(|it| it.subject == message.subject);
-            // The state machine reports what cannot be routed.
+            // Ignore routing errors here, because the state machine reports them.
             let queues = known.map_or_else(
                 || read::routed_to(&state, namespace, &message.subject).unwrap_or_default(),
                 |route| route.queues.clone(),
@@ -235,7 +239,8 @@ pub(super) fn local_rule(
     unless_refused(read::rule(&served.shard.state().read(), namespace, queue))
 }
 
-/// Leaves it to the state machine to report a missing namespace.
+/// Turns a refused read, such as for a missing namespace, into the default value. The state machine
+/// reports the error later.
 fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
     match found {
         Ok(found) => Ok(found),
@@ -246,7 +251,8 @@ fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandE
 
 #[test]
 fn other_fields_cannot_hide_the_body() {
-    // Field 102 is a boolean in a Kafka record, and here has bytes.
+    // Field 102 is a boolean in a Kafka record. Here it holds bytes, which must not keep the body
+    // from being read.
     let encoded = Bytes::from_static(b"\x2a\x01x\xb2\x06\x00");
     assert_eq!(body_of(&encoded), "x");
 }

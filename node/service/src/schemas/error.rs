@@ -1,4 +1,4 @@
-//! The registry's errors.
+//! The schema registry's errors.
 
 use quorate_machine::reply::Refusal;
 use quorate_schema::{Conflict, InvalidSchema};

@@ -19,7 +19,8 @@ use crate::served::validators::Key;
 use crate::{Context, Service};
 
 impl Service {
-    /// The schema with an id, unless the rule does not allow it or the registry lacks it.
+    /// Returns the parsed schema with this id. `None` if the queue's schema rule does not allow the
+    /// id, or the registry lacks it.
     pub(crate) async fn validator(
         &self,
         served: &Served,
@@ -34,7 +35,8 @@ impl Service {
         let look_up = || self.look_up_schema(served, namespace, &key);
         let schema = match validators.known(namespace, &key) {
             Some((schema, true)) => return Ok(Some(schema)),
-            // Publishing goes on while partition 0 is down.
+            // Refresh the stale schema, but fall back to it so that publishing continues while
+            // partition 0 is down.
             Some((stale, false)) => match timeout(probe::TIMEOUT, look_up()).await {
                 Ok(Ok(found)) => found,
                 _ => Some(stale),
@@ -45,7 +47,8 @@ impl Service {
         Ok(schema)
     }
 
-    /// Has a named type, because serving a relay can fetch a schema, which sends a relay.
+    /// Fetches and parses a schema. The future is boxed to break a type cycle: serving a relay can
+    /// fetch a schema, which sends a relay.
     fn look_up_schema<'a>(
         &'a self,
         served: &'a Served,
@@ -63,7 +66,7 @@ impl Service {
                 return Ok(Some(schema));
             }
             let turn = await_turn(&validators.turns, namespace).await?;
-            // The previous holder of the turn may have parsed it.
+            // Check the cache again: the previous holder of the lock may have parsed this schema.
             if let Some(schema) = validators.parsed(namespace, &hash) {
                 return Ok(Some(schema));
             }

@@ -1,11 +1,11 @@
-//! Reads subjects, versions and schemas. Any user of the namespace may.
+//! Reads subjects, versions and schemas, which every user of the namespace may do.
 
 use super::registry::{Registry, Result};
 use super::rows::{self, SubjectRow};
 use super::{Config, Deleted, SchemaError, Source, Subject, Version};
 use crate::{Context, Service};
 
-/// Some subjects, in no particular order.
+/// A page of schema subjects, in no particular order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SubjectPage {
     /// The subjects, including those that have only settings or soft-deleted versions.
@@ -65,7 +65,8 @@ impl Service {
         Ok((version, registry.source(version.id)?))
     }
 
-    /// The version of a subject that has a schema, with the schema as it was registered.
+    /// Finds the version of a subject that has this schema. Also returns the schema as it was
+    /// registered.
     pub async fn find_schema(
         &self,
         context: &Context,
@@ -97,14 +98,14 @@ impl Service {
         Ok(registry.compute(encode).await??)
     }
 
-    /// The versions that have a schema, each with its subject.
+    /// The versions that use the schema with this id, each with its subject.
     pub async fn schema_uses(&self, context: &Context, id: u32) -> Result<Vec<(String, Version)>> {
         let registry = Registry::open(self, context).await?;
         registry.schema(id)?;
         registry.linked(&rows::uses_prefix(id)).await
     }
 
-    /// The versions that refer to a version, each with its subject.
+    /// The versions whose schemas reference this version, each with its subject.
     pub async fn schema_referrers(
         &self,
         context: &Context,

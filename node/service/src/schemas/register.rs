@@ -17,13 +17,13 @@ use crate::{Context, Service};
 
 /// Ids and version numbers are signed 32-bit integers in Confluent's clients.
 const NUMBER_MAX: u32 = i32::MAX.cast_unsigned();
-/// After a data loss, ids continue at the seconds since this Unix time, the start of 2020. That is
-/// above the lost ids, unless those were given out at more than one per second.
+/// After a data loss, schema ids continue from the number of seconds since this Unix time (the
+/// start of 2020). That exceeds the lost ids, unless more than one was assigned per second.
 const ID_EPOCH_S: u64 = 1_577_836_800;
-/// The fewest ids that are skipped after a data loss.
+/// The minimum number of schema ids that are skipped after a data loss.
 const IDS_SKIPPED_MIN: u32 = 1000;
 
-/// The numbers that a version had in another registry.
+/// The schema id and version number that an imported schema had in another registry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Import {
     /// The schema's id.
@@ -104,7 +104,8 @@ impl Service {
         source: Source,
         import: Import,
     ) -> Result<Registered> {
-        // An id belongs to the whole namespace, and a high one uses up those below it.
+        // Importing needs an administrator: schema ids are shared by the whole namespace, and a
+        // high one uses up all below it.
         permit_admin(context)?;
         for (field, number) in [("id", import.id), ("version", import.number.unwrap_or(1))] {
             if !(1..=NUMBER_MAX).contains(&number) {
@@ -156,8 +157,8 @@ impl Service {
         registry.add(subject, candidate, version).await
     }
 
-    /// Checks that a subject's level allows a schema as its next version. With `against`, it is
-    /// compared with that version alone.
+    /// Checks that a subject's compatibility level allows a schema as its next version. With
+    /// `against`, it is compared with that version alone.
     ///
     /// # Errors
     /// [`SchemaError::Incompatible`] if it does not; see [`SchemaError`].
@@ -354,7 +355,8 @@ fn successor(last: u32, what: &'static str) -> Result<u32> {
     }
 }
 
-/// Messages may still have the ids that the lost part of the log gave out.
+/// The schema id to continue from after a data loss. It skips the ids that the lost log entries may
+/// have assigned, because messages may still carry them.
 fn last_id_after_loss(last_id: u32, numbers_from: u64) -> u32 {
     let lost_at_s = read::loss_time_ms(numbers_from).unwrap_or(0) / 1000;
     // A wrong clock must not use up all ids.

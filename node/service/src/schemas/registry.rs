@@ -23,20 +23,22 @@ use crate::logs::LedgerWrite;
 use crate::served::turns::Turns;
 use crate::{Context, Service};
 
-/// How long a request waits for the namespace's earlier ones.
+/// How long a request waits for the namespace's earlier schema requests to finish.
 const TURN_TIMEOUT: Duration = Duration::from_secs(5);
-/// The size of all schemas that one request may parse.
+/// The maximum total size of the schemas that one request may parse.
 const PARSED_BYTES_MAX: usize = 32 << 20;
 
 pub(super) type Result<T> = std::result::Result<T, SchemaError>;
 
-/// Its reads see at least the state at its opening, and its write fails if that has changed.
+/// One request's view of a namespace's schema registry. Reads are at least as recent as when it was
+/// opened, and a write fails if the registry has changed since then.
 pub(super) struct Registry<'a> {
     service: &'a Service,
     context: &'a Context,
     pub state: StateRow,
     state_version: u64,
-    /// The shard's current value for [`StateRow::numbers_from`].
+    /// The shard's current [`StateRow::numbers_from`]. If it exceeds the stored one, data was lost
+    /// since the last schema id was assigned.
     pub numbers_from: u64,
     turn: Option<Arc<OwnedMutexGuard<()>>>,
     parsed_bytes: usize,
@@ -51,7 +53,7 @@ pub(crate) struct Bundle {
     format: String,
     #[prost(string, tag = "2")]
     text: String,
-    /// Each follows those that it needs.
+    /// The referenced schemas, each listed after those that it depends on.
     #[prost(message, repeated, tag = "3")]
     references: Vec<NamedText>,
 }
@@ -109,8 +111,8 @@ impl<'a> Registry<'a> {
         })
     }
 
-    /// Opens the registry to parse or write. Such requests take turns, so that writes do not
-    /// conflict and a namespace occupies at most one thread.
+    /// Opens the registry to parse or write. Such requests run one at a time per namespace, so that
+    /// writes do not conflict and a namespace occupies at most one thread.
     pub(super) async fn lock(service: &'a Service, context: &'a Context) -> Result<Self> {
         context.permit(Need::Something)?;
         let turn = await_turn(&context.served()?.schema_turns, context.namespace()).await?;
@@ -136,7 +138,8 @@ impl<'a> Registry<'a> {
         Ok((rows, last.map(|entry| entry.key.clone())))
     }
 
-    /// The versions that the links with a prefix point to, each with its subject.
+    /// Reads the link rows under a key prefix, and returns the schema versions that they point to,
+    /// each with its subject.
     pub(super) async fn linked(&self, prefix: &str) -> Result<Vec<(String, Version)>> {
         let mut found = Vec::new();
         let mut next = Some(String::new());
@@ -277,7 +280,8 @@ impl<'a> Registry<'a> {
         Ok(())
     }
 
-    /// Runs a parser or validator on a thread, which keeps the turn even if the caller goes away.
+    /// Runs a parser or validator on a thread, which holds the namespace's lock until it finishes,
+    /// even if the caller is cancelled.
     pub(super) async fn compute<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
@@ -358,8 +362,8 @@ pub(super) async fn await_turn(
     turn.await.map_err(|_| Overload::Schemas)
 }
 
-/// Checks a permission on a subject. It is that on the queue of the same name, without the suffix
-/// that Kafka's serializers add.
+/// Checks a permission on a schema subject. It is granted through the queue of the same name,
+/// without the suffix that Kafka's serializers add.
 pub(super) fn permit(context: &Context, permission: Permission, subject: &str) -> Result<()> {
     let queue = ["-value", "-key"]
         .iter()

@@ -5,22 +5,24 @@ use sha2::{Digest as _, Sha256};
 
 use super::{Config, Deleted, Format, Level, Mode, Reference, SchemaError, Subject, Version};
 
-/// The one row that every change requires and rewrites, so that changes are serializable.
+/// The registry's root row. Every change checks its version and rewrites it, which makes changes
+/// serializable.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct StateRow {
-    /// The highest id that was ever given out.
+    /// The highest schema id that was ever assigned.
     #[prost(uint32, tag = "1")]
     pub last_id: u32,
     #[prost(message, required, tag = "2")]
     pub config: ConfigRow,
-    /// The shard's `numbers_from` when the last id was given out. It rises at each data loss.
+    /// The shard's `numbers_from` when the last schema id was assigned. It rises at each data loss,
+    /// so a difference reveals one.
     #[prost(uint64, tag = "3")]
     pub numbers_from: u64,
     #[prost(uint32, tag = "4")]
     pub subjects: u32,
 }
 
-/// Settings by their names in Confluent's API; empty if inherited.
+/// The stored settings, as their names in Confluent's API. An empty one is inherited.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ConfigRow {
     #[prost(string, tag = "1")]
@@ -35,7 +37,7 @@ pub(super) struct SubjectRow {
     pub name: String,
     #[prost(message, required, tag = "2")]
     pub config: ConfigRow,
-    /// Sorted by number.
+    /// The subject's versions, sorted by number.
     #[prost(message, repeated, tag = "3")]
     pub versions: Vec<VersionRow>,
 }
@@ -53,7 +55,8 @@ pub(super) struct VersionRow {
     pub fingerprint: String,
 }
 
-/// A schema without its text, which can be larger than a value.
+/// A stored schema without its text, which is split over other keys because it can exceed the size
+/// of a KV value.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct SchemaRow {
     #[prost(string, tag = "1")]
@@ -79,7 +82,8 @@ pub(super) struct ReferenceRow {
     pub id: u32,
 }
 
-/// Points to a version, from its schema or from a version that it refers to.
+/// An index row that points to a version, either from the schema that it uses or from a version
+/// that it references.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct LinkRow {
     #[prost(string, tag = "1")]
@@ -91,7 +95,8 @@ pub(super) struct LinkRow {
 pub(super) const STATE_KEY: &str = SCHEMA_STATE_KEY;
 pub(super) const SUBJECTS_PREFIX: &str = "$kafka/schema/subject/";
 
-/// A name can be longer than a key, so keys have its hash.
+/// The KV key of a subject. It contains a hash of the name, because a name can be longer than a
+/// key.
 pub(super) fn subject_key(name: &str) -> String {
     format!("{SUBJECTS_PREFIX}{}", hash([name]))
 }
@@ -104,17 +109,17 @@ pub(super) fn text_key(id: u32, part: u32) -> String {
     format!("$kafka/schema/text/{id}/{part}")
 }
 
-/// Its value is the schema's id.
+/// The KV key that maps a schema's fingerprint to its id.
 pub(super) fn fingerprint_key(fingerprint: &str) -> String {
     format!("$kafka/schema/fingerprint/{fingerprint}")
 }
 
-/// The prefix of the links to the versions that have a schema.
+/// The key prefix of the index rows that list the versions using the schema `id`.
 pub(super) fn uses_prefix(id: u32) -> String {
     format!("$kafka/schema/use/{id}/")
 }
 
-/// The prefix of the links to the versions that refer to a version.
+/// The key prefix of the index rows that list the versions referencing this version.
 pub(super) fn referrers_prefix(subject: &str, version: u32) -> String {
     format!("$kafka/schema/referrer/{}/{version}/", hash([subject]))
 }
@@ -200,7 +205,7 @@ impl SchemaRow {
         Format::from_name(&self.format).ok_or_else(|| SchemaError::unreadable(&self.format))
     }
 
-    /// The keys of the links to a version that has this schema.
+    /// The keys of the index rows for a version that uses this schema.
     pub(super) fn link_keys(&self, id: u32, link: &LinkRow) -> Vec<String> {
         let suffix = format!("{}/{}", hash([link.subject.as_str()]), link.version);
         let references = self.references.iter();

@@ -1,4 +1,5 @@
-//! Checks the commands that give a queue a rule.
+//! Checks the commands that set a queue's schema rule, which says what its message bodies are
+//! validated against.
 
 use quorate_machine::command::{PREFIX_RULE, Permission, QueueSettings};
 use quorate_machine::read::{self, QueueRule};
@@ -13,8 +14,8 @@ use crate::error::{CommandError, QueryError};
 use crate::{Context, Service};
 
 impl Service {
-    /// Runs a command that gives a queue these settings, or deletes it. A new rule applies in all
-    /// reachable partitions when this returns.
+    /// Runs a command that gives a queue these settings, or deletes the queue. When this returns, a
+    /// changed schema rule applies in all reachable partitions.
     pub(crate) async fn with_rule<T>(
         &self,
         context: &Context,
@@ -25,7 +26,8 @@ impl Service {
         let served = context.served()?;
         let namespace = context.namespace();
         let before = local_rule(served, namespace, queue)?;
-        // The state machine reports a missing namespace, and an id out of range.
+        // Skip the checks for a missing namespace or an out-of-range schema id, which the state
+        // machine reports.
         let is_refused = i32::try_from(settings.schema_id()).is_err()
             || read::has_rules(&served.shard.state().read(), namespace).is_err();
         if is_refused || before.is_none() && settings.rule() == 0 {
@@ -41,7 +43,8 @@ impl Service {
         let done = command.await;
         drop(turn);
         let after = local_rule(served, namespace, queue)?;
-        // A repeated setting may be the retry of a command whose report was never sent.
+        // Tell the other partitions even if the rule is unchanged: this may be a retry of a command
+        // that failed before it told them.
         if after != before || done.is_ok() && settings.rule() != 0 {
             let rule = after.unwrap_or_else(|| QueueRule {
                 queue: queue.into(),
@@ -67,7 +70,8 @@ impl Service {
         let Some(new) = self.validator(served, namespace, &rule, id).await? else {
             return Err(invalid("schema_id", format!("no schema has the id {id}")));
         };
-        // Adding a message above the first is a compatible change of the file.
+        // Bodies must match the first message type in a Protobuf file. A compatible new version can
+        // put another type first, so refuse that here.
         if let Some(before) = before.filter(|it| it.rule != PREFIX_RULE)
             && let Some(new) = new.message_name()
             && let Some(old) = self

@@ -14,8 +14,8 @@ use super::registry::await_turn;
 use crate::error::CommandError;
 use crate::{Context, Service};
 
-/// Up to this many bodies with this total size need no thread. Their limits on steps add up to a
-/// few milliseconds.
+/// Up to this many bodies with this total size are validated inline instead of on a thread. The
+/// validator's work limits bound that to a few milliseconds.
 const INLINE_BODIES_MAX: usize = 4;
 const INLINE_BYTES_MAX: usize = 4096;
 
@@ -34,7 +34,7 @@ pub(super) struct Validation<'a> {
     context: &'a Context,
     /// The number of the request's messages.
     count: usize,
-    /// What has been validated so far.
+    /// The number and total size of the bodies validated so far.
     bodies: usize,
     bytes: usize,
 }
@@ -50,7 +50,7 @@ impl<'a> Validation<'a> {
         }
     }
 
-    /// Refuses the request if a body breaks the rule.
+    /// Refuses the request if a body violates the queue's schema.
     pub(super) async fn require(
         &mut self,
         rule: &QueueRule,
@@ -61,7 +61,8 @@ impl<'a> Validation<'a> {
         };
         Err(Refusal::SchemaViolation {
             queue: rule.queue.clone(),
-            // A producer resends a refused batch one by one, so 0 would mislead its caller.
+            // Omit the index for a single message. A producer resends a refused batch one message
+            // at a time, so index 0 would mislead its caller.
             index: (self.count > 1).then_some(index),
             pointer: violation.field.into(),
             problem: violation.problem.into(),
@@ -69,7 +70,7 @@ impl<'a> Validation<'a> {
         .into())
     }
 
-    /// Returns the indexes of the bodies that break the rule, each with its cause.
+    /// Returns the indexes of the bodies that violate the queue's schema, each with its cause.
     pub(super) async fn find(
         &mut self,
         rule: &QueueRule,
@@ -119,7 +120,7 @@ impl<'a> Validation<'a> {
         if is_inline {
             return Ok(validate());
         }
-        // The thread keeps the turn even if the caller goes away.
+        // The thread holds the namespace's lock until it finishes, even if the caller is cancelled.
         let turn = await_turn(&served.validators.turns, namespace).await?;
         let done = self
             .service

@@ -21,7 +21,8 @@ pub(super) const ADAPT_WORKERS: &str = "With partitions, such uses fail or see a
     shared state from an unpartitioned queue. Or drain this queue, stop its workers, copy each key to its \
     partition, and use job.local()";
 
-/// The last time that a transaction settled a lease of each queue and also used keys or cancels.
+/// For each queue, when a transaction last settled one of its leases and also used KV keys or
+/// cancelled a message.
 #[derive(Default)]
 pub(crate) struct KeyUse(pub(super) LastUse);
 

@@ -10,8 +10,8 @@ use tokio::sync::oneshot;
 
 use crate::error::{CommandError, Overload};
 
-/// The maximum number of commands in flight for one lane. With two, one command is replicated while
-/// the replies to the other are sent.
+/// The maximum number of publish commands in flight for one queue and user. With two, one command
+/// is replicated while the replies to the other are sent.
 const WRITERS_MAX: usize = 2;
 /// The maximum size of a message that shares a command with others. A larger message gains nothing
 /// from sharing.
@@ -43,7 +43,8 @@ struct Lane {
 }
 
 impl Lanes {
-    /// Queues a message in its lane. Returns whether the caller has to start a writer.
+    /// Queues a message with the others that can share its command. Returns whether the caller has
+    /// to start a writer task.
     pub(crate) fn add(&self, key: &LaneKey, message: Waiting) -> Result<bool, Overload> {
         let mut all = self.0.lock();
         if all.waiting >= WAITING_MAX {

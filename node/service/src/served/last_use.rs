@@ -10,7 +10,7 @@ use tokio::time::Instant;
 /// The maximum number of tracked namespaces, and of tracked queues in each.
 const REMEMBERED_MAX: usize = 1024;
 
-/// By namespace and queue. Only uses in partition 0 count.
+/// The time of the last use, by namespace and queue. Only uses in partition 0 count.
 #[derive(Default)]
 pub(crate) struct LastUse(Mutex<BTreeMap<String, BTreeMap<String, Instant>>>);
 

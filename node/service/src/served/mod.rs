@@ -37,7 +37,8 @@ pub(crate) struct Served {
     pub(crate) schedules: SchedulerState,
     pub(crate) rates: Mutex<rate_history::History>,
     pub(crate) lanes: lanes::Lanes,
-    /// Postponed transactions take turns, so that each is proposed only about twice.
+    /// Postponed transactions are proposed again one at a time per namespace, so that each is
+    /// proposed only about twice.
     pub(crate) turns: turns::Turns,
     pub(crate) schema_turns: turns::Turns,
     pub(crate) validators: validators::Validators,

@@ -1,5 +1,5 @@
-//! What the leader knows of MQTT sessions beyond their stored rows: which ones a connection holds,
-//! and when the others need attention.
+//! The leader's in-memory state of MQTT sessions: which ones have a connection, and when the
+//! others' wills and expiries are due.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Weak};
@@ -23,13 +23,13 @@ struct State {
     holders: BTreeMap<SessionId, Arc<Holder>>,
     deadlines: BTreeMap<SessionId, u64>,
     by_time: BTreeSet<(u64, SessionId)>,
-    /// By namespace and queue.
+    /// The locks of session queues and shared queues, by namespace and queue name.
     locks: BTreeMap<(String, String), Weak<tokio::sync::Mutex<()>>>,
-    /// Unused locks are removed when there are this many.
+    /// When `locks` reaches this size, its unused entries are removed.
     sweep_at: usize,
 }
 
-/// A connection whose stream is open.
+/// The connection that currently holds an MQTT session through an open stream.
 #[derive(Default)]
 pub(crate) struct Holder {
     pub(crate) connection: u64,
@@ -42,7 +42,8 @@ pub(crate) struct Holder {
 }
 
 impl Sessions {
-    /// Waits for exclusive use of a session's queue or a shared one, and of the rows behind it.
+    /// Locks a session's queue or a shared subscription's queue, together with the stored state
+    /// that belongs to it.
     pub(crate) async fn lock(&self, namespace: &str, queue: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut state = self.state.lock();
@@ -84,7 +85,7 @@ impl Sessions {
         is_current && holders.remove(id).is_some()
     }
 
-    /// Sets or clears the time at which the session's row must be looked at.
+    /// Sets or clears the time at which the session's will or expiry is next checked.
     pub(crate) fn set_deadline(&self, id: &SessionId, at_ms: Option<u64>) {
         let mut state = self.state.lock();
         if let Some(before) = state.deadlines.remove(id) {

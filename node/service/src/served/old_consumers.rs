@@ -11,7 +11,7 @@ use quorate_machine::store::Read;
 
 use super::key_use::queue_consumers;
 
-/// The open streams, by consumer and generation.
+/// The open streams of clients without partition support, by consumer and generation.
 #[derive(Clone, Default)]
 pub(crate) struct OldConsumers(Arc<Mutex<BTreeSet<(u64, u64)>>>);
 
@@ -24,7 +24,7 @@ impl OldConsumers {
         OldStream(self.clone(), (consumer, generation))
     }
 
-    /// Returns a refusal if the queue has such a consumer.
+    /// Returns a refusal if the queue has a consumer whose client does not support partitions.
     pub(crate) fn check(
         &self,
         state: &impl Read,

@@ -1,4 +1,5 @@
-//! Refuses to partition a queue in order while it is used in a way that the hold cannot cover.
+//! Refuses to partition a queue while its usage would break message order. Order is normally kept
+//! by holding back the new partitions until the older messages are done.
 
 use std::time::Duration;
 
@@ -13,32 +14,35 @@ use super::key_use::{ADAPT_WORKERS, KeyUse};
 use super::last_use::LastUse;
 use crate::shards::Shard;
 
-/// Twice the default time after which Kafka clients look for new partitions.
+/// How long a Kafka client's use of a queue is remembered: twice the default interval at which such
+/// clients look for new partitions.
 const KAFKA_MEMORY: Duration = Duration::from_secs(600);
 const MEMORY: Duration = Duration::from_secs(30);
 
-/// The recent uses of each queue that rule it out.
+/// The recent uses of each queue that make it unsafe to partition without breaking order.
 #[derive(Default)]
 pub(crate) struct OrderHazards {
-    /// Kafka clients choose partitions and offsets themselves.
+    /// Uses by Kafka clients, which choose partitions and offsets themselves.
     pub(crate) kafka: LastUse,
-    /// Messages that another partition passes on would arrive after the cut, and its later ones
-    /// would overtake them.
+    /// Publishes relayed from another partition. One could arrive after the partitioning, and be
+    /// overtaken by that partition's later messages.
     pub(crate) passed_on: LastUse,
-    /// If a held partition is full, the older messages' steps could wait for it forever.
+    /// Handlers that publish to their own queue. If a held-back partition is full, the handlers of
+    /// the older messages could wait for it forever.
     feeds_itself: LastUse,
-    /// The last leader change or import. Earlier uses may have gone to another node.
+    /// The last leader change or split import. Earlier uses may have gone to another node, so this
+    /// one has not seen them.
     handover: Mutex<Option<Handover>>,
 }
 
 #[derive(Clone, Copy)]
 struct Handover {
     at: Instant,
-    /// The state's clock at that time.
+    /// The replicated time of the handover.
     clock_ms: u64,
 }
 
-/// What the state alone says about a queue.
+/// The properties of a queue that can be read from the replicated state.
 struct Traits {
     is_keyed: bool,
     is_limited: bool,
@@ -55,7 +59,8 @@ impl OrderHazards {
         }
     }
 
-    /// Notes each leader change until the replica stops, and the end of the shard's import.
+    /// Records the time of each leader change, and of the end of a split's import into this shard.
+    /// Runs until the replica stops.
     pub(crate) async fn track_handovers(&self, shard: &Shard, mut is_importing: bool) {
         let mut leadership = shard.leadership.clone();
         let mut moves = shard.hub.moves();
@@ -78,8 +83,8 @@ impl OrderHazards {
         }
     }
 
-    /// Returns a refusal if an unpartitioned queue has such a use, or may have had one on an
-    /// earlier leader.
+    /// Returns a refusal if a recent use of an unpartitioned queue makes it unsafe to partition, or
+    /// if an earlier leader may have seen such a use.
     pub(crate) fn check(
         &self,
         key_use: &KeyUse,
@@ -107,7 +112,8 @@ impl OrderHazards {
              messages are finished"
                 .into()
         } else if has(&key_use.0, MEMORY) {
-            // Workers that use HTTP have no session between their requests.
+            // Recent use counts even without a consumer, because workers that use HTTP have no
+            // session between their requests.
             format!(
                 "its workers have used KV keys, requirements or cancels within 30 s. {ADAPT_WORKERS}"
             )
@@ -126,7 +132,8 @@ impl OrderHazards {
         }))
     }
 
-    /// How much longer this leader must watch the queue to rule out the uses that it could have.
+    /// How much longer a new leader must observe the queue before it can rule out the uses that
+    /// make partitioning unsafe.
     fn wait(
         &self,
         state: &impl Read,

@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use quorate_machine::read::Stat;
 
-/// The maximum number of subscriptions in one step of the history. The busiest are kept first, then
-/// those with the largest backlogs.
+/// The maximum number of subscriptions in one interval of the rate history. The busiest are kept
+/// first, then those with the largest backlogs.
 const SUBSCRIPTIONS_PER_STEP: usize = 200;
 /// Current rates are a moving average with this time constant.
 const SMOOTHING_MS: f64 = 4000.0;
@@ -22,7 +22,7 @@ pub enum Span {
 }
 
 impl Span {
-    /// The minimum length of a step, and the length of the history.
+    /// The minimum interval between points, and the total length of the history.
     fn lengths_ms(self) -> (u64, u64) {
         match self {
             Self::Minutes => (1000, 10 * 60_000),
@@ -42,18 +42,18 @@ pub struct Rates {
     pub failed: f64,
 }
 
-/// A point of a history.
+/// One point of the rate history, which covers one interval.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Point {
-    /// When the step ended, by replicated time.
+    /// When the interval ended, by replicated time.
     pub time_ms: u64,
-    /// The average rates during the step.
+    /// The average rates during the interval.
     pub rates: Rates,
-    /// The number of unfinished messages at the end of the step.
+    /// The number of unfinished messages at the end of the interval.
     pub length: u64,
     /// How many of the unfinished messages were parked.
     pub parked: u64,
-    /// Some subscriptions are missing from this step, so the values may be too low.
+    /// Some subscriptions are missing from this interval, so the values may be too low.
     pub is_partial: bool,
 }
 
@@ -134,7 +134,8 @@ impl Sample {
         let millis = time_ms - self.time_ms;
         let weight = millis as f64 / (millis as f64 + SMOOTHING_MS);
         let next = |(name, now): &(Arc<Name>, Counters)| match self.find(name.key()) {
-            // Reuse the earlier sample's name, which the history already shares.
+            // Reuse the earlier sample's `Arc` for the name, so that the history stores it only
+            // once.
             Some((name, before, old)) => {
                 let new = now.since(*before).per_second(millis);
                 (
@@ -189,8 +190,8 @@ impl Step {
         }
     }
 
-    /// Sums the step over the wanted subscriptions. A queue's publishes count once, however many
-    /// subscriptions it has.
+    /// Sums this interval over the wanted subscriptions. A queue's publishes count once, however
+    /// many subscriptions it has.
     pub(crate) fn point(&self, is_wanted: impl Fn(&Name) -> bool) -> Point {
         let mut sum = Point {
             time_ms: self.time_ms,
@@ -214,7 +215,7 @@ impl Step {
 
 #[derive(Default)]
 struct Ring {
-    /// The sample at which the next step begins.
+    /// The sample at which the next interval begins.
     start: Option<Arc<Sample>>,
     steps: VecDeque<Arc<Step>>,
 }

@@ -16,14 +16,16 @@ use crate::shards::ShardId;
 const AWAITED_MAX: usize = 4096;
 const PROBED_MAX: usize = 1024;
 
-/// What a shard's leader has heard about the queues that its partitions lack.
+/// A leader's cache of partition 0's answers about queues that its own partitions lack.
 #[derive(Default)]
 pub(crate) struct Probed {
-    /// When each combination of namespace, queue and message outline last passed a probe.
+    /// When a probe last succeeded, by namespace, queue and the message fields that decide
+    /// acceptance.
     pub(crate) passed: BTreeMap<(String, String, Bytes), Instant>,
-    /// By namespace and queue.
+    /// The last known schema rule, by namespace and queue.
     pub(crate) rules: BTreeMap<(String, String), Option<QueueRule>>,
-    /// How many rules have been reported. A report is newer than the probes under way.
+    /// Counts the schema rules that partition 0 has pushed. A rule pushed during a probe overrides
+    /// the probe's answer.
     pub(crate) reports: u64,
 }
 
@@ -58,7 +60,7 @@ pub(crate) struct Relays {
     pub(crate) detours: Mutex<BTreeMap<ShardId, (String, Instant)>>,
     pub(crate) probed: Mutex<Probed>,
     pub(crate) awaited: Awaited,
-    /// The shards that failed to answer a probe about a join.
+    /// The shards that failed to answer a probe about a fan-in or an event.
     pub(crate) silent: SilentShards,
     /// The shards that failed to answer a probe about whether a held message may be sent.
     pub(crate) silent_sources: SilentShards,
@@ -76,7 +78,7 @@ pub(crate) struct Overtaking {
     pub(crate) due: Option<Instant>,
 }
 
-/// For each relayed step, by number, the time at which it first caused a transaction to be
+/// For each relayed join step, by parcel number: when it first caused a transaction to be
 /// postponed.
 #[derive(Default)]
 pub(crate) struct Awaited(Mutex<BTreeMap<u64, Instant>>);

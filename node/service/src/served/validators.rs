@@ -10,35 +10,36 @@ use tokio::time::Instant;
 
 use super::turns::Turns;
 
-/// The estimated memory of all cached schemas.
+/// The limit on the estimated memory of all cached schemas.
 const BYTES_MAX: usize = 128 << 20;
 const LOOKUP_BYTES: usize = 512;
-/// How long a lookup is trusted, in case the report of a deletion is lost.
+/// How long a cached schema lookup is trusted, in case the notice of the schema's deletion is lost.
 const LOOKUP_TTL: Duration = Duration::from_secs(60);
 
 #[derive(Default)]
 pub(crate) struct Validators {
     cache: Mutex<Cache>,
-    /// A namespace occupies at most one thread.
+    /// Per-namespace locks, so that a namespace occupies at most one thread with parsing or
+    /// validation.
     pub(crate) turns: Turns,
 }
 
 #[derive(Default)]
 struct Cache {
     namespaces: BTreeMap<String, Cached>,
-    /// Lookups from earlier generations are repeated.
+    /// Incremented to invalidate the cache: lookups from earlier generations are repeated.
     generation: u64,
 }
 
 #[derive(Default)]
 struct Cached {
     lookups: BTreeMap<Key, Lookup>,
-    /// By the hash of their texts, so that queues share them.
+    /// The parsed schemas, by the hash of their texts, so that queues share them.
     schemas: BTreeMap<String, Arc<Schema>>,
     bytes: usize,
 }
 
-/// An id, and the queue whose subject must have it.
+/// A schema id, and optionally the queue whose subject must contain that schema.
 pub(crate) type Key = (u32, Option<String>);
 
 struct Lookup {
@@ -48,7 +49,7 @@ struct Lookup {
 }
 
 impl Validators {
-    /// Called when schemas may have been deleted.
+    /// Marks all cached lookups as stale, because schemas may have been deleted.
     pub(crate) fn outdate(&self) {
         self.cache.lock().generation += 1;
     }
@@ -104,7 +105,8 @@ impl Validators {
 }
 
 impl Cache {
-    /// Returns a namespace's entries, once `bytes` more fit. The largest namespace gives way.
+    /// Reserves `bytes` in the cache for a namespace, and returns its entries. Evicts the largest
+    /// namespaces until the bytes fit.
     fn reserve(&mut self, namespace: &str, bytes: usize) -> &mut Cached {
         let all = &mut self.namespaces;
         while all.values().map(|it| it.bytes).sum::<usize>() + bytes > BYTES_MAX

@@ -44,9 +44,9 @@ pub struct Shard {
     pub time: Arc<LeaderTime>,
     /// Routes deliveries to consumer streams.
     pub hub: Arc<Hub>,
-    /// The work that its namespaces cause, while this node leads.
+    /// Measures the work that its namespaces cause, while this node leads.
     pub traffic: Arc<Traffic>,
-    /// Slows the namespaces that a split is copying.
+    /// Slows writes to the namespaces that a split is copying.
     pub throttle: Arc<super::Throttle>,
     /// Its current leader and term.
     pub leadership: watch::Receiver<Leadership>,
@@ -110,7 +110,7 @@ impl Shard {
         if self.leadership.borrow().leader.is_none() {
             let mut leadership = self.leadership.clone();
             let known = leadership.wait_for(|now| now.leader.is_some());
-            // The check below reports the outcome.
+            // Ignore a timeout, because `check_leader` reports the outcome.
             let _ = Box::pin(tokio::time::timeout(ELECTION_WAIT, known)).await;
         }
         self.check_leader()
@@ -155,7 +155,7 @@ impl Shard {
     pub(crate) async fn await_departure(&self, name: &str) {
         let mut moves = self.hub.moves();
         while *moves.borrow_and_update() == 0 || !self.has_left(name) {
-            // The hub has the sender.
+            // Cannot fail: the hub keeps the channel's sender alive.
             let _ = moves.changed().await;
         }
     }
@@ -171,12 +171,13 @@ impl Shard {
             {
                 return count;
             }
-            // The hub has the sender.
+            // Cannot fail: the hub keeps the channel's sender alive.
             let _ = moves.changed().await;
         }
     }
 
-    /// Whether a split has taken a namespace from this shard, and its rows are not swept yet.
+    /// Whether a split has moved a namespace out of this shard, and its old rows are not deleted
+    /// yet.
     pub fn has_left(&self, name: &str) -> bool {
         let name = quorate_terms::partitions::stored(name);
         let state = self.state().read();
@@ -188,7 +189,8 @@ impl Shard {
         self.time.is_importing(&self.state().read())
     }
 
-    /// Proposes a command in an entry of its own, even during a [hold](Proposer::hold).
+    /// Proposes a command in an entry of its own, even while other proposals are
+    /// [paused](Proposer::hold).
     pub(crate) async fn propose_alone(&self, op: Op) -> Answer {
         let entry = Batch {
             format_version: self.replica.written_version(),
@@ -214,7 +216,7 @@ impl Shard {
     }
 
     /// Submits a command on the leader, which fixes its order among the commands. `permit` accounts
-    /// for its bytes, and it counts as traffic of `namespace`.
+    /// for its memory, and the command counts as traffic of `namespace`.
     pub async fn take(
         &self,
         namespace: &str,

@@ -8,10 +8,11 @@ use quorate_terms::partitions::stored;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-/// How far the writers may get ahead, in bytes of traffic.
+/// How far writes may get ahead of a split's copying, in bytes of traffic.
 const BURST: i64 = 8 << 20;
 
-/// Limits the moving namespaces to a part of the copy's rate.
+/// Limits writes to the namespaces that a split is moving to a fraction of the rate at which it
+/// copies them.
 #[derive(Default)]
 pub struct Throttle {
     allowance: Mutex<Option<Allowance>>,
@@ -27,9 +28,10 @@ struct Allowance {
 pub(crate) struct Throttled<'a>(&'a Throttle);
 
 impl Throttle {
-    /// The longest delay of one command, so that a stalled copy does not stop the writers.
+    /// The longest delay of one command, so that a stalled split does not stop the writers.
     pub(crate) const WAIT_MAX: Duration = Duration::from_secs(1);
-    /// The same for a command that settles leases, which must not expire meanwhile.
+    /// The longest delay of a command that settles leases. It is short, so that they do not expire
+    /// meanwhile.
     pub(crate) const LEASE_WAIT_MAX: Duration = Duration::from_millis(50);
 
     pub(crate) fn begin(&self, names: BTreeSet<String>) -> Throttled<'_> {
@@ -38,7 +40,8 @@ impl Throttle {
         Throttled(self)
     }
 
-    /// Waits while the namespace is ahead of the copy, but at most for `patience`.
+    /// Waits while the namespace's writes are ahead of the split's copying, but at most for
+    /// `patience`.
     pub(crate) async fn wait(&self, namespace: &str, patience: Duration) {
         if !self.is_ahead(namespace) {
             return;
@@ -52,11 +55,11 @@ impl Throttle {
                 raised.await;
             }
         };
-        // The command goes on either way.
+        // After a timeout, the command proceeds anyway.
         let _ = Box::pin(timeout(patience, caught_up)).await;
     }
 
-    /// Counts a proposed command.
+    /// Charges a proposed command to the write allowance, if a split is moving its namespace.
     pub(super) fn charge(&self, namespace: &str, cost: u64) {
         if let Some(left) = &mut *self.allowance.lock()
             && left.names.contains(stored(namespace))
@@ -74,7 +77,7 @@ impl Throttle {
 }
 
 impl Throttled<'_> {
-    /// Lets the writers cause this much more traffic.
+    /// Raises the write allowance of the moving namespaces by `bytes` of traffic.
     pub(crate) fn allow(&self, bytes: u64) {
         if let Some(left) = &mut *self.0.allowance.lock() {
             left.bytes = left.bytes.saturating_add_unsigned(bytes).min(BURST);

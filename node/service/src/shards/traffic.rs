@@ -13,9 +13,10 @@ use tokio::time::Instant;
 const ROW_BYTES: u64 = 64;
 const WINDOW_MIN: Duration = Duration::from_secs(1);
 
-/// Moving averages of the proposed commands, in bytes per second. They begin anew in each term.
+/// Moving averages of the proposed commands' cost, in bytes per second. They restart in each Raft
+/// term.
 pub struct Traffic {
-    /// The time after which a command counts only 1/e as much.
+    /// The time constant of the moving average: after this long, a command weighs 1/e as much.
     window: Duration,
     term: Mutex<Term>,
 }
@@ -77,7 +78,8 @@ impl Traffic {
         })
     }
 
-    /// The rate of all namespaces; `None` while the term is too young to tell.
+    /// The rate of all namespaces together. `None` until this Raft term has lasted long enough to
+    /// measure it.
     pub(super) fn total(&self, term: u64) -> Option<u64> {
         self.in_term(term, |term| {
             term.sums.retain(|_, sum| self.current(sum) >= 1.0);
@@ -102,7 +104,8 @@ impl Traffic {
         sum * self.decay(at.elapsed())
     }
 
-    /// Divides by the part of the window that the term has covered.
+    /// Converts a decayed sum to bytes per second. Early in a Raft term, it corrects for the part
+    /// of the averaging window that has no data yet.
     fn rate(&self, sum: f64, term: &Term) -> u64 {
         let covered = 1.0 - self.decay(term.begun.elapsed().max(WINDOW_MIN));
         (sum / covered / self.window.as_secs_f64()) as u64

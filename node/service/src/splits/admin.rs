@@ -17,7 +17,8 @@ use crate::error::{CatalogueError, CommandError};
 use crate::shards::{FIRST, ShardId};
 use crate::{Context, Service};
 
-/// How long a request of a client without shard support keeps its namespace in shard 0.
+/// After a request from a client without shard support, its namespace must stay in shard 0 for this
+/// long.
 const LEGACY_MEMORY: Duration = Duration::from_secs(24 * 3600);
 
 /// When this node last admitted a client that knows only shard 0, by namespace.
@@ -130,7 +131,8 @@ impl Service {
     }
 }
 
-/// A namespace's placement, and its size if it is in shard 0. There it has no list of shards.
+/// Returns a namespace's placement and size. The size is known only for a namespace in shard 0,
+/// whose placement lists no shards.
 fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), ReadError> {
     if let Some(placement) = read::placement(state, name)? {
         return Ok((placement, 0));
@@ -145,8 +147,9 @@ fn placement(state: &StateReader<'_>, name: &str) -> Result<(Placement, u64), Re
     Ok((placement, info.bytes))
 }
 
-/// A namespace whose partition 0 would leave another partition in shard 0, and that partition. A
-/// data shard's catalogue does not list the namespaces in shard 0, so it would not find it.
+/// Finds a namespace whose partition 0 would move while another of its partitions stays in shard 0,
+/// and returns both names. A data shard's catalogue omits the namespaces in shard 0, so partition 0
+/// could not find that partition.
 fn find_stranded_partition(
     state: &StateReader<'_>,
     names: &BTreeSet<String>,

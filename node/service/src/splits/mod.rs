@@ -17,7 +17,7 @@ use crate::shards::ShardId;
 pub(crate) use admin::LegacyClients;
 
 impl Service {
-    /// Stores rows in the target of a split.
+    /// Stores the rows that a split's source shard has sent to its new shard.
     ///
     /// # Errors
     /// Why the source has to send them again.

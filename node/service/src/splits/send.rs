@@ -1,4 +1,5 @@
-//! Copies and releases the namespaces of a split, on the leader of its source.
+//! Runs a split on the source shard's leader: copies the namespaces to the new shard, then releases
+//! them to it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +22,16 @@ use crate::shards::{Shard, Throttled};
 pub(super) const LEADER_CHANGED: &str = "the source's leader has changed";
 const TOO_BUSY: &str = "the namespaces change faster than they can be copied";
 
-/// The most memory for the keys of changed rows.
+/// The memory limit for tracking the keys of rows that change during the copy.
 const CHANGED_BYTES_MAX: usize = 64 << 20;
-/// How long the shard's proposals are held for a release. It doubles after each attempt that runs
-/// out of time, because a slow link may never do with less.
+/// How long the source shard may pause its proposals for the final handover. It doubles after each
+/// attempt that times out, because a slow link may need longer.
 const HOLD_FIRST: Duration = Duration::from_millis(500);
 const HOLD_LAST: Duration = Duration::from_secs(2);
-/// If the changed rows do not get fewer within this many holds' time, a release is tried anyway.
-/// Attempts that run out of time are at least that far apart.
+/// If the backlog of changed rows does not shrink for this multiple of the pause limit, the final
+/// handover is tried anyway. Attempts that time out are at least that far apart.
 const HOLDS_PER_ROUND: u32 = 4;
-/// The writers may cause half as much traffic as each import copies, and at least this much.
+/// Each copied batch lets writers add half its size in traffic, and at least this many bytes.
 const ALLOWANCE_MIN: usize = 64 << 10;
 /// The split fails if the target stores nothing for this long.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -59,7 +60,8 @@ impl Service {
         }
     }
 
-    /// Ends the split that the shard's own copy of the catalogue has, if it is due.
+    /// Completes or aborts the split in this shard's copy of the catalogue, if this shard is its
+    /// source and has not ended it yet.
     async fn run_split(&self, shard: &Shard) -> Option<()> {
         let find = |state: &quorate_storage::state::StateReader<'_>| {
             let split = read::layout(state).ok()?.split?;
@@ -91,7 +93,8 @@ impl Service {
             outcome,
             digest: Bytes::new(),
         };
-        // It is refused if a release with an unknown outcome has been applied.
+        // The abort is refused if an earlier handover, whose outcome was unknown, has been applied
+        // after all.
         shard
             .proposer
             .propose(Op::EndSplit(abort))
@@ -102,7 +105,8 @@ impl Service {
     }
 }
 
-/// One leader's copy of the moving rows. Its errors say why the split has to be aborted.
+/// One leader's attempt to copy the moving rows to the new shard. Its errors say why the split has
+/// to be aborted.
 struct Transfer<'a> {
     service: &'a Service,
     shard: &'a Shard,
@@ -110,9 +114,9 @@ struct Transfer<'a> {
     changes: Changes,
     throttled: Throttled<'a>,
     copier: Copier,
-    /// The import that the target has not confirmed yet.
+    /// The batch of rows that the new shard has not confirmed yet.
     unconfirmed: Option<Import>,
-    /// The digest of the state from which the last import was built.
+    /// The digest of the state from which the last batch of rows was built.
     digest: [u8; 16],
     confirmed_at: Instant,
 }
@@ -153,8 +157,8 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Copies at least until `earliest`, and then until one import has taken all that was left, or
-    /// a `round` has made no progress.
+    /// Copies rows at least until `earliest`, and then until none are left or the backlog has not
+    /// shrunk for `round`.
     async fn catch_up(&mut self, earliest: Instant, round: Duration) -> Result<(), String> {
         let mut fewest = usize::MAX;
         let mut progressed_at = Instant::now();
@@ -177,8 +181,9 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Holds the shard's proposals, sends the rest, and proposes the release. Returns whether that
-    /// was applied, or `None` if the rest takes longer than `limit`.
+    /// Pauses the shard's proposals, sends the remaining rows, and proposes releasing the
+    /// namespaces to the new shard. Returns whether that was applied, or `None` if sending takes
+    /// longer than `limit`.
     async fn try_release(&mut self, limit: Duration) -> Result<Option<bool>, String> {
         let proposer = &self.shard.proposer;
         let caught_up = async {
@@ -190,7 +195,7 @@ impl<'a> Transfer<'a> {
             while self.copier.rows_left() != Some(0) {
                 self.send_next().await?;
             }
-            // A former leader's entry could also get in between.
+            // Simulate a write that slips in before the release, as a former leader's entry can.
             if buggify("node/send/end_hold_early") {
                 hold.take();
                 sleep(RETRY_PAUSE).await;
@@ -213,7 +218,7 @@ impl<'a> Transfer<'a> {
         }
     }
 
-    /// Sends the next import until the target confirms it. It may be cancelled at any point.
+    /// Sends the next batch of rows, retrying until the new shard confirms it. Cancel-safe.
     async fn send_next(&mut self) -> Result<(), String> {
         let import = match self.unconfirmed.clone() {
             Some(import) => import,

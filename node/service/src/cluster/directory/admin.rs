@@ -252,7 +252,8 @@ impl Directory {
         timeout(RECOVERY_WAIT, recovered).await.is_err()
     }
 
-    /// The Raft groups that a node reports for a shard; empty if the node is down.
+    /// The ids of the Raft groups in which the named node reports a replica of this shard. Empty if
+    /// the node is down.
     fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
         let reports = self
             .reports()

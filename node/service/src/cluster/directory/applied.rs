@@ -13,8 +13,8 @@ use crate::shards::{Shard, ShardId};
 /// How long to wait for a catalogue change to reach the nodes that are up. It is below the one
 /// second after which clients retry a call.
 const SPREAD_TIMEOUT: Duration = Duration::from_millis(700);
-/// How long to wait for all shards to confirm a revocation. It counts from the first call that had
-/// to wait, so that a retried call gets a result.
+/// How long to wait for all shards to confirm that a user's access is revoked. It counts from the
+/// first call that had to wait, so that a retried call gets a result.
 const REVOKE_TIMEOUT: Duration = Duration::from_secs(5);
 const VERSION_TIMEOUT: Duration = Duration::from_millis(1500);
 

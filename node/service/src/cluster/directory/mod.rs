@@ -93,15 +93,15 @@ struct Inner {
     report_changed: watch::Sender<()>,
     /// On the leader of shard 0: the last report of each node.
     reports: watch::Sender<BTreeMap<String, LastReport>>,
-    /// The disk and shard sizes that the leader of shard 0 sent in its last response. That
-    /// leader uses only the traffic.
+    /// The free disk space, shard sizes and traffic from the last response of shard 0's leader.
+    /// While this node is that leader, it uses only the traffic.
     sizes: Mutex<Sizes>,
     leaders: leaders::Cache,
     /// Held while the layout is changed.
     editing: tokio::sync::Mutex<()>,
     /// Held while a new namespace is assigned to a shard.
     placing: tokio::sync::Mutex<()>,
-    /// When the pending revocation began to wait for a shard.
+    /// When the pending revocation of a user's access began to wait for a lagging shard.
     revoking_since: Mutex<Option<Instant>>,
 }
 
@@ -285,7 +285,8 @@ impl Directory {
             })
     }
 
-    /// The `numbers_from` of a data shard's last recorded recovery, or 0 if it had none.
+    /// Identifies a data shard's last recorded forced recovery by its `numbers_from`, the lowest
+    /// position or token issued after it. 0 means no recovery.
     pub fn last_recovery(&self, id: ShardId) -> u64 {
         self.catalogue()
             .layout

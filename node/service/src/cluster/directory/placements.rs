@@ -27,8 +27,8 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(7);
 const REPORTS_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Directory {
-    /// Chooses an active data shard for a new namespace. Other placements wait until the guard is
-    /// dropped.
+    /// Chooses an active data shard for a new namespace. Other callers wait until the returned
+    /// guard is dropped.
     pub async fn choose_shard(
         &self,
     ) -> Result<(ShardId, tokio::sync::MutexGuard<'_, ()>), CatalogueError> {
@@ -215,8 +215,8 @@ impl Directory {
     }
 }
 
-/// Whether every node has reported, and enough of them recently to hold all replicas of a shard. A
-/// node that leads again still has the reports of its earlier term, which are too old.
+/// Whether every node has reported, and enough of them recently to hold all replicas of a shard.
+/// Recency matters because a re-elected leader still has the reports from its earlier term.
 fn has_reports_to_place(
     nodes: &[NodeEntry],
     reports: &BTreeMap<String, LastReport>,

@@ -27,8 +27,8 @@ use crate::shards::{FIRST, Shard};
 const PAUSE: Duration = Duration::from_millis(200);
 /// A node counts as up for this long after a report.
 const UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// A revision jump at least this large indicates a recovery: an ordinary change adds one, while a
-/// recovery sets the revision to the time in microseconds.
+/// A jump of the catalogue revision by at least this much indicates a forced recovery: an ordinary
+/// change adds one, while a recovery sets the revision to the time in microseconds.
 const RECOVERY_JUMP_MIN: u64 = 1_000_000;
 
 /// A node's last report.
@@ -154,15 +154,15 @@ impl Directory {
         }
     }
 
-    /// The last traffic that any leader of a data shard has measured. It outlives the leader, so a
-    /// move never makes a shard look idle.
+    /// A data shard's last measured traffic. It is kept across leader changes, so that a move never
+    /// makes the shard look idle.
     pub(in crate::cluster) fn last_traffic(&self, id: u32) -> u64 {
         let sizes = self.0.sizes.lock();
         sizes.shard_traffic.get(&id).copied().unwrap_or(0)
     }
 
-    /// Keeps the shards' traffic during an overload. The other nodes get it with the sizes, so it
-    /// outlives this leader.
+    /// Records each shard's traffic while a node is overloaded. Report responses copy it to the
+    /// other nodes, so it survives a change of shard 0's leader.
     pub(in crate::cluster) fn remember_overload(&self, traffic: BTreeMap<u32, u64>) {
         self.0.sizes.lock().overload_traffic = traffic;
     }
@@ -180,7 +180,8 @@ impl Directory {
             ..Default::default()
         };
         if self.is_data_node() {
-            // The sender's seeds may all have become data nodes.
+            // Redirect to shard 0 even from a data node, because the sender's seed addresses may
+            // all belong to data nodes by now.
             let host = self.find_host(FIRST).await;
             return ReportResponse {
                 leader_addr: host.map(|it| it.peer_addr).unwrap_or_default(),
@@ -266,7 +267,7 @@ impl Directory {
     /// did so recently.
     pub async fn await_current(&self) {
         let limit = REPORT_INTERVAL * 3 / 2;
-        // In a long outage, waiting would only delay every rejection.
+        // Do not wait during a long outage of shard 0: that would only delay every rejection.
         if !self.is_confirmed_within(limit) && self.age() < 2 * UP_TIMEOUT {
             let _ = timeout(limit, self.0.confirmed.subscribe().changed()).await;
         }

@@ -1,4 +1,5 @@
-//! Records the begin and the cancellation of a split in the layout, and reaches its target.
+//! Records the start and the cancellation of a shard split in the layout, and sends rows to the
+//! split's new shard.
 
 use std::collections::BTreeSet;
 
@@ -13,14 +14,14 @@ use crate::cluster::planner::{LACKS_KAFKA, View};
 use crate::shards::ShardId;
 
 impl Directory {
-    /// Reports at once that a local replica has ended a split, because its namespaces wait for the
-    /// planner.
+    /// Sends this node's report at once after a local replica has ended a split, because the moving
+    /// namespaces wait until the planner has recorded the outcome.
     pub(crate) fn report_split(&self) {
         self.0.report_changed.send_replace(());
     }
 
-    /// Adds the target of a split to the layout, and returns its id. `split` has the namespaces'
-    /// current placements.
+    /// Starts a split by adding its new shard to the layout, and returns that shard's id. `split`
+    /// has the namespaces' current placements.
     pub(crate) async fn begin_split(
         &self,
         mut split: Split,

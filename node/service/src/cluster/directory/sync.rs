@@ -117,7 +117,8 @@ impl Directory {
         own > 0 && self.is_unrecorded(shard.id(), own)
     }
 
-    /// Like [`Self::has_unrecorded_recovery`], for any replica with this `numbers_from`.
+    /// Like [`Self::has_unrecorded_recovery`], for any replica. `numbers_from` identifies its last
+    /// recovery, since every recovery raises it.
     pub fn is_unrecorded(&self, id: ShardId, numbers_from: u64) -> bool {
         let layout = &self.catalogue().layout;
         layout.version >= JOINS
@@ -145,7 +146,8 @@ impl Directory {
                     .shard(shard.id())
                     .is_some_and(|entry| entry.was_lost)
             {
-                // Clients may still hold positions and tokens of the lost group.
+                // The shard was recreated after losing all replicas. Clients may still hold its old
+                // positions and lease tokens, so continue above them.
                 let numbers_from =
                     read::numbers_after_loss(&shard.state().read(), shard.replica.wall_ms())?;
                 propose(shard, Op::BeginEpoch(BeginEpoch { numbers_from })).await?;

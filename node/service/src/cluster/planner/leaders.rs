@@ -14,7 +14,8 @@ impl View {
     pub fn hand_overs(&self, layout: &Layout) -> Vec<Move> {
         let mut loads = self.leader_loads(layout);
         let mut all = Vec::new();
-        // Unlike balancing, these may abort a split, because Kafka clients are cut off until then.
+        // Move leaderships to nodes that Kafka clients can reach. Unlike balancing, this is worth
+        // aborting a split for, because those clients are cut off meanwhile.
         all.extend(self.return_first_to_kafka(layout));
         let shards = layout.shards.iter();
         all.extend(shards.filter_map(|it| self.return_to_kafka(layout, it)));
@@ -70,7 +71,8 @@ impl View {
         node.can_lead && !node.lacks_kafka && layout.node(name).is_some_and(|it| !it.is_leaving)
     }
 
-    /// Takes a shard from an elected leader that Kafka clients cannot reach, unless it is pinned.
+    /// Plans a leadership transfer away from a leader that Kafka clients cannot reach, unless the
+    /// shard is pinned.
     fn return_to_kafka(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
         let from = self
             .leader(entry.id)
@@ -93,7 +95,8 @@ impl View {
         })
     }
 
-    /// Gives a shard back to its pinned leader, after an election.
+    /// Plans a leadership transfer back to the shard's pinned leader, if an election chose another
+    /// node.
     fn return_to_pin(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
         let to = &entry.pinned_leader;
         let from = self.leader(entry.id).filter(|from| from != to)?;

@@ -1,9 +1,10 @@
 //! Balances the measured traffic and data. ADR 31 has the design.
 //!
-//! A node's *excess* is how far it is above the mean and a margin. A move for load lowers the sum
-//! of the squared excesses, and a move for even counts never raises it, so the two cannot undo each
-//! other. The latter is also judged by the traffic of the last overload, so that a pause does not
-//! undo the relief. Data takes precedence over traffic.
+//! A node's *excess* is how far its load exceeds the mean plus a margin. A move that relieves load
+//! lowers the sum of the squared excesses, and a move that evens out replica or leader counts never
+//! raises it, so the two cannot undo each other. Count moves are also checked against the traffic
+//! of the last overload, so that a lull does not undo the relief. Disk use takes precedence over
+//! traffic.
 
 use std::collections::BTreeMap;
 
@@ -14,32 +15,36 @@ use super::{Move, ShardView, View};
 use crate::cluster::directory::hosts;
 use crate::shards::FIRST;
 
-/// A leader receives, replicates and delivers each message, while a follower only receives it.
+/// A shard's traffic counts this many times on its leader, which receives, replicates and delivers
+/// each message. A follower only receives it.
 pub(super) const LEADER_FACTOR: u64 = 3;
-/// A node is overloaded above this multiple of the mean.
+/// A node is overloaded when its load exceeds this multiple of the mean.
 const OVERLOAD: f64 = 1.25;
-/// The excess begins at this fraction of that level. The gap keeps noise from causing moves.
+/// Load above this fraction of the overload threshold counts as excess, which moves try to reduce.
+/// The gap keeps noise from causing moves.
 const COMFORT: f64 = 0.88;
 /// No node is overloaded below this traffic, in bytes per second, or this fraction of its disk.
 const TRAFFIC_MIN: f64 = (1 << 20) as f64;
 const DISK_MIN: f64 = 0.5;
-/// A move leaves each node that gains load at most at this fraction of its source's former level.
+/// After a move, each receiving node must stay within this fraction of the load that the source
+/// node had before.
 const GAIN: f64 = 0.9;
-/// A move takes at least this fraction of its source's load.
+/// A move must take at least this fraction of its source node's load.
 const SHARE_MIN: f64 = 0.02;
-/// A smaller cost is a rounding error, as when nodes only exchange their levels.
+/// A move's cost below this counts as 0. It is a rounding error, as when two nodes only swap their
+/// loads.
 const COST_MIN: f64 = 1e-9;
 
-/// The use of one resource on each node that is up and stays.
+/// The use of one resource (disk or traffic) on each node that is up and not leaving.
 #[derive(Clone)]
 pub(super) struct Resource {
-    /// The used amount and the capacity.
+    /// By node name: the used amount and the capacity.
     nodes: BTreeMap<String, (f64, f64)>,
-    /// The level above which a node is overloaded.
+    /// The ratio of use to capacity above which a node is overloaded.
     limit: f64,
 }
 
-/// An amount that goes from one node to another.
+/// A transfer of load: (source node, target node, amount).
 type Shift<'a> = (&'a str, &'a str, f64);
 
 impl Resource {
@@ -54,7 +59,8 @@ impl Resource {
         self.nodes.get(name).map_or(0.0, |(used, _)| *used)
     }
 
-    /// A node's level after it has gained `more`, relative to the limit.
+    /// A node's load after adding `more`, relative to the overload threshold. Above 1 means
+    /// overloaded.
     pub(super) fn relative_load(&self, name: &str, more: f64) -> f64 {
         let level = |(used, capacity): &(f64, f64)| (used + more) / capacity;
         self.nodes.get(name).map_or(0.0, level) / self.limit
@@ -71,7 +77,8 @@ impl Resource {
         found
     }
 
-    /// By how much the shifts change the sum of the squared excesses.
+    /// By how much these load transfers change the sum of the nodes' squared excess loads. Negative
+    /// means better balance.
     fn cost(&self, shifts: &[Shift<'_>]) -> f64 {
         let mut changes = BTreeMap::<&str, f64>::new();
         for (from, to, amount) in shifts {
@@ -84,7 +91,8 @@ impl Resource {
         if sum.abs() < COST_MIN { 0.0 } else { sum }
     }
 
-    /// Whether the shifts, which have one source, are worth a move.
+    /// Whether these load transfers, all from one node, improve the balance enough to justify a
+    /// move.
     fn is_worth_moving(&self, shifts: &[Shift<'_>]) -> bool {
         let Some((from, _, amount)) = shifts.first() else {
             return false;
@@ -116,7 +124,7 @@ pub(super) struct Loads<'a> {
     view: &'a View,
     pub(super) disk: Resource,
     pub(super) traffic: Resource,
-    /// The traffic if the last overload came back.
+    /// Each node's traffic if the shards were as busy as during the last overload.
     recalled: Resource,
 }
 
@@ -125,13 +133,13 @@ pub(super) struct Loads<'a> {
 pub struct NodeLoad {
     /// The node.
     pub name: String,
-    /// The traffic of its replicas, in which those that lead count three times.
+    /// The traffic of the node's replicas. A replica that leads counts three times.
     pub traffic: u64,
-    /// The size of its replicas.
+    /// The total size of the node's replicas.
     pub bytes: u64,
-    /// Whether it has much more traffic than the others.
+    /// Whether the node has much more traffic than the others.
     pub is_busy: bool,
-    /// Whether its disk is much fuller than the others.
+    /// Whether the node's disk is much fuller than those of the others.
     pub is_full: bool,
 }
 
@@ -155,7 +163,8 @@ impl<'a> Loads<'a> {
         }
     }
 
-    /// The data, the traffic and the recalled traffic that a move shifts.
+    /// The load that a move transfers between nodes, in this order: disk bytes, current traffic,
+    /// and the traffic of the last overload.
     fn shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 3] {
         let shard = self.view.shards.get(&entry.id).cloned().unwrap_or_default();
         let shift = |to: &'m str, amount: u64| (step.from.as_str(), to, amount as f64);
@@ -166,7 +175,8 @@ impl<'a> Loads<'a> {
             }
             let mut shifts = vec![shift(&step.to, amount)];
             if shard.leader == step.from {
-                // Any other replica may take over, so assume the worst.
+                // The leader's replica moves away, and any other replica may become leader. Assume
+                // the worst: the busiest node does.
                 let others = entry.nodes.iter().filter(|name| **name != step.from);
                 let gain = |name: &String| if *name == step.to { amount } else { 0 };
                 let used = |name: &&String| (resource.used(name) as u64).saturating_add(gain(name));
@@ -182,7 +192,8 @@ impl<'a> Loads<'a> {
         ]
     }
 
-    /// Whether a move for even counts leaves the load at least as even.
+    /// Whether a move that evens out replica or leader counts leaves the load at least as balanced
+    /// as before.
     pub(super) fn allows(&self, entry: &ShardEntry, step: &Move) -> bool {
         let [disk, traffic, recalled] = self.shifts(entry, step);
         let traffic_cost = self.traffic.cost(&traffic);
@@ -198,7 +209,8 @@ impl<'a> Loads<'a> {
         self.recalled.apply(&recalled);
     }
 
-    /// The move that relieves its source the most, of data or else of traffic.
+    /// Picks the option that best relieves an overloaded node: of disk use if `is_for_disk`, and
+    /// otherwise of traffic.
     fn best_move(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
             let [disk, traffic, _] = self.shifts(layout.shard(step.shard)?, &step);
@@ -216,8 +228,8 @@ impl<'a> Loads<'a> {
 }
 
 impl View {
-    /// For each node that is up and stays: the sum of a measure over its replicas, in which those
-    /// that lead count `leader_factor` times.
+    /// Sums `measure` over the replicas of each node that is up and not leaving. A replica that
+    /// leads counts `leader_factor` times.
     fn sum_by_node<'l>(
         &self,
         layout: &'l Layout,
@@ -245,7 +257,7 @@ impl View {
         sums.into_iter()
     }
 
-    /// The load of each node that is up and stays.
+    /// The load of each node that is up and not leaving.
     pub fn node_loads(&self, layout: &Layout) -> Vec<NodeLoad> {
         let Loads { disk, traffic, .. } = Loads::new(self, layout);
         let load = |name: &String| NodeLoad {
@@ -264,7 +276,7 @@ impl View {
     }
 
     /// The next move off a node in [`View::overloaded`]. Only one runs at a time, and a leadership
-    /// is preferred, because it copies nothing.
+    /// transfer is preferred, because it copies nothing.
     pub(super) fn load_move(&self, layout: &Layout) -> Option<Move> {
         let is_waiting = layout.is_paused
             || layout.open_split().is_some()
@@ -294,7 +306,8 @@ mod tests {
     use super::super::tests::Cluster;
     use super::*;
 
-    /// The traffic of a leader and a follower, among idle nodes.
+    /// Builds a cluster in which one leader and one follower have this traffic, and the other nodes
+    /// are idle.
     fn traffic(leader: f64, follower: f64) -> Resource {
         let busy = [("leader", leader), ("follower", follower)];
         let idle = ["target", "w", "x", "y", "z"].map(|name| (name, 0.0));

@@ -9,7 +9,8 @@ use super::{NodeView, Part, ShardView};
 const MIB: u64 = 1 << 20;
 
 impl Cluster {
-    /// Gives the shards from 1 on this traffic, in MiB/s. Overloaded nodes are relieved at once.
+    /// Sets the traffic of shards 1, 2 and so on, in MiB/s. Overloaded nodes are relieved without
+    /// the usual delay.
     fn load(&mut self, traffic: &[u64]) {
         for (shard, mib) in self.view.shards.values_mut().zip(traffic) {
             shard.traffic = mib * MIB;
@@ -62,7 +63,7 @@ fn leader_of_a_hot_shard_is_freed_of_its_other_work_and_the_layout_then_stays() 
     assert!(cluster.is_still());
 }
 
-/// Its next leader would be exactly as overloaded, so no move helps.
+/// Any other leader of the shard would be just as overloaded, so no move helps.
 #[test]
 fn shard_that_overloads_any_leader_stays_where_it_is() {
     for percent in 90..110 {
@@ -190,7 +191,8 @@ proptest! {
             changes += u32::from(!cluster.is_still());
             cluster.settle();
         }
-        // Noise may reveal a move that was just below its threshold, but each only once.
+        // Traffic noise may trigger a move that was just below its threshold, but each such move
+        // happens only once.
         prop_assert!(changes <= 6, "{changes} of 12 rounds have changed the layout");
     }
 }

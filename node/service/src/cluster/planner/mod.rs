@@ -79,7 +79,8 @@ pub struct ShardView {
     pub bytes: u64,
     /// The work that its commands cause, in bytes per second.
     pub traffic: u64,
-    /// Its traffic when a node last had too much for long; 0 if none has since the last split.
+    /// The shard's traffic during the last sustained overload of any node. 0 means that there was
+    /// none since the last split.
     pub overload_traffic: u64,
 }
 
@@ -89,13 +90,13 @@ pub struct ShardView {
 pub struct Sizes {
     /// [`NodeView::free_bytes`] of the nodes that are up.
     pub free_bytes: BTreeMap<String, u64>,
-    /// Those of them with [`NodeView::lacks_kafka`].
+    /// The nodes that are up and have [`NodeView::lacks_kafka`] set.
     pub lacks_kafka: BTreeSet<String>,
     /// [`ShardView::bytes`] of the shards that have a leader.
     pub shard_bytes: BTreeMap<ShardId, u64>,
-    /// [`ShardView::traffic`] of those shards.
+    /// [`ShardView::traffic`] of the shards that have a leader.
     pub shard_traffic: BTreeMap<ShardId, u64>,
-    /// [`ShardView::overload_traffic`] of those shards.
+    /// [`ShardView::overload_traffic`] of the shards that have a leader.
     pub overload_traffic: BTreeMap<ShardId, u64>,
 }
 
@@ -244,7 +245,8 @@ pub(super) fn replace_node(entry: &mut ShardEntry, from: &str, to: &str) {
         entry.from = from.into();
         entry.to = to.into();
     } else if entry.to == from {
-        // The move is redirected or reversed.
+        // The node being replaced is the target of the move under way, so redirect or reverse that
+        // move.
         if entry.from == to {
             entry.from = from.into();
         }

@@ -1,4 +1,4 @@
-//! Proposes the splits that would relieve a node which no move can.
+//! Proposes shard splits for overloaded nodes that no replica or leadership move can relieve.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,38 +10,39 @@ use super::load::{LEADER_FACTOR, Loads};
 use super::{ShardView, View};
 use crate::shards::{FIRST, ShardId};
 
-/// Bounds the work of one request. Repeating it proposes further splits.
+/// The most splits that one request proposes, which bounds its work. Repeating the request proposes
+/// further splits.
 const SPLITS_MAX: usize = 16;
-/// Splits are proposed only if they lower the worst node to this fraction.
+/// Splits are proposed only if they cut the load of the busiest node to this fraction.
 const GAIN: f64 = 0.9;
 
 /// A namespace or partition, which a split cannot divide.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Part {
-    /// Its stored name.
+    /// The stored name, such as `shop` or `shop@3`.
     pub name: String,
-    /// Its shard.
+    /// The shard that holds it.
     pub shard: ShardId,
-    /// In bytes per second.
+    /// Its traffic, in bytes per second.
     pub traffic: u64,
-    /// Its size.
+    /// Its size, in bytes.
     pub bytes: u64,
 }
 
-/// A split that would help.
+/// A shard split that would even out the load.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Proposal {
-    /// The shard that has the namespaces.
+    /// The shard to split.
     pub source: ShardId,
-    /// The namespaces and partitions of the new shard.
+    /// The namespaces and partitions that move to the new shard.
     pub namespaces: Vec<String>,
-    /// Their traffic.
+    /// The total traffic of the moved namespaces, in bytes per second.
     pub traffic: u64,
-    /// Their size.
+    /// The total size of the moved namespaces.
     pub bytes: u64,
 }
 
-/// A cluster in which splits and moves take no time.
+/// A simulated cluster for trying out splits, in which splits and moves take no time.
 struct Trial {
     view: View,
     layout: Layout,
@@ -51,9 +52,9 @@ struct Trial {
 }
 
 impl View {
-    /// The splits after which balancing would leave the worst node clearly better off. The cluster
-    /// gets at most `shards_max` data shards. A shard that holds more than half of `bytes_max` is
-    /// split in any case.
+    /// Proposes the shard splits that, after rebalancing, would clearly relieve the most loaded
+    /// node. The cluster gets at most `shards_max` data shards. A shard that holds more than half
+    /// of `bytes_max` is split in any case.
     pub fn propose_splits(
         self,
         layout: Layout,
@@ -70,7 +71,8 @@ impl View {
             parts: parts.into(),
         };
         let mut best = (trial.simulate_peak_load(), parts.to_vec());
-        // One split may gain nothing before the next, if several nodes are equally loaded.
+        // Keep going after a split that gains nothing: if several nodes are equally loaded, only a
+        // later split lowers the peak.
         for _ in 0..SPLITS_MAX.min(shards_max.saturating_sub(trial.layout.shards.len())) {
             let was_large = trial.split_large(bytes_max / 2).is_some();
             if !was_large && trial.split().is_none() {
@@ -81,7 +83,8 @@ impl View {
                 best = (strain, trial.parts.clone());
             }
         }
-        // Each part moves once, even if the trial has split its new shard again.
+        // Propose only each namespace's final shard, so that it moves once even if the simulation
+        // split its new shard again.
         let mut proposals = BTreeMap::<ShardId, Proposal>::new();
         for (part, after) in parts.iter().zip(best.1) {
             if after.shard != part.shard {
@@ -109,7 +112,7 @@ impl Trial {
         self.view.nodes.keys().map(strain).fold(0.0, f64::max)
     }
 
-    /// Halves the shard that weighs most on an overloaded node.
+    /// Simulates splitting in half the shard that adds the most load to an overloaded node.
     fn split(&mut self) -> Option<()> {
         let Loads { disk, traffic, .. } = Loads::new(&self.view, &self.layout);
         let full = disk.overloaded().into_iter().map(|name| (name, true));
@@ -129,7 +132,7 @@ impl Trial {
         self.move_parts(source, &moving)
     }
 
-    /// Halves a shard that holds more than `limit`.
+    /// Simulates splitting in half a shard that holds more than `limit` bytes.
     fn split_large(&mut self, limit: u64) -> Option<()> {
         let mut sizes = BTreeMap::<ShardId, u64>::new();
         for part in &self.parts {
@@ -145,8 +148,8 @@ impl Trial {
         crate::cluster::directory::hosts(&self.layout, id).map(|node| node.name.as_str())
     }
 
-    /// The indexes of the parts that make up about half of a shard, if it can be divided. Idle
-    /// parts stay.
+    /// Chooses about half of a shard's namespaces to move, as indexes into `parts`. Idle ones stay.
+    /// Returns `None` if the shard cannot be divided.
     fn parts_to_split_off(&self, id: ShardId, is_for_disk: bool) -> Option<Vec<usize>> {
         let size = |part: &Part| {
             if is_for_disk {
@@ -170,7 +173,8 @@ impl Trial {
                 staying += size(part);
             }
         }
-        // A new shard is permanent, so it must take a real share.
+        // A new shard is permanent, so split only if the smaller half is at least a tenth of the
+        // larger.
         (moved > 0 && 10 * moved.min(staying) >= moved.max(staying)).then_some(moving)
     }
 
@@ -197,7 +201,7 @@ impl Trial {
             ..ShardView::default()
         };
         self.view.shards.insert(id, shard);
-        // The planner forgets it at a split.
+        // Like the real planner, forget the traffic of the last overload after a split.
         for shard in self.view.shards.values_mut() {
             shard.overload_traffic = 0;
         }

@@ -54,7 +54,8 @@ impl View {
     /// Starts the next moves in `layout`: at most one for each shard and node.
     pub fn start_moves(&self, layout: &mut Layout) -> Vec<Move> {
         let mut round = Round::new(self, layout);
-        // A new leader of its source would abort a split.
+        // Pause balancing during a split, because a leader change in the source shard would abort
+        // it.
         let is_paused = layout.is_paused || layout.open_split().is_some();
         let nodes = layout.nodes.clone();
         // Without a leader, nobody could change a shard's members.
@@ -80,9 +81,9 @@ impl View {
         round.started
     }
 
-    /// Like [`Self::place`], for the target of a split of this size. It needs all its replicas.
-    /// A node without a Kafka listener is not passed over, so that the split is refused instead of
-    /// staying on the busy nodes.
+    /// Like [`Self::place`], for the new shard of a split, which needs all its replicas and `bytes`
+    /// of space on each. Nodes without a Kafka listener are not skipped, so that the split is
+    /// refused instead of landing on the busy nodes.
     pub fn place_split(&self, layout: &Layout, bytes: u64) -> Option<Vec<String>> {
         let mut view = self.with_kafka_everywhere();
         for node in view.nodes.values_mut() {
@@ -347,7 +348,8 @@ impl<'a> Round<'a> {
         true
     }
 
-    /// The best node to take the place of `from`, unless it is busy.
+    /// The best node to take over the replica on `from`. Returns `None` if that node is busy with
+    /// another move.
     fn best_target(&self, entry: &ShardEntry, from: &str) -> Option<String> {
         self.ranked_targets(entry, from)
             .into_iter()

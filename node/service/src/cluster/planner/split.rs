@@ -1,14 +1,15 @@
-//! Follows a split in the layout. Only its source decides whether the namespaces move.
+//! Tracks a shard split's progress in the layout. Only the source shard decides whether the
+//! namespaces move.
 
 use quorate_machine::command::{Layout, SplitOutcome, SplitState};
 
 /// What the nodes have reported about a split.
 pub(super) struct Seen {
-    /// The source's latest outcome, which may belong to an earlier split.
+    /// The source shard's latest split outcome, which may belong to an earlier split.
     pub(super) outcome: SplitOutcome,
-    /// All replicas of the target vote.
+    /// All replicas of the new shard are voters.
     pub(super) has_formed: bool,
-    /// The target is overdue, or one of its nodes is down.
+    /// The new shard has not formed in time, or one of its nodes is down.
     pub(super) cannot_form: bool,
 }
 
@@ -48,7 +49,8 @@ mod tests {
 
     use super::*;
 
-    /// The state of the split afterwards, and whether its target exists and is active.
+    /// Advances a split once. Returns its new state, and whether its new shard is active (`None` if
+    /// that shard was removed).
     fn after(state: SplitState, target: u32, imports: u64) -> (SplitState, Option<bool>) {
         let mut layout = Layout {
             shards: vec![ShardEntry {

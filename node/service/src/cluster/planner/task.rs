@@ -30,7 +30,8 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long to wait after a change before balancing leaders, so that the reports reflect the
 /// change.
 const SETTLE_DELAY: Duration = Duration::from_secs(2);
-/// A needless demotion is withdrawn after this long, when no removal can be under way any more.
+/// An unneeded demotion of a shard 0 voter is withdrawn after this long, when its removal can no
+/// longer be in flight.
 const WITHDRAWAL_DELAY: Duration = Duration::from_secs(5);
 
 struct Planner {
@@ -48,12 +49,13 @@ struct Planner {
     needed: Lasting,
 }
 
-/// Since when a condition has held for each node.
+/// For each node, the time since which some condition has held without interruption.
 #[derive(Default)]
 struct Lasting(BTreeMap<String, Instant>);
 
 impl Lasting {
-    /// Takes the nodes for which it holds now, and returns those for which it has held this long.
+    /// Records that the condition now holds for exactly `names`. Returns the nodes for which it has
+    /// held for at least `time`.
     fn update(&mut self, names: impl Iterator<Item = String>, time: Duration) -> Vec<String> {
         let before = std::mem::take(&mut self.0);
         for name in names {
@@ -176,11 +178,11 @@ impl Planner {
         SplitOutcome::decode(report.split_outcome.clone()).ok()
     }
 
-    /// The current view, with the nodes that have been overloaded for long enough. It has none
-    /// until the reports reflect the last change.
+    /// Builds the planner's view, including the nodes that have been overloaded for long enough. No
+    /// node counts as overloaded until the reports reflect the last layout change.
     fn view(&mut self, layout: &Layout) -> View {
         if layout.open_split().is_some() {
-            // The traffic of its source will never be the same again.
+            // A split changes the source shard's traffic for good, so forget the last overload.
             self.directory.remember_overload(BTreeMap::new());
         }
         let mut view = View::from_reports(&self.directory, layout, Some(self.leads_since));
@@ -188,7 +190,8 @@ impl Planner {
             return view;
         }
         let mut loads = view.node_loads(layout);
-        // The source of a split still counts the traffic that has left it.
+        // Ignore overloads during a split, because the source shard's average still includes
+        // traffic that has moved away.
         loads.retain(|load| (load.is_busy || load.is_full) && layout.open_split().is_none());
         let names = loads.iter().map(|load| load.name.clone());
         let patience = self.directory.settings().balance_after;
@@ -274,10 +277,12 @@ impl Planner {
         moves
     }
 
-    /// Starts the next change of roles, and withdraws demotions that cannot go on.
+    /// Starts the next promotion to or demotion from shard 0, and withdraws demotions of voters
+    /// that cannot be spared.
     fn advance_roles(&mut self, mut view: View, layout: &mut Layout) -> Option<Move> {
         let membership = self.first.replica.membership();
-        // A node may send reports although nobody can connect to it. It would never get a vote.
+        // Treat an unreachable learner as lost. It may still send reports although nobody can
+        // connect to it, and would never become a voter.
         let followers = self.first.replica.followers().into_iter();
         let silent = followers.filter(|it| it.report.is_none() && !membership.is_voter(it.id));
         let patience = self.directory.settings().replace_after;
@@ -314,7 +319,8 @@ impl View {
         let reports = directory.reports().borrow().clone();
         let settings = directory.settings();
         let serving = reports.values().filter(|it| it.report.serves_kafka());
-        // Fewer listeners could not keep any shard reachable.
+        // Require Kafka listeners only if enough nodes have one to form a shard's majority. Fewer
+        // could not keep any shard reachable for Kafka clients.
         let needs_kafka = serving.count() > settings.replicas.min(layout.nodes.len()) / 2;
         let node = |name: &String| {
             let last = reports.get(name);

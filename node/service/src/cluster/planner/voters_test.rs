@@ -2,7 +2,8 @@ use quorate_machine::command::{Layout, NodeEntry};
 
 use super::super::{NodeView, ShardView, View};
 
-/// Nodes `n0` and so on in these zones, of which the first are members.
+/// Builds nodes `n0`, `n1` and so on in these zones. The first `members` of them are members of
+/// shard 0.
 fn cluster(zones: &str, members: usize, voters: u32) -> (View, Layout) {
     let mut view = View::default();
     let mut layout = Layout {

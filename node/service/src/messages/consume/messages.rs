@@ -82,7 +82,8 @@ pub enum Event {
     Revoked {
         /// The lease.
         lease: Lease,
-        /// Its messages were cancelled or dropped, which revokes no later lease.
+        /// Whether the messages were cancelled or dropped. If so, the consumer keeps its later
+        /// leases.
         is_removed: bool,
     },
     /// The session is over.

@@ -16,7 +16,8 @@ use crate::Service;
 use crate::served::Served;
 use crate::shards::ShardId;
 
-/// How long relays use a working detour before they try the direct route again.
+/// How long relays keep going through another node before they try the target's leader directly
+/// again.
 const DETOUR_TTL: Duration = Duration::from_secs(5);
 
 impl Service {

@@ -1,5 +1,5 @@
-//! Holds back the message of a relayed fan-in or event step in partition 0, until the step's source
-//! partition has relayed its earlier messages.
+//! Holds back, in partition 0, the message that a relayed join step (a change to a fan-in or an
+//! event) publishes, until the step's source partition has relayed its earlier messages.
 //!
 //! A held message also delays the rest of its outbox. It therefore waits for earlier messages only
 //! if whatever blocks them would block that outbox too. It does not wait for a source that is down,
@@ -48,7 +48,8 @@ impl Served {
         outboxes.into_iter().filter_map(oldest).collect()
     }
 
-    /// Marks the steps whose messages could overtake earlier ones for the same queue.
+    /// Marks the join steps whose messages could overtake this partition's unsent messages for the
+    /// same queue.
     pub(super) fn mark_overtaking(&self, joins: &Outbound, steps: &mut [Parcel]) {
         let unsent = self.oldest_unsent(&bind(&joins.namespace, joins.source));
         if unsent.is_empty() {
@@ -56,8 +57,9 @@ impl Served {
         }
         for step in steps {
             let join = Join::decode(step.messages.clone()).unwrap_or_default();
-            // A signal does not name its waiter's queue, so a message for any queue counts as
-            // earlier. Partition 0 knows the queue, and probes only for that one.
+            // A signal does not name the queue of the message that it triggers, so an unsent
+            // message for any queue counts as earlier. Partition 0 knows the queue, and probes only
+            // for that one.
             let is_earlier = |(outbox, oldest): &(Outbound, u64)| {
                 *oldest < step.number
                     && (join.kind() == JoinKind::Signal || outbox.queue == join.queue)
@@ -89,8 +91,8 @@ impl Served {
 }
 
 impl Service {
-    /// Truncates a relay before its first held message. If no parcel is left to send, fails with
-    /// the reason for the hold.
+    /// Truncates a relay before the first message that is held back for earlier ones. If no parcel
+    /// is left to send, fails with the reason.
     pub(super) async fn truncate_at_held(
         &self,
         served: &Served,
@@ -132,7 +134,8 @@ impl Service {
             queue: outbox.queue.clone(),
             ..Relay::default()
         };
-        // Always ask: a source that missed other probes may be back, and have just sent this step.
+        // Probe even a source that missed earlier probes: it may be back, and have just sent this
+        // join step.
         let directory = &self.0.directory;
         let shard = directory.catalogue().shard_of(&question.namespace);
         let asked = self.deliver_with_detour(served, question, Purpose::Probe, true);

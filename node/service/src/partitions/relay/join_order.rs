@@ -23,7 +23,7 @@ use crate::served::Served;
 /// A relay without progress for this long counts as stuck. This bounds the wait for an unresponsive
 /// target, whose outbox is marked as blocked only later.
 const STUCK_AFTER: Duration = Duration::from_secs(2);
-/// How long a transaction waits for earlier relayed steps. It is short because the other
+/// How long a transaction waits for earlier join steps to be relayed. It is short because the other
 /// transactions on the same stream wait too.
 const JOIN_WAIT: Duration = Duration::from_millis(50);
 
@@ -55,8 +55,8 @@ impl Served {
                     .lock()
                     .contains_key(&(outbox.key.clone(), outbox.target))
         });
-        // Skip the parcels that partition 0 has already accepted: the step's message will queue
-        // behind them there.
+        // Skip the parcels that partition 0 has already accepted: the join step's message will
+        // queue behind them there.
         let each = |outbox: &Outbound| {
             let first = self
                 .accepted_below(outbox)
@@ -67,7 +67,7 @@ impl Served {
         outboxes.iter().flat_map(each).flatten().collect()
     }
 
-    /// Waits for the relayed steps that a transaction's messages would overtake. If the steps take
+    /// Waits for the relayed join steps that a transaction's messages would overtake. If they take
     /// too long, the client has to resend the transaction. Once they count as stuck, a different
     /// refusal tells a worker to set the transaction aside and continue with other keys.
     pub(super) async fn await_joins(

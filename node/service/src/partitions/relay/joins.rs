@@ -1,5 +1,5 @@
-//! Finds the partition that has the record of a fan-in or an event, and asks that partition whether
-//! it would accept a step.
+//! Finds the partition that stores a join (a fan-in or an event), and asks that partition whether
+//! it would accept a step, such as a finished part or a signal.
 //!
 //! The record is in partition 0, unless a client from before version 7 left it in another
 //! partition. A shard that does not answer is skipped: the step then commits, and waits for
@@ -30,8 +30,8 @@ use crate::shards::{FIRST, Shard, ShardId};
 use crate::{Context, Service};
 
 impl Service {
-    /// Checks the messages of a transaction's joins, and sets each join's `home` to the partition
-    /// that has its record.
+    /// Checks the messages of a transaction's joins (fan-ins and events), and sets each join's
+    /// `home` to the partition that stores its state.
     pub(crate) async fn prepare_joins(
         &self,
         context: &Context,
@@ -39,7 +39,7 @@ impl Service {
     ) -> Result<(), CommandError> {
         let served = context.served()?;
         let shard = &served.shard;
-        // The responses must not reveal to an unauthorized caller what exists.
+        // Authorize before probing, so that the probes' answers do not reveal what exists.
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         for join in all
             .joins
@@ -64,7 +64,8 @@ impl Service {
                 Ok(())
             };
         }
-        // These flags are set only for the probes, and cleared below.
+        // Tell the probes which joins the transaction also deletes. The flags are cleared again
+        // before the transaction is proposed.
         for put in all.put.iter().filter(|put| put.delete) {
             let keeps_open = Join::is_continued(&all.joins, &put.key);
             for join in all.joins.iter_mut().filter(|join| join.key == put.key) {
@@ -105,7 +106,8 @@ impl Service {
     ) -> Result<(), CommandError> {
         let own = split(namespace).1.unwrap_or(0);
         self.check_no_removal(served, namespace, join).await?;
-        // The state machine checks a step that stays in this partition.
+        // If this partition already knows where the join is stored, skip the probe: the state
+        // machine checks the step.
         let local =
             read::join_home(&served.shard.state().read(), namespace, &join.key).unwrap_or_default();
         if local == Some(own) || own == 0 && local.is_some() {
@@ -119,8 +121,9 @@ impl Service {
         };
         let has_first_answered = first.is_some();
         let mut answer = first.unwrap_or_default();
-        // Search the other shards for an older client's record. A waiter needs no search: it runs
-        // in the partition of its message, which is also where an older signal was stored.
+        // A client from before version 7 may have stored the join in another shard, so search them.
+        // A wait needs no search: it runs in its message's partition, where such a client's signal
+        // is stored too.
         if answer.home.is_none() && join.kind() != JoinKind::Wait {
             let shards = self.other_shards(namespace);
             let each = shards
@@ -156,7 +159,8 @@ impl Service {
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
         match probe::check(&answer, &join.queue) {
-            // Accept the step despite a full relay backlog, because the step may be what drains it.
+            // Accept the join step despite a full relay backlog, because it may be what drains the
+            // backlog.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),
             checked => Ok(checked?),
         }
@@ -181,7 +185,8 @@ impl Service {
         shards
     }
 
-    /// Asks a partition's shard about a join.
+    /// Asks a partition's shard whether it stores a join (a fan-in or an event), and would accept
+    /// this step.
     pub(super) async fn probe_join(
         &self,
         served: &Served,
@@ -242,9 +247,9 @@ impl Service {
     }
 }
 
-/// Clears a waiter's partition assignment if the waiter's queue lacks that partition, so that the
-/// waiter's id selects one instead. Clients assign a waiter without a key to the partition of its
-/// step.
+/// A waiter is the message that an event publishes when it fires. Clients assign one without a key
+/// to the event's partition. This clears the assignment if the waiter's queue lacks that partition,
+/// so that its id selects one instead.
 fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     let (JoinKind::Wait, own @ Some(1..)) = (join.kind(), split(namespace).1) else {
         return;
@@ -262,7 +267,7 @@ fn unassign_waiter(shard: &Shard, namespace: &str, join: &mut Join) {
     }
 }
 
-/// Answers another shard's probe about a join.
+/// Answers another shard's probe about a join (a fan-in or an event).
 pub(super) async fn answer(
     served: &Served,
     command: &Relay,

@@ -115,7 +115,8 @@ impl Service {
             Some(span) => {
                 let served = context.served()?;
                 let moved = served.shard.await_departure(context.namespace());
-                // After a split, the parcels here are swept whether or not they have arrived.
+                // If a split moves the namespace away, the outcome is unknown: its outboxes here
+                // are then deleted whether or not the messages have arrived.
                 let arrived = tokio::select! {
                     biased;
                     () = Box::pin(moved) => Err(CommandError::Unknown),
@@ -187,8 +188,8 @@ impl Service {
     }
 
     /// Warnings about blocked outboxes of the context's partition that affect a queue. A
-    /// partitioned queue shows all outboxes, because the messages that its steps and forward rules
-    /// publish to other queues cannot be attributed to it.
+    /// partitioned queue shows all outboxes, because the messages that its handlers and forward
+    /// rules publish to other queues cannot be attributed to it.
     pub(crate) fn transit_warnings(
         &self,
         context: &Context,

@@ -18,13 +18,14 @@ use crate::Service;
 use crate::error::CommandError;
 use crate::served::Served;
 
-/// How long a target waits for forwarded parcels to arrive before it reports them as pending.
+/// How long a relay's target waits for the parcels that it passes on to reach their final
+/// partitions, before it reports them as pending.
 const ONWARD_WAIT: Duration = Duration::from_millis(250);
 /// The pause between polls for pending parcels. It grows to [`RETRY_MAX`] while nothing changes.
 const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(50);
 
 impl Served {
-    /// Returns the number below which the outbox's target has accepted every parcel.
+    /// Returns the parcel number below which the outbox's target partition has accepted everything.
     pub(super) fn accepted_below(&self, outbox: &Outbound) -> u64 {
         self.relays
             .taken

@@ -1,5 +1,6 @@
-//! Lets child runs, signals and commands overtake the earlier parcels in an outbox that the target
-//! workflow refuses. The state machine's `ops/partitioned/overtake.rs` receives them.
+//! Lets child runs, signals and commands overtake earlier parcels in their outbox that the target
+//! workflow refuses. Otherwise a new run that is blocked by a quota would hold up the runs that
+//! could free space. The state machine's `ops/partitioned/overtake.rs` receives them.
 
 use std::collections::BTreeSet;
 
@@ -13,11 +14,12 @@ use super::Purpose;
 use crate::Service;
 use crate::served::Served;
 
-/// The pause after a pass is this many times its duration, because each pass reads a whole outbox.
+/// After scanning an outbox for parcels that may overtake, pause for this multiple of the scan's
+/// duration, because each scan reads the whole outbox.
 const PAUSE_FACTOR: u32 = 4;
 
 impl Served {
-    /// Builds the relay of as many of these parcels as fit.
+    /// Builds a relay command for `target` with as many of the parcels in `numbers` as fit.
     pub(super) fn relay_of(&self, outbox: &Outbound, target: u32, numbers: &[u64]) -> Relay {
         let known = self.relays.overtaking.lock().get(&outbox.key).copied();
         let command = read::relay(&self.shard.state().read(), outbox, target, numbers);
@@ -27,7 +29,8 @@ impl Served {
         }
     }
 
-    /// Trims the parcels that the target has taken out of order. Returns whether that succeeded.
+    /// Deletes from the outbox the parcels that the target has accepted out of order. Returns
+    /// whether that succeeded.
     pub(super) async fn trim_overtaken(&self, outbox: &Outbound, numbers: &[u64]) -> bool {
         let Some(last) = numbers.last() else {
             return true;
@@ -42,7 +45,8 @@ impl Served {
 }
 
 impl Service {
-    /// If a pass is due, offers the target the parcels from `first` on that may overtake.
+    /// Scans a blocked outbox from parcel `first`, and relays the parcels that may overtake the
+    /// refused ones. Does nothing if the last scan was too recent.
     pub(super) async fn overtake(&self, served: &Served, outbox: &Outbound, first: u64) {
         let all = &served.relays.overtaking;
         let begun = Instant::now();
@@ -66,8 +70,8 @@ impl Service {
     }
 
     /// Relays the parcels in `page` that may overtake, and leaves the rest in `page`. `held` has
-    /// the sequences of parcels still waiting in earlier pages. Returns false if the outcome of a
-    /// relay is unknown.
+    /// the ordering keys of the parcels still waiting in earlier pages. Returns false if the
+    /// outcome of a relay is unknown.
     async fn relay_overtaking(
         &self,
         served: &Served,
@@ -107,7 +111,8 @@ impl Service {
     }
 }
 
-/// The parcels that may overtake, and have no earlier one in their sequences.
+/// The numbers of the parcels that may overtake: no earlier parcel, here or in `held`, shares one
+/// of their `sequences` (hashed ordering keys).
 fn first_of_sequences(page: &[Queued], held: &BTreeSet<u64>) -> Vec<u64> {
     let mut seen = BTreeSet::<u64>::new();
     let mut numbers = Vec::new();

@@ -42,7 +42,7 @@ const NO_QUEUE: u64 = 1;
 const NO_EXCHANGE: u64 = 2;
 /// The binding or route of the queue in `blocked` is stopped.
 const STOPPED: u64 = 3;
-/// A step does not match the stored record of its fan-in or event.
+/// A join step does not match the stored state of its fan-in or event.
 const UNFIT_STEP: u64 = 4;
 const KEY_QUOTA: u64 = 5;
 const BYTE_QUOTA: u64 = 6;
@@ -62,7 +62,7 @@ pub(super) const AWAITS_STEP: u64 = 10;
 pub(crate) struct Routes {
     pub subjects: Vec<SubjectRoute>,
     pub exchanges: Vec<ExchangeRoute>,
-    /// The rules of the queues that its messages name or reach.
+    /// The schema rules of the queues that the transaction's messages name or are routed to.
     pub rules: Vec<QueueRule>,
 }
 
@@ -78,8 +78,8 @@ impl Service {
         let (_, Some(1..)) = split(context.namespace()) else {
             return Ok(Routes::default());
         };
-        // Only a transaction that both settles and publishes can overtake a relayed step. Other
-        // transactions follow a response that already waited for the step to arrive.
+        // Only a transaction that both settles and publishes can overtake a relayed join step. Any
+        // other follows a response that already waited for the step to arrive.
         if !all.settle.is_empty() && !all.publish.is_empty() {
             served.await_joins(context.namespace(), all).await?;
         }
@@ -96,7 +96,8 @@ impl Service {
             outlines
                 .extend(each.map(|one| ((queue.clone(), Bytes::from(one.encode_to_vec())), one)));
         }
-        // The cancel of a waiter is relayed too, so probe its queue.
+        // Cancelling the message that an event would publish is relayed too, so probe that
+        // message's queue.
         for cancel in all
             .cancel
             .iter()
@@ -113,7 +114,7 @@ impl Service {
         {
             return Ok(Routes::default());
         }
-        // The response must not reveal to an unauthorized caller what exists.
+        // Authorize before probing, so that the probes' answers do not reveal what exists.
         context.permit_command(&all.permission_outline(context.namespace()).into())?;
         let each: Vec<_> = outlines
             .into_iter()
@@ -124,7 +125,8 @@ impl Service {
             .try_collect::<Vec<_>>();
         match futures::future::try_join(subjects, self.probe_exchanges(context, all)).await {
             Ok((mut each, mut routes)) => {
-                // A join checks its queue itself, so these probes only fetch the rules.
+                // A join checks its target queue itself, so these probes only fetch the schema
+                // rules, and ignore refusals.
                 for queue in joined {
                     let encoded = keyed().encode_to_vec().into();
                     match self.probe_one(context, queue, encoded, keyed()).await {
@@ -248,7 +250,8 @@ impl Service {
         })
     }
 
-    /// Returns the queue's rule. Without an answer, the last known one applies.
+    /// Asks partition 0 whether a queue would accept a message, and returns the queue's schema
+    /// rule. If partition 0 does not answer, the last known rule applies.
     async fn probe_queue(
         &self,
         context: &Context,
@@ -296,7 +299,7 @@ impl Service {
     }
 }
 
-/// A message that every queue accepts.
+/// A placeholder message for probes. It has a key, so that every queue accepts it.
 fn keyed() -> Message {
     Message {
         key: Bytes::from_static(b"k"),
@@ -358,8 +361,7 @@ pub(super) async fn check_all(
         .await
 }
 
-/// Fails with `error`, unless an earlier attempt already committed the transaction before the error
-/// arose.
+/// Fails with `error`, unless an earlier attempt has already committed the transaction.
 pub(crate) async fn fail_unless_committed(
     shard: &Shard,
     all: &Transaction,

@@ -25,12 +25,12 @@ use crate::served::silence::Silence;
 use crate::shards::ShardId;
 use crate::{Context, Service};
 
-/// The `kind` of a probe that asks about both steps and removals. The default kind asks only about
-/// removals.
+/// The `kind` of a probe that asks whether a join's steps or removals are in transit. The default
+/// kind asks only about removals.
 const WITH_STEPS: JoinKind = JoinKind::Wait;
-/// The `kind` of a probe that asks about signals and removals.
+/// The `kind` of a probe that asks whether an event's signals or removals are in transit.
 const WITH_SIGNALS: JoinKind = JoinKind::Timeout;
-/// How long the answer to a probe waits for steps in transit to arrive. It must be well below
+/// How long the answer to a probe waits for join steps in transit to arrive. It must be well below
 /// [`probe::TIMEOUT`].
 const ARRIVAL_WAIT: Duration = Duration::from_millis(200);
 const ARRIVAL_POLL: Duration = Duration::from_millis(5);
@@ -45,14 +45,15 @@ impl Transaction {
     }
 
     /// Whether the transaction deletes the fan-in or event `key` even if it is still open, without
-    /// cancelling its waiter.
+    /// cancelling the message that waits for it.
     fn discards(&self, key: &str) -> bool {
         !Join::is_continued(&self.joins, key) && self.cancel.iter().all(|cancel| cancel.id != key)
     }
 }
 
 impl Service {
-    /// Postpones a transaction whose removals would overtake steps.
+    /// Postpones a transaction that deletes or cancels a fan-in or an event while steps for it are
+    /// still in transit.
     pub(crate) async fn prepare_removals(
         &self,
         context: &Context,
@@ -69,8 +70,8 @@ impl Service {
         probe::fail_unless_committed(&context.served()?.shard, all, error).await
     }
 
-    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or its
-    /// waiter is rescheduled.
+    /// Checks that no step of the fan-in or event `key` is in transit, before it is removed or the
+    /// message that waits for it is rescheduled.
     pub(crate) async fn check_no_step(
         &self,
         context: &Context,
@@ -88,8 +89,8 @@ impl Service {
             .await
     }
 
-    /// Checks that a step would not overtake a removal. While partition 0 is down, the step waits
-    /// only for other partitions' removals and signals.
+    /// Checks that a join step would not overtake a removal of its fan-in or event. While partition
+    /// 0 is down, the step waits only for other partitions' removals and signals.
     pub(super) async fn check_no_removal(
         &self,
         served: &Served,
@@ -107,7 +108,8 @@ impl Service {
             question.set_kind(if is_down { WITH_SIGNALS } else { WITH_STEPS });
         }
         match self.check_outboxes(served, namespace, &question).await {
-            // The outage was only just detected, so retry: the next attempt has less to wait for.
+            // Partition 0's outage was only just detected, so retry: the next attempt checks fewer
+            // outboxes.
             Err(CommandError::Refused(Refusal::StepsHeldUp { .. })) if !is_down => {
                 Err(Refusal::Postponed.into())
             }
@@ -194,8 +196,8 @@ pub(super) fn is_probe(join: &Join) -> bool {
     join.removes && join.queue.is_empty() && join.kind() != JoinKind::Signal
 }
 
-/// Answers another shard's probe. It waits only for the steps that are already in the outboxes,
-/// since a busy fan-in or event always has newer steps.
+/// Answers another shard's probe for join steps in transit. It waits only for those already in the
+/// outboxes, since a busy fan-in or event always has newer ones.
 pub(super) async fn answer(
     served: &Served,
     namespace: &str,
@@ -229,9 +231,9 @@ pub(super) async fn answer(
     })
 }
 
-/// Finds the last step below `end` that matches the probe and that the target has not accepted.
-/// Accepted steps are skipped, because they stay in the outbox for as long as their messages wait
-/// for a full queue.
+/// Finds the last join step below `end` that matches the probe and that the target has not
+/// accepted. Accepted steps are skipped, because they stay in the outbox for as long as their
+/// messages wait for a full queue.
 fn last_unaccepted(
     served: &Served,
     outbox: &Outbound,

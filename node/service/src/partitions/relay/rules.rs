@@ -1,4 +1,5 @@
-//! Brings rules and schemas from partition 0 to the leaders of the other partitions.
+//! Distributes schemas, and the rules that say which schema a queue enforces, from partition 0 to
+//! the leaders of the other partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,8 +43,8 @@ impl Service {
         Ok(decode_all(Some(schema).filter(|it| !it.is_empty()))?.pop())
     }
 
-    /// Sends a [`Purpose::NewRule`] to the other partitions. One that cannot be reached learns it
-    /// from its next probe.
+    /// Sends a queue's new schema rule to the other partitions, as a [`Purpose::NewRule`]. A
+    /// partition that cannot be reached learns it from its next probe.
     pub(crate) async fn report_rule(&self, shard: &Shard, namespace: &str, rule: QueueRule) {
         let all = read::partition_shards(&shard.state().read(), namespace).unwrap_or_default();
         let report = |partition| {
@@ -57,7 +58,8 @@ impl Service {
         futures::future::join_all(all.into_keys().map(report)).await;
     }
 
-    /// Serves a [`Purpose::NewRule`], so that the rule applies even if partition 0 fails next.
+    /// Caches the schema rule from a [`Purpose::NewRule`], so that it applies even if partition 0
+    /// then fails.
     pub(super) async fn learn_rule(
         &self,
         served: &Arc<Served>,
@@ -78,9 +80,11 @@ impl Service {
                 .insert(key, Some(rule.clone()).filter(|it| it.rule != 0));
         }
         if rule.rule != 0 && !has_rules(served, namespace)? {
-            // The next leader must know that it cannot do without partition 0's answer.
+            // Record in the log that the namespace has schema rules, so that this partition's next
+            // leader refuses publishes until partition 0 has told it the rule.
             let context = Context::new(Principal::Node, namespace.into(), Some(served.clone()));
-            // A transaction needs a part. Only partition 0 has this key.
+            // A transaction must not be empty, so add a condition that always holds: only partition
+            // 0 has this key.
             let absent = Condition::Version(RequireVersion {
                 key: SCHEMA_STATE_KEY.into(),
                 version: 0,

@@ -59,7 +59,7 @@ impl Service {
             served.relays.at_quota.lock().clear();
             served.relays.taken.lock().clear();
             served.relays.overtaking.lock().clear();
-            // Only the leader hears of changes.
+            // Only the leader is told when schema rules change, so drop the cached ones.
             served.relays.probed.lock().clear();
             served.validators.outdate();
         }
@@ -129,8 +129,8 @@ impl Service {
             let mut sent = tokio::select! {
                 biased;
                 sent = sending.next() => sent,
-                // Wake up for new definitions: a target that is down must not delay them for the
-                // other targets.
+                // Wake up for new queue definitions, so that a target partition that is down does
+                // not delay them for the others.
                 _ = changes.changed(), if outbox.cargo == Cargo::Definitions => None,
             };
             while let Some(Sent {
@@ -148,7 +148,8 @@ impl Service {
         }
     }
 
-    /// Waits until this shard may relay, and returns the limit on its relays to the target's shard.
+    /// Waits while this replica is fenced, then returns the semaphore that limits its in-flight
+    /// relays to the target's shard.
     pub(super) async fn await_relay_limit(
         &self,
         served: &Served,

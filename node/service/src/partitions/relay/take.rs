@@ -30,7 +30,8 @@ pub enum Purpose {
     Follow(Vec<u64>),
     /// The source asks partition 0 for the schema with this id.
     Schema(u32),
-    /// Partition 0 reports a queue's new rule. Without a queue, it has deleted schemas.
+    /// Partition 0 reports a queue's new schema rule. An empty queue name means that schemas were
+    /// deleted.
     NewRule(QueueRule),
 }
 
@@ -122,7 +123,8 @@ impl Service {
                 })
             }
         };
-        // The rows of a partition that has left say nothing about its parcels.
+        // Discard the answer if a split has moved the partition away, because it was computed from
+        // stale rows.
         match shard.has_left(&namespace) {
             true => Err(Unavailable::NoQuorum.into()),
             false => answer,
@@ -135,8 +137,8 @@ impl Service {
         mut command: Relay,
     ) -> Result<RelayResponse, CommandError> {
         let shard = &served.shard;
-        // Definitions skip the disk space check, because deleting a queue has to work on a full
-        // disk.
+        // Queue definitions skip the disk space check, because deleting a queue has to work on a
+        // full disk.
         if command.cargo() != Cargo::Definitions {
             self.check_disk_space(shard)?;
         }

@@ -25,7 +25,7 @@ pub enum Notification {
     Revoked {
         /// The leases.
         lease: Lease,
-        /// See [`Effect::Revoked`].
+        /// Whether the messages were cancelled or dropped; see [`Effect::Revoked`].
         is_removed: bool,
     },
     /// The consumer's session has ended.

@@ -49,14 +49,15 @@ pub async fn run(replica: Replica, proposer: Proposer, hub: Arc<Hub>) {
             () = replica.await_cut_off() => true,
             () = expire_sessions(&replica, &proposer, &hub, &mut moves, term) => false,
         };
-        // When a majority is back, each session gets its whole timeout to reconnect.
+        // Forget the timers, so that each session gets its whole timeout to reconnect once this
+        // node leads a majority again.
         if is_cut_off || !leadership.borrow().mine {
             hub.clear();
         }
     }
 }
 
-/// Returns when this node no longer leads in `term`.
+/// Pauses and expires disconnected sessions until this node no longer leads in `term`.
 async fn expire_sessions(
     replica: &Replica,
     proposer: &Proposer,
@@ -103,7 +104,8 @@ async fn expire_sessions(
             was_here,
         } in hub.timed_out_sessions(Instant::now())
         {
-            // A split leaves many of these, and each would take an entry to be refused.
+            // Forget sessions whose namespace a split has moved away. There can be many, and ending
+            // each would cost a Raft entry only to be refused.
             if read::consumer_has_left(&replica.state().read(), consumer).unwrap_or(false) {
                 hub.forget(consumer, generation);
                 continue;

@@ -35,7 +35,8 @@ pub async fn run(
         if planted(Bug::TickerStops) && leadership.borrow().term > 3 {
             return;
         }
-        // Ticks do not advance the time of a split's target, so they would never stop.
+        // Propose no ticks while a split imports into this shard. They do not advance its time, so
+        // they would never stop.
         if time.is_importing(&replica.state().read()) {
             tokio::time::sleep(TICK_PAUSE_MAX).await;
             continue;

@@ -181,7 +181,8 @@ impl Pending {
 
 /// Packs waiting commands into entries.
 struct Packer {
-    /// Each entry in flight holds it for reading; see [`Proposer::hold`].
+    /// Each entry in flight holds a read lock, so that the write lock pauses proposals; see
+    /// [`Proposer::hold`].
     gate: Arc<RwLock<()>>,
     replica: Replica,
     time: Arc<LeaderTime>,
@@ -211,7 +212,8 @@ pub(crate) fn first_version(replica: &Replica) -> Option<u32> {
 }
 
 impl Packer {
-    /// Gives a new shard its version, and a new cluster its number of voters.
+    /// Builds the command that sets a new shard's format version, and a new cluster's number of
+    /// voters.
     fn initial_version_raise(&self, to: u32) -> RaiseVersion {
         let founders = self.replica.membership().members.len();
         let voters = (self.first_voters)(founders).filter(|_| to >= JOINS);

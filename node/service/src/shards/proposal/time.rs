@@ -76,7 +76,8 @@ pub struct LeaderTime {
     /// The origin of monotonic time.
     begun: Instant,
     leader_clock: Mutex<LeaderClock>,
-    /// Set once the state shows that the shard will never import again.
+    /// Set once the shard can no longer become the target of a split, so that this check can be
+    /// skipped.
     is_settled: AtomicBool,
 }
 
@@ -95,13 +96,15 @@ impl LeaderTime {
         }
     }
 
-    /// Whether the shard is the target of a split. Its time is then the source's.
+    /// Whether a split is still copying namespaces into this shard. It then follows the source
+    /// shard's time.
     pub(crate) fn is_importing(&self, state: &StateReader<'_>) -> bool {
         if self.replica.me().shard == FIRST || self.is_settled.load(Ordering::Relaxed) {
             return false;
         }
         let is_importing = split::is_importing(state).unwrap_or(true);
-        // An import begins with the shard's first catalogue.
+        // A split's import begins with the shard's first catalogue. A shard that has one and is not
+        // importing therefore never will.
         let has_catalogue = read::catalogue_progress(state).is_ok_and(|it| it.complete > 0);
         self.is_settled
             .fetch_or(has_catalogue && !is_importing, Ordering::Relaxed);
@@ -218,7 +221,8 @@ struct AppliedStamp {
     stamp_ms: u64,
     /// The term of the last entry.
     term: u64,
-    /// The timestamp comes from the source of a split, and may be earlier than the last one.
+    /// Whether the timestamp was imported from a split's source shard. It may then be earlier than
+    /// the previous one.
     is_importing: bool,
 }
 
@@ -258,7 +262,8 @@ impl LeaderClock {
     /// Records the latest applied timestamp. `term` is the current term.
     fn observe(&mut self, seen: AppliedStamp, term: u64, at: Duration) {
         if seen.is_importing {
-            // Continue from the source's time, as its next leader would.
+            // A split is importing into this shard, so continue from the source shard's time, as a
+            // new leader of that shard would.
             self.leading = None;
             if seen.stamp_ms != self.stamp_ms {
                 self.stamp_ms = 0;
