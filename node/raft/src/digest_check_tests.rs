@@ -11,7 +11,7 @@ fn checkpoint(digest: u8) -> Checkpoint {
     }
 }
 
-fn applied(digest: u8) -> Checkpoints {
+fn checkpoints_with_digest(digest: u8) -> Checkpoints {
     let checkpoints = Checkpoints::default();
     checkpoints.record_if_due(AT - 1, || panic!("it is no checkpoint"));
     checkpoints.record_if_due(AT, || Some([digest; 16]));
@@ -23,10 +23,13 @@ struct Cluster(Comparison, Instant);
 
 impl Cluster {
     fn new() -> Self {
-        Cluster(Comparison::new(1, applied(7)), Instant::now())
+        Cluster(
+            Comparison::new(1, checkpoints_with_digest(7)),
+            Instant::now(),
+        )
     }
 
-    fn answered(&self, node: u64, digest: u8, after: Duration) -> Option<Fatal> {
+    fn report_digest(&self, node: u64, digest: u8, after: Duration) -> Option<Fatal> {
         self.0
             .record_follower_digest(node, checkpoint(digest), self.1 + after, || {
                 (1..=3).collect()
@@ -39,8 +42,8 @@ fn replicas_with_matching_digests_keep_running() {
     let cluster = Cluster::new();
     assert_eq!(
         (
-            cluster.answered(2, 7, WAIT_TIMEOUT),
-            cluster.answered(3, 7, WAIT_TIMEOUT)
+            cluster.report_digest(2, 7, WAIT_TIMEOUT),
+            cluster.report_digest(3, 7, WAIT_TIMEOUT)
         ),
         (None, None)
     );
@@ -58,42 +61,45 @@ fn replicas_with_matching_digests_keep_running() {
 #[test]
 fn follower_whose_state_digest_differs_from_the_majority_is_stopped() {
     let cluster = Cluster::new();
-    assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(2, 8, Duration::ZERO), None);
     assert_eq!(
         cluster.0.verdict_on(2),
         None,
         "two of three are asked first"
     );
-    assert_eq!(cluster.answered(3, 7, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(3, 7, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
     assert_eq!(cluster.0.verdict_on(3), None);
     // The diverged follower stops when the leader sends it the correct digest.
-    let its = applied(8);
+    let its = checkpoints_with_digest(8);
     assert_matches!(
         its.check_divergence(checkpoint(7), None),
         Some(Fatal::Differs { index: AT, .. })
     );
-    assert_eq!(applied(7).check_divergence(checkpoint(7), None), None);
+    assert_eq!(
+        checkpoints_with_digest(7).check_divergence(checkpoint(7), None),
+        None
+    );
 }
 
 #[test]
 fn leader_whose_state_digest_differs_from_the_majority_stops() {
     let cluster = Cluster::new();
-    assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
-    let ending = cluster.answered(3, 8, Duration::ZERO);
+    assert_eq!(cluster.report_digest(2, 8, Duration::ZERO), None);
+    let ending = cluster.report_digest(3, 8, Duration::ZERO);
     assert_matches!(ending, Some(Fatal::Differs { index: AT, .. }));
 }
 
 #[test]
 fn followers_eventually_stop_if_no_digest_has_a_majority() {
     let cluster = Cluster::new();
-    assert_eq!(cluster.answered(2, 8, Duration::ZERO), None);
-    assert_eq!(cluster.answered(2, 8, WAIT_TIMEOUT), None);
+    assert_eq!(cluster.report_digest(2, 8, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(2, 8, WAIT_TIMEOUT), None);
     assert_eq!(cluster.0.verdict_on(2), None);
-    assert_eq!(cluster.answered(2, 8, WAIT_TIMEOUT * 2), None);
+    assert_eq!(cluster.report_digest(2, 8, WAIT_TIMEOUT * 2), None);
     assert_eq!(cluster.0.verdict_on(2), Some(checkpoint(7)));
     assert_eq!(
-        cluster.answered(3, 9, WAIT_TIMEOUT * 2),
+        cluster.report_digest(3, 9, WAIT_TIMEOUT * 2),
         None,
         "all three differ"
     );
@@ -103,9 +109,9 @@ fn followers_eventually_stop_if_no_digest_has_a_majority() {
 #[test]
 fn learner_digest_does_not_count_towards_the_majority() {
     let cluster = Cluster::new();
-    assert_eq!(cluster.answered(4, 8, Duration::ZERO), None);
-    assert_eq!(cluster.answered(5, 8, Duration::ZERO), None);
-    assert_eq!(cluster.answered(2, 7, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(4, 8, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(5, 8, Duration::ZERO), None);
+    assert_eq!(cluster.report_digest(2, 7, Duration::ZERO), None);
     assert_eq!(cluster.0.verdict_on(4), Some(checkpoint(7)));
     assert_eq!(cluster.0.verdict_on(2), None);
 }
@@ -113,10 +119,10 @@ fn learner_digest_does_not_count_towards_the_majority() {
 #[test]
 fn follower_is_no_longer_marked_as_diverged_once_its_old_digest_expires() {
     let cluster = Cluster::new();
-    cluster.answered(2, 8, Duration::ZERO);
-    cluster.answered(3, 7, Duration::ZERO);
+    cluster.report_digest(2, 8, Duration::ZERO);
+    cluster.report_digest(3, 7, Duration::ZERO);
     // The follower has restarted with the correct state and is checked again.
-    assert_eq!(cluster.answered(2, 7, DISPUTE_TTL * 2), None);
+    assert_eq!(cluster.report_digest(2, 7, DISPUTE_TTL * 2), None);
     assert_eq!(cluster.0.verdict_on(2), None);
 }
 

@@ -384,7 +384,7 @@ mod tests {
 
     const NOBODY: [u64; 0] = [];
 
-    fn spared(reports: &[Option<Report>], already: &[u64]) -> Vec<u64> {
+    fn paused(reports: &[Option<Report>], already: &[u64]) -> Vec<u64> {
         let all = (1..).zip(reports);
         let set: BTreeSet<u64> = all.clone().map(|(id, _)| id).collect();
         let reports: BTreeMap<u64, Report> = all
@@ -411,23 +411,23 @@ mod tests {
         let room = Some(report_with_free(500));
         let more = Some(report_with_free(75));
         let less = Some(report_with_free(74));
-        assert_eq!(spared(&[room, room, more], &[]), NOBODY);
-        assert_eq!(spared(&[room, room, less], &[]), [3]);
+        assert_eq!(paused(&[room, room, more], &[]), NOBODY);
+        assert_eq!(paused(&[room, room, less], &[]), [3]);
         assert_eq!(
-            spared(&[room, room, Some(report_with_free(99))], &[3]),
+            paused(&[room, room, Some(report_with_free(99))], &[3]),
             [3],
             "not before it has clearly more"
         );
         assert_eq!(
-            spared(&[room, room, Some(report_with_free(100))], &[3]),
+            paused(&[room, room, Some(report_with_free(100))], &[3]),
             NOBODY
         );
         assert_eq!(
-            spared(&[less, room, room], &[]),
+            paused(&[less, room, room], &[]),
             NOBODY,
             "whoever leads has what it takes already"
         );
-        assert_eq!(spared(&[room, less], &[]), NOBODY, "both of two are needed");
+        assert_eq!(paused(&[room, less], &[]), NOBODY, "both of two are needed");
     }
 
     #[test]
@@ -436,7 +436,7 @@ mod tests {
         let less = Some(report_with_free(49));
         let hung = Some(stalled_report(500));
         assert_eq!(
-            spared(
+            paused(
                 &[room, Some(report_with_free(20)), Some(report_with_free(10))],
                 &[]
             ),
@@ -444,7 +444,7 @@ mod tests {
             "the fullest"
         );
         assert_eq!(
-            spared(
+            paused(
                 &[room, Some(report_with_free(20)), Some(report_with_free(10))],
                 &[2]
             ),
@@ -452,7 +452,7 @@ mod tests {
             "who is spared already"
         );
         assert_eq!(
-            spared(
+            paused(
                 &[
                     room,
                     Some(report_with_free(20)),
@@ -463,19 +463,19 @@ mod tests {
             [3],
             "who cannot catch up"
         );
-        assert_eq!(spared(&[less, less, less, less, less], &[5]), [2, 5]);
+        assert_eq!(paused(&[less, less, less, less, less], &[5]), [2, 5]);
         assert_eq!(
-            spared(&[room, hung, less], &[]),
+            paused(&[room, hung, less], &[]),
             NOBODY,
             "instead of one that hangs"
         );
-        assert_eq!(spared(&[room, None, less], &[3]), NOBODY, "or says nothing");
+        assert_eq!(paused(&[room, None, less], &[3]), NOBODY, "or says nothing");
         let waits = Report {
             waiting: true,
             ..report_with_free(0)
         };
         assert_eq!(
-            spared(&[room, Some(waits), less], &[]),
+            paused(&[room, Some(waits), less], &[]),
             [2],
             "who waits for room helps no majority"
         );

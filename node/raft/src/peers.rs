@@ -84,7 +84,7 @@ impl Me {
     }
 
     /// Builds this node's hello request. `active_version` is 0 unless this node leads.
-    fn hello(&self, active_version: u32) -> wire::HelloRequest {
+    fn hello_request(&self, active_version: u32) -> wire::HelloRequest {
         wire::HelloRequest {
             versions: Some(versions_to_wire(self.versions)),
             active_version,
@@ -168,7 +168,7 @@ pub async fn ask(
     me: &Me,
     addr: &str,
 ) -> Result<NodeStatus, String> {
-    let answer = greet(transport, addr, me.hello(0)).await?;
+    let answer = greet(transport, addr, me.hello_request(0)).await?;
     let is_ours = answer.cluster_id == me.cluster_id[..];
     let removed = answer.removed && is_ours;
     let versions = versions_from_wire(answer.versions).map_err(|why| why.to_string())?;
@@ -295,7 +295,7 @@ impl Confirmed {
         self.versions.lock().get(&peer).copied()
     }
 
-    fn get(&self, peer: u64, shard: u32, term: u64) -> Option<LogId> {
+    fn last_acknowledged(&self, peer: u64, shard: u32, term: u64) -> Option<LogId> {
         let by_peer = self.by_peer.lock();
         by_peer
             .get(&(peer, shard))
@@ -320,14 +320,14 @@ pub async fn hello(
     };
     if buggify("raft/peers/hello_twice") {
         // Fault injection: send a duplicate hello and ignore its response.
-        let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active))).await;
+        let _ = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello_request(active))).await;
     }
     // Read the acknowledged log id before the call: an acknowledgement that arrives during the call
     // may be newer than the hello response.
-    let acknowledged = confirmed.get(id, shard, term);
+    let acknowledged = confirmed.last_acknowledged(id, shard, term);
     let starts_until = tokio::time::Instant::now() + START_TIMEOUT;
     let answer = loop {
-        let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello(active)))
+        let answer = tokio::time::timeout(HELLO_TIMEOUT, client.hello(me.hello_request(active)))
             .await
             .map_err(|_| silent("timed out after 1 s".into()))?
             .map_err(|status| silent(status.message().to_owned()))?

@@ -264,7 +264,7 @@ impl Replica {
 
     /// Resolves when the replica is shut down. Used to end inbound calls: one from a vanished
     /// leader never ends by itself, and would keep the replica's files open.
-    pub(crate) fn shut_down(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(crate) fn wait_for_shutdown(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut is_shut_down = self.0.is_shut_down.subscribe();
         async move { drop(is_shut_down.wait_for(|it| *it).await) }
     }

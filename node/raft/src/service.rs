@@ -329,7 +329,7 @@ impl Peer for PeerApi {
         tokio::select! {
             biased;
             answer = snapshot::receive(&replica, head, parts) => answer.map(Response::new),
-            () = replica.shut_down() => Err(Status::unavailable("the replica has stopped")),
+            () = replica.wait_for_shutdown() => Err(Status::unavailable("the replica has stopped")),
         }
     }
 

@@ -66,7 +66,7 @@ impl From<Status> for NotSent {
     }
 }
 
-fn failed(e: impl std::fmt::Display) -> NotSent {
+fn failure_error(e: impl std::fmt::Display) -> NotSent {
     NotSent::Failed(e.to_string())
 }
 
@@ -79,16 +79,16 @@ pub async fn send(
     progress: &Progress,
     bytes_per_second: u64,
 ) -> Result<Vote, NotSent> {
-    let snapshot = state.snapshot().await.map_err(failed)?;
+    let snapshot = state.snapshot().await.map_err(failure_error)?;
     progress.record();
     let mut claimed = snapshot.applied();
     if planted(Bug::SnapshotClaimsTooMuch) {
         tokio::time::sleep(LATE).await;
         claimed = state.applied().last;
     }
-    let last = claimed.ok_or_else(|| failed("there is no state to send yet"))?;
+    let last = claimed.ok_or_else(|| failure_error("there is no state to send yet"))?;
     if last.term > vote.leader_id.term {
-        return Err(failed(
+        return Err(failure_error(
             "leadership changed after the snapshot was requested",
         ));
     }
@@ -99,7 +99,7 @@ pub async fn send(
         membership: snapshot.membership(),
         // Announce the current active version, which may be newer than the snapshot's. A node that
         // cannot read the current version cannot participate anyway.
-        version: quorate_machine::read::active_version(&state.read()).map_err(failed)?,
+        version: quorate_machine::read::active_version(&state.read()).map_err(failure_error)?,
         bytes: snapshot.bytes(),
         ..Default::default()
     };
@@ -114,13 +114,15 @@ pub async fn send(
         began: Instant::now(),
     };
     loop {
-        match sending.stream(client, progress).await {
+        match sending.send_in_one_stream(client, progress).await {
             Err(NotSent::Interrupted(why))
                 if sending.rows_high_water > 0 && !planted(Bug::SnapshotBeginsAgain) =>
             {
                 let arrived =
                     tokio::time::timeout(RESUME_WITHIN, sending.query_received(client)).await;
-                sending.rewind(arrived.map_err(|_| failed(&why))??).await?;
+                sending
+                    .rewind(arrived.map_err(|_| failure_error(&why))??)
+                    .await?;
                 tracing::info!(why, "resuming an interrupted snapshot transfer");
             }
             done => return done,
@@ -154,11 +156,11 @@ impl Sending {
     fn chunks(&mut self) -> Result<&mut Chunks, NotSent> {
         self.chunks
             .as_mut()
-            .ok_or_else(|| failed("the snapshot was released before the response arrived"))
+            .ok_or_else(|| failure_error("the snapshot was released before the response arrived"))
     }
 
     /// Sends the remaining chunks in one stream.
-    async fn stream(
+    async fn send_in_one_stream(
         &mut self,
         client: &mut PeerClient<Channel>,
         progress: &Progress,
@@ -189,7 +191,7 @@ impl Sending {
             .into_inner()
             .vote
             .map(vote_from_wire)
-            .ok_or_else(|| failed("the response has no vote"))
+            .ok_or_else(|| failure_error("the response has no vote"))
     }
 
     /// Feeds the chunks into `parts`. Send errors are ignored, because the response reports the
@@ -206,9 +208,9 @@ impl Sending {
             ..
         } = self.marks.back().cloned().unwrap_or_default();
         let _ = send(Part::Head(self.head.clone())).await;
-        while let Some(chunk) = self.chunks()?.next().await.map_err(failed)? {
+        while let Some(chunk) = self.chunks()?.next().await.map_err(failure_error)? {
             if buggify("raft/snapshot/give_up") {
-                return Err(failed("the transfer was aborted midway"));
+                return Err(failure_error("the transfer was aborted midway"));
             }
             if buggify("raft/snapshot/interrupt") {
                 return Err(NotSent::Interrupted("the stream was lost midway".into()));
@@ -271,10 +273,10 @@ impl Sending {
             .marks
             .iter()
             .position(|mark| mark.digest.to_wire() == arrived);
-        let at = at.ok_or_else(|| failed("the receiver has no part of this snapshot"))?;
+        let at = at.ok_or_else(|| failure_error("the receiver has no part of this snapshot"))?;
         self.marks.truncate(at + 1);
         self.head.resumes = arrived;
         let next = self.marks[at].next.clone();
-        self.chunks()?.rewind(next).await.map_err(failed)
+        self.chunks()?.rewind(next).await.map_err(failure_error)
     }
 }

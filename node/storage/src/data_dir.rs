@@ -105,13 +105,13 @@ impl DataDir {
         if path.join(RESTORING).exists() {
             let (path, lock) = lock_directory(path)?;
             if check_restored(&path).is_err() {
-                remove(&path, is_node_file)?;
+                remove_matching(&path, is_node_file)?;
                 // Delete the partly restored data shards. Older replicas were set aside, so they
                 // are not listed here and are kept.
                 shard_dirs::list(&path)?
                     .into_iter()
                     .try_for_each(|id| shard_dirs::remove(&path, id))?;
-                remove(&path, |name| name == RESTORING)?;
+                remove_matching(&path, |name| name == RESTORING)?;
             }
             return Self::load(path, lock);
         }
@@ -125,7 +125,7 @@ impl DataDir {
     /// As [`create`](DataDir::create).
     pub fn begin_restore(&self, identity: Identity) -> Result<(), Error> {
         if self.identity().is_none() && !planted(Bug::HalfRestoreStarts) {
-            write(self.path(), RESTORING, "")?;
+            write_durably(self.path(), RESTORING, "")?;
         }
         self.create(identity)
     }
@@ -135,7 +135,7 @@ impl DataDir {
     /// # Errors
     /// [`Error::Disk`].
     pub fn restored(&self) -> Result<(), Error> {
-        remove(self.path(), |name| name == RESTORING)
+        remove_matching(self.path(), |name| name == RESTORING)
     }
 
     /// Whether `path` is a node's data directory. Does not modify it.
@@ -404,7 +404,7 @@ impl DataDir {
         if Self::pod(self.path()).as_deref() == Some(uid) {
             return Ok(());
         }
-        write(self.path(), POD, uid)
+        write_durably(self.path(), POD, uid)
     }
 
     /// Deletes a removed member's data, all of which the cluster still has. Data shards and files
@@ -414,7 +414,7 @@ impl DataDir {
     /// [`Error::InUse`] while a process has it open, [`Error::Disk`].
     pub fn discard(path: &Path) -> Result<(), Error> {
         let _lock = take_lock(path)?;
-        write(path, DISCARD, "")?;
+        write_durably(path, DISCARD, "")?;
         finish_discard(path)
     }
 
@@ -479,7 +479,7 @@ fn is_node_file(name: &str) -> bool {
         || parse_state_name(name).is_some()
 }
 
-pub(crate) fn remove(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
+pub(crate) fn remove_matching(path: &Path, which: impl Fn(&str) -> bool) -> Result<(), Error> {
     for name in list_file_names(path)?
         .into_iter()
         .filter(|name| which(name))
@@ -501,7 +501,7 @@ fn finish_discard(path: &Path) -> Result<(), Error> {
     if !mark.exists() {
         return Ok(());
     }
-    remove(path, is_node_file)?;
+    remove_matching(path, is_node_file)?;
     let left = path.join(DISCARDED);
     fs::create_dir_all(&left).map_err(|e| Error::io("making", &left, &e))?;
     sync_dir(path)?;
@@ -509,7 +509,7 @@ fn finish_discard(path: &Path) -> Result<(), Error> {
     sync_dir(path)
 }
 
-pub(crate) fn write(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
+pub(crate) fn write_durably(dir: &Path, name: &str, text: &str) -> Result<(), Error> {
     let path = dir.join(name);
     let written = File::create(&path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;

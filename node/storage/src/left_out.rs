@@ -7,7 +7,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::data_dir::{DataDir, remove, write};
+use crate::data_dir::{DataDir, remove_matching, write_durably};
 use crate::error::Error;
 use crate::identity::sync_dir;
 
@@ -27,7 +27,7 @@ const DEMOTED: &str = "aside-demoted";
 /// # Errors
 /// [`Error::Disk`].
 pub fn mark(dir: &Path, seeds: &[String]) -> Result<(), Error> {
-    write(dir, PENDING, &seeds.join("\n"))
+    write_durably(dir, PENDING, &seeds.join("\n"))
 }
 
 /// Marks a member that becomes a data node, so that it rejoins through `seeds` at its next start.
@@ -37,7 +37,7 @@ pub fn mark(dir: &Path, seeds: &[String]) -> Result<(), Error> {
 /// [`Error::Disk`].
 pub fn mark_demoted(dir: &Path, seeds: &[String]) -> Result<(), Error> {
     let marker = if is_marked(dir) { PENDING } else { DEMOTED };
-    write(dir, marker, &seeds.join("\n"))
+    write_durably(dir, marker, &seeds.join("\n"))
 }
 
 /// Whether a directory was marked by [`mark_demoted`], and not left out by a forced recovery.
@@ -92,7 +92,7 @@ pub fn seeds(dir: &Path) -> Vec<String> {
 /// # Errors
 /// [`Error::Disk`].
 pub fn save_seeds(dir: &Path, seeds: &[String]) -> Result<(), Error> {
-    write(dir, SEEDS, &seeds.join("\n"))
+    write_durably(dir, SEEDS, &seeds.join("\n"))
 }
 
 /// Removes this module's marker files. Call it before the directory gets a new identity.
@@ -102,7 +102,7 @@ pub fn save_seeds(dir: &Path, seeds: &[String]) -> Result<(), Error> {
 pub fn clear(dir: &Path) -> Result<(), Error> {
     let markers = [PENDING, SEEDS, DEMOTED];
     if markers.iter().any(|name| dir.join(name).exists()) {
-        remove(dir, |name| markers.contains(&name))
+        remove_matching(dir, |name| markers.contains(&name))
     } else {
         Ok(())
     }

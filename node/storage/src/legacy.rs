@@ -76,7 +76,7 @@ impl Environment {
         })
     }
 
-    fn read<T>(&self, result: heed::Result<T>) -> Result<T, Error> {
+    fn map_read_error<T>(&self, result: heed::Result<T>) -> Result<T, Error> {
         result.map_err(|e| Error::lmdb("reading", &self.path, &e))
     }
 
@@ -122,7 +122,7 @@ impl LegacyNode {
         let (_, identity) = identity::load(path)?.ok_or_else(|| other("not found"))?;
         let log = Environment::open(path.join(LOG), &identity)?;
         let state = Environment::open(path.join("state-0"), &identity)?;
-        let applied = match state.read(state.meta.get(&state.txn, b"applied"))? {
+        let applied = match state.map_read_error(state.meta.get(&state.txn, b"applied"))? {
             Some(row) => applied::decode(row, &state.path.display().to_string())?,
             None => Applied::default(),
         };
@@ -135,7 +135,7 @@ impl LegacyNode {
             state,
             _lock: lock,
         };
-        if let Some((key, _)) = node.log.read(node.log.rows.last(&node.log.txn))? {
+        if let Some((key, _)) = node.log.map_read_error(node.log.rows.last(&node.log.txn))? {
             let index = key
                 .last_chunk()
                 .map_or(0, |index| u64::from_be_bytes(*index));
@@ -169,7 +169,7 @@ impl LegacyNode {
         let key = [&[0; 4][..], &index.to_be_bytes()].concat();
         let value = self
             .log
-            .read(self.log.rows.get(&self.log.txn, &key))?
+            .map_read_error(self.log.rows.get(&self.log.txn, &key))?
             .ok_or_else(|| bad("is missing"))?;
         let (head, payload) = value
             .split_first_chunk::<64>()
@@ -229,7 +229,7 @@ impl LegacyNode {
         let key = [Rows::Meta as u8, number];
         let Some(stored) = self
             .state
-            .read(self.state.rows.get(&self.state.txn, &key))?
+            .map_read_error(self.state.rows.get(&self.state.txn, &key))?
         else {
             return Ok([0; N]);
         };
@@ -282,9 +282,9 @@ impl LegacyNode {
         let range = (Bound::Excluded(&from[..]), Bound::Unbounded);
         for row in self
             .state
-            .read(self.state.rows.range(&self.state.txn, &range))?
+            .map_read_error(self.state.rows.range(&self.state.txn, &range))?
         {
-            let (key, stored) = self.state.read(row)?;
+            let (key, stored) = self.state.map_read_error(row)?;
             filling.push(key, self.value(key, stored, &mut verified)?);
             key.clone_into(after);
             if filling.len() >= CHUNK_BYTES {

@@ -74,7 +74,7 @@ impl PeerApi {
         let mut batches = InBatches::default();
         let rest = rest
             .map(move |request| batches.defer_commit_index(request))
-            .take_until(replica.shut_down());
+            .take_until(replica.wait_for_shutdown());
         let input = futures::stream::once(futures::future::ready(first)).chain(rest);
         let answers = replica.raft().stream_append(input).map(move |answer| {
             answers.release_oldest();
@@ -82,6 +82,6 @@ impl PeerApi {
                 .map(append_response_to_wire)
                 .map_err(replica_stopped_status)
         });
-        Ok(answers.take_until(replica.shut_down()).boxed())
+        Ok(answers.take_until(replica.wait_for_shutdown()).boxed())
     }
 }

@@ -207,7 +207,7 @@ mod tests {
     }
 
     /// A log with this vote, and with entries of these terms starting at index 0.
-    async fn log(dir: &std::path::Path, voted: &Vote, terms: &[u64]) -> Log {
+    async fn log_with_terms(dir: &std::path::Path, voted: &Vote, terms: &[u64]) -> Log {
         let data = DataDir::open(dir).expect("a new data directory");
         let identity = Identity {
             format_version: FORMAT,
@@ -247,7 +247,7 @@ mod tests {
     #[tokio::test]
     async fn snapshot_already_covered_by_the_log_is_not_installed() {
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let log = log(dir.path(), &vote(4, 1), &[1, 1, 2, 2, 4]).await;
+        let log = log_with_terms(dir.path(), &vote(4, 1), &[1, 1, 2, 2, 4]).await;
         for (last, expected) in [
             (id(2, 3), true),
             (id(4, 4), true),
@@ -275,7 +275,7 @@ mod tests {
         let x = id(2, 7);
         let y = id(3, 7);
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let s5 = log(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
+        let s5 = log_with_terms(dir.path(), &vote(4, 1), &[1, 1, 1, 1, 1, 1, 1, y.term]).await;
         assert_eq!(s5.durable(), Some(y));
         assert!(
             y >= x && y.index >= x.index,

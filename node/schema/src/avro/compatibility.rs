@@ -41,7 +41,7 @@ impl Checker<'_> {
                 .iter()
                 .try_for_each(|branch| self.check(reader_id, *branch)),
             (Kind::Union(branches), _) => self.check_union(branches, writer_id),
-            _ if !self.matches(reader, writer)? => Err(Incompatible::new(format!(
+            _ if !self.kinds_and_names_match(reader, writer)? => Err(Incompatible::new(format!(
                 "the reader's {} cannot read the writer's {}",
                 reader.describe(),
                 writer.describe()
@@ -74,7 +74,11 @@ impl Checker<'_> {
     }
 
     /// Whether two types are of the same or a promotable kind, and have matching names.
-    fn matches(&mut self, reader: &Type, writer: &Type) -> Result<bool, Incompatible> {
+    fn kinds_and_names_match(
+        &mut self,
+        reader: &Type,
+        writer: &Type,
+    ) -> Result<bool, Incompatible> {
         let aliases = reader.name.as_ref().map_or(0, |name| name.aliases.len());
         self.proofs.charge(1 + aliases)?;
         Ok(match (&reader.kind, &writer.kind) {
@@ -95,7 +99,7 @@ impl Checker<'_> {
         let writer = &self.writer.types[writer_id];
         let mut matching = Vec::new();
         for branch in branches {
-            if self.matches(&self.reader.types[*branch], writer)? {
+            if self.kinds_and_names_match(&self.reader.types[*branch], writer)? {
                 matching.push(*branch);
             }
         }

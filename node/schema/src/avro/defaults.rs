@@ -18,7 +18,7 @@ pub(super) fn check(schema: &Schema) -> Result<(), InvalidSchema> {
         };
         for field in fields {
             if let Some(default) = &field.default
-                && !checker.fits(default, field.of)?
+                && !checker.value_fits_type(default, field.of)?
             {
                 return Err(InvalidSchema::new(format!(
                     "the default of the field {} in {} is not a valid {}",
@@ -38,7 +38,7 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    fn fits(&mut self, value: &Value, id: TypeId) -> Result<bool, InvalidSchema> {
+    fn value_fits_type(&mut self, value: &Value, id: TypeId) -> Result<bool, InvalidSchema> {
         let kind = &self.schema.types[id].kind;
         let steps = match (kind, value) {
             (Kind::Record(fields), _) => fields.len(),
@@ -66,7 +66,7 @@ impl Checker<'_> {
             (Kind::Map(of), Value::Object(entries)) => self.all_fit(entries.values(), *of)?,
             (Kind::Union(branches), _) => {
                 for branch in branches {
-                    if self.fits(value, *branch)? {
+                    if self.value_fits_type(value, *branch)? {
                         return Ok(true);
                     }
                 }
@@ -75,7 +75,7 @@ impl Checker<'_> {
             (Kind::Record(fields), Value::Object(given)) => {
                 for field in fields {
                     let fits = match given.get(&field.name) {
-                        Some(value) => self.fits(value, field.of)?,
+                        Some(value) => self.value_fits_type(value, field.of)?,
                         None => field.default.is_some(),
                     };
                     if !fits {
@@ -94,7 +94,7 @@ impl Checker<'_> {
         id: TypeId,
     ) -> Result<bool, InvalidSchema> {
         for value in values {
-            if !self.fits(value, id)? {
+            if !self.value_fits_type(value, id)? {
                 return Ok(false);
             }
         }

@@ -24,9 +24,11 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
     let mut seen = BTreeSet::new();
     // One schema can be referenced under several names, but must be defined only once.
     for import in imports.iter().filter(|import| seen.insert(&import.text)) {
-        parts.push(normalized(&import.text).map_err(|error| error.in_reference(import.name))?);
+        parts.push(
+            parse_and_normalize(&import.text).map_err(|error| error.in_reference(import.name))?,
+        );
     }
-    let root = normalized(text)?;
+    let root = parse_and_normalize(text)?;
     let canonical = root.to_string();
     parts.push(root);
 
@@ -55,7 +57,7 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
     Ok((canonical, schema))
 }
 
-fn normalized(text: &str) -> Result<Value, InvalidSchema> {
+fn parse_and_normalize(text: &str) -> Result<Value, InvalidSchema> {
     let mut schema = parse_json(text)?;
     normalize(&mut schema, "")?;
     Ok(schema)
@@ -121,11 +123,11 @@ impl Resolver {
             name,
             decimal,
         });
-        self.types[id].kind = self.kind_of(schema)?;
+        self.types[id].kind = self.resolve_kind(schema)?;
         Ok(id)
     }
 
-    fn kind_of(&mut self, schema: &library::Schema) -> Result<Kind, InvalidSchema> {
+    fn resolve_kind(&mut self, schema: &library::Schema) -> Result<Kind, InvalidSchema> {
         use library::Schema as S;
         Ok(match schema {
             S::Null => Kind::Null,
@@ -156,7 +158,7 @@ impl Resolver {
                 Kind::Union(branches.collect::<Result<_, _>>()?)
             }
             S::Record(record) => {
-                let fields = record.fields.iter().map(|field| self.field_of(field));
+                let fields = record.fields.iter().map(|field| self.resolve_field(field));
                 Kind::Record(fields.collect::<Result<_, _>>()?)
             }
             S::Enum(of) => Kind::Enum {
@@ -168,7 +170,7 @@ impl Resolver {
         })
     }
 
-    fn field_of(&mut self, field: &RecordField) -> Result<Field, InvalidSchema> {
+    fn resolve_field(&mut self, field: &RecordField) -> Result<Field, InvalidSchema> {
         Ok(Field {
             name: field.name.clone(),
             aliases: field.aliases.clone(),

@@ -34,7 +34,7 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
             rest: body,
             values_left: values,
         };
-        let value = reader.value(schema.root, 0)?;
+        let value = reader.read_value(schema.root, 0)?;
         match reader.rest.len() {
             0 => Ok(value),
             more => Err(Violation::new(format!("{more} bytes follow the value"))),
@@ -57,63 +57,63 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
         Ok(name.to_owned())
     }
 
-    fn value(&mut self, id: TypeId, depth: usize) -> Result<Value, Violation> {
+    fn read_value(&mut self, id: TypeId, depth: usize) -> Result<Value, Violation> {
         self.charge(1)?;
         let Type { kind, decimal, .. } = &self.schema.types[id];
         Ok(match kind {
             Kind::Null => Value::Null,
-            Kind::Boolean => match self.array()? {
+            Kind::Boolean => match self.read_byte_array()? {
                 [byte @ (0 | 1)] => (byte == 1).into(),
                 _ => return Err(Violation::new("a boolean must be 0 or 1")),
             },
-            Kind::Int => i32::try_from(self.long()?)
+            Kind::Int => i32::try_from(self.read_long()?)
                 .map_err(|_| Violation::new("the int exceeds 32 bits"))?
                 .into(),
-            Kind::Long => self.long()?.into(),
+            Kind::Long => self.read_long()?.into(),
             Kind::Float => {
-                let number = f32::from_le_bytes(self.array()?);
-                Self::build(|| float_to_json(number))
+                let number = f32::from_le_bytes(self.read_byte_array()?);
+                Self::build_if_enabled(|| float_to_json(number))
             }
             Kind::Double => {
-                let number = f64::from_le_bytes(self.array()?);
-                Self::build(|| float_to_json(number))
+                let number = f64::from_le_bytes(self.read_byte_array()?);
+                Self::build_if_enabled(|| float_to_json(number))
             }
             Kind::Bytes => {
-                let bytes = self.bytes()?;
-                Self::build(|| bytes_to_json(bytes, *decimal))
+                let bytes = self.read_bytes()?;
+                Self::build_if_enabled(|| bytes_to_json(bytes, *decimal))
             }
             Kind::Fixed(size) => {
                 let bytes = self.take(*size)?;
-                Self::build(|| bytes_to_json(bytes, *decimal))
+                Self::build_if_enabled(|| bytes_to_json(bytes, *decimal))
             }
             Kind::String => {
-                let text = self.string()?;
-                Self::build(|| text.into())
+                let text = self.read_string()?;
+                Self::build_if_enabled(|| text.into())
             }
             Kind::Enum { symbols, .. } => {
-                let symbol = self.choice(symbols, "the enum has no such symbol")?;
+                let symbol = self.read_choice(symbols, "the enum has no such symbol")?;
                 self.copy_name(symbol)?.into()
             }
             Kind::Union(branches) => {
-                let branch = self.choice(branches, "the union has no such branch")?;
-                self.value(*branch, depth)?
+                let branch = self.read_choice(branches, "the union has no such branch")?;
+                self.read_value(*branch, depth)?
             }
             _ if depth == DEPTH_MAX => return Err(Violation::too_deep()),
-            Kind::Record(fields) => self.record(fields, depth + 1)?,
-            Kind::Array(of) => self.items(*of, depth + 1)?,
-            Kind::Map(of) => self.entries(*of, depth + 1)?,
+            Kind::Record(fields) => self.read_record(fields, depth + 1)?,
+            Kind::Array(of) => self.read_array_items(*of, depth + 1)?,
+            Kind::Map(of) => self.read_map_entries(*of, depth + 1)?,
         })
     }
 
-    fn build(value: impl FnOnce() -> Value) -> Value {
+    fn build_if_enabled(value: impl FnOnce() -> Value) -> Value {
         if BUILDS { value() } else { Value::Null }
     }
 
-    fn record(&mut self, fields: &[Field], depth: usize) -> Result<Value, Violation> {
+    fn read_record(&mut self, fields: &[Field], depth: usize) -> Result<Value, Violation> {
         let mut record = Map::new();
         for field in fields {
             let value = self
-                .value(field.of, depth)
+                .read_value(field.of, depth)
                 .map_err(|error| error.within(&field.name))?;
             if BUILDS {
                 record.insert(self.copy_name(&field.name)?, value);
@@ -122,12 +122,12 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
         Ok(record.into())
     }
 
-    fn items(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
+    fn read_array_items(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
         let mut items = Vec::new();
         let mut index = 0_usize;
-        self.blocks(|reader| {
+        self.read_blocks(|reader| {
             let item = reader
-                .value(of, depth)
+                .read_value(of, depth)
                 .map_err(|error| error.within(index))?;
             items.extend(BUILDS.then_some(item));
             index += 1;
@@ -136,11 +136,13 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
         Ok(items.into())
     }
 
-    fn entries(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
+    fn read_map_entries(&mut self, of: TypeId, depth: usize) -> Result<Value, Violation> {
         let mut entries = Map::new();
-        self.blocks(|reader| {
-            let key = reader.string()?;
-            let value = reader.value(of, depth).map_err(|error| error.within(key))?;
+        self.read_blocks(|reader| {
+            let key = reader.read_string()?;
+            let value = reader
+                .read_value(of, depth)
+                .map_err(|error| error.within(key))?;
             if BUILDS {
                 entries.insert(key.into(), value);
             }
@@ -150,17 +152,17 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
     }
 
     /// Calls `read` for each element of an array or a map.
-    fn blocks(
+    fn read_blocks(
         &mut self,
         mut read: impl FnMut(&mut Self) -> Result<(), Violation>,
     ) -> Result<(), Violation> {
         loop {
-            let count = self.long()?;
+            let count = self.read_long()?;
             if count == 0 {
                 return Ok(());
             }
             // A negative count is followed by the block's size, which readers use to skip it.
-            let size = (count < 0).then(|| self.length()).transpose()?;
+            let size = (count < 0).then(|| self.read_length()).transpose()?;
             let before = self.rest.len();
             for _ in 0..count.unsigned_abs() {
                 read(self)?;
@@ -171,39 +173,41 @@ impl<'a, const BUILDS: bool> Reader<'a, BUILDS> {
         }
     }
 
-    fn choice<T>(&mut self, options: &'a [T], problem: &str) -> Result<&'a T, Violation> {
-        let index = usize::try_from(self.long()?).ok();
+    fn read_choice<T>(&mut self, options: &'a [T], problem: &str) -> Result<&'a T, Violation> {
+        let index = usize::try_from(self.read_long()?).ok();
         index
             .and_then(|index| options.get(index))
             .ok_or_else(|| Violation::new(problem))
     }
 
-    fn long(&mut self) -> Result<i64, Violation> {
+    fn read_long(&mut self) -> Result<i64, Violation> {
         read_zigzag(&mut self.rest).ok_or_else(|| match self.rest {
-            [] => ends_early(),
+            [] => truncated_body_error(),
             _ => Violation::new("the number is malformed"),
         })
     }
 
-    fn length(&mut self) -> Result<usize, Violation> {
-        usize::try_from(self.long()?).map_err(|_| Violation::new("the length is negative"))
+    fn read_length(&mut self) -> Result<usize, Violation> {
+        usize::try_from(self.read_long()?).map_err(|_| Violation::new("the length is negative"))
     }
 
-    fn bytes(&mut self) -> Result<&'a [u8], Violation> {
-        let length = self.length()?;
+    fn read_bytes(&mut self) -> Result<&'a [u8], Violation> {
+        let length = self.read_length()?;
         self.take(length)
     }
 
-    fn string(&mut self) -> Result<&'a str, Violation> {
-        str::from_utf8(self.bytes()?).map_err(|_| Violation::new("the string is not UTF-8"))
+    fn read_string(&mut self) -> Result<&'a str, Violation> {
+        str::from_utf8(self.read_bytes()?).map_err(|_| Violation::new("the string is not UTF-8"))
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Violation> {
-        self.take(N)?.try_into().map_err(|_| ends_early())
+    fn read_byte_array<const N: usize>(&mut self) -> Result<[u8; N], Violation> {
+        self.take(N)?.try_into().map_err(|_| truncated_body_error())
     }
 
     fn take(&mut self, length: usize) -> Result<&'a [u8], Violation> {
-        self.rest.split_off(..length).ok_or_else(ends_early)
+        self.rest
+            .split_off(..length)
+            .ok_or_else(truncated_body_error)
     }
 }
 
@@ -222,6 +226,6 @@ fn bytes_to_json(bytes: &[u8], decimal: Option<(usize, usize)>) -> Value {
     format!("{}{text}", if units < 0 { "-" } else { "" }).into()
 }
 
-fn ends_early() -> Violation {
+fn truncated_body_error() -> Violation {
     Violation::new("the body ends before this value does")
 }

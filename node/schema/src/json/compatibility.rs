@@ -146,20 +146,25 @@ impl<'a> Checker<'a> {
         };
         // An `unevaluated*` keyword depends on all the other keywords, so it passes only if the
         // whole subschema is unchanged, which `check` tests.
-        (!reader.has(unevaluated)).ok_or_else(|| cannot_judge(unevaluated))
+        (!reader.has(unevaluated)).ok_or_else(|| uncheckable_change_error(unevaluated))
     }
 
     fn check_pattern(&mut self, reader: &Node, written: &Written<'_>) -> Verdict {
         if let Some(Value::String(pattern)) = reader.assertions.get("pattern")
             && let Some(Value::String(text)) = written.value
-            && self.matches(self.reader, pattern, text)?
+            && self.matches_pattern(self.reader, pattern, text)?
         {
             return Ok(());
         }
         written.check_equal(reader, &["pattern"])
     }
 
-    fn matches(&mut self, graph: &Graph, pattern: &str, text: &str) -> Result<bool, Incompatible> {
+    fn matches_pattern(
+        &mut self,
+        graph: &Graph,
+        pattern: &str,
+        text: &str,
+    ) -> Result<bool, Incompatible> {
         let charge = |steps| self.proofs.charge(steps).is_ok();
         let found = (graph.patterns.get(pattern)).and_then(|it| it.is_match(text, charge));
         found.ok_or_else(Incompatible::too_costly)
@@ -169,7 +174,7 @@ impl<'a> Checker<'a> {
         let nodes = written.parts.iter().chain([&reader]);
         let listed = nodes.map(|it| it.named("prefixItems").len()).max();
         let listed = listed.unwrap_or_default();
-        let most = written.most("maxItems");
+        let most = written.max_length("maxItems");
         for index in (0..=listed).take_while(|index| (*index as f64) < most) {
             self.proofs.charge(written.parts.len())?;
             if let Some(item) = reader.item(index) {
@@ -185,7 +190,7 @@ impl<'a> Checker<'a> {
     }
 
     /// The subschemas that `node` applies to the field with this name.
-    fn field_of(
+    fn subschemas_for_field(
         &mut self,
         graph: &Graph,
         node: &Node,
@@ -194,7 +199,7 @@ impl<'a> Checker<'a> {
         self.proofs.charge(1 + name.len() / 64)?;
         let mut schemas = Vec::from_iter(node.find("properties", name));
         for (pattern, id) in node.named("patternProperties") {
-            schemas.extend(self.matches(graph, pattern, name)?.then_some(id));
+            schemas.extend(self.matches_pattern(graph, pattern, name)?.then_some(id));
         }
         if schemas.is_empty() {
             schemas.extend(node.child("additionalProperties"));
@@ -202,14 +207,14 @@ impl<'a> Checker<'a> {
         Ok(schemas)
     }
 
-    fn written_field(
+    fn writer_values_for_field(
         &mut self,
         writer: &Writer<'a>,
         name: &str,
     ) -> Result<Writer<'a>, Incompatible> {
         let mut schemas = Vec::new();
         for part in writer.nodes(self.writer) {
-            schemas.extend(self.field_of(self.writer, part, name)?);
+            schemas.extend(self.subschemas_for_field(self.writer, part, name)?);
         }
         let field = Writer::of(self.writer, schemas);
         self.proofs.charge(field.parts.len())?;
@@ -222,8 +227,8 @@ impl<'a> Checker<'a> {
         let names = BTreeSet::from_iter(names.map(|(name, _)| name));
         self.proofs.charge(names.len())?;
         for name in names {
-            for schema in self.field_of(self.reader, reader, name)? {
-                let written = self.written_field(writer, name)?;
+            for schema in self.subschemas_for_field(self.reader, reader, name)? {
+                let written = self.writer_values_for_field(writer, name)?;
                 self.check(schema, &written).map_err(|error| {
                     let problem = match self.reader.nodes[schema].types {
                         _ if written.parts.is_empty() => {
@@ -351,8 +356,8 @@ impl<'a> Checker<'a> {
         // An object that fits both schemas has every field that either requires, so one such field
         // with disjoint values makes the schemas disjoint.
         for name in writer.nodes(graph).chain([reader]).flat_map(Node::required) {
-            let written = self.written_field(writer, name)?;
-            for schema in self.field_of(self.reader, reader, name)? {
+            let written = self.writer_values_for_field(writer, name)?;
+            for schema in self.subschemas_for_field(self.reader, reader, name)? {
                 if self.is_disjoint(schema, &written, depth - 1)? {
                     return Ok(true);
                 }
@@ -381,7 +386,9 @@ impl<'a> Checker<'a> {
                     && self.are_equal(pairs)
             })
         };
-        parts.any(is_same).ok_or_else(|| cannot_judge(present))
+        parts
+            .any(is_same)
+            .ok_or_else(|| uncheckable_change_error(present))
     }
 
     fn is_unchanged(&mut self, reader: NodeId, writer: &Writer<'a>) -> bool {
@@ -395,7 +402,7 @@ impl<'a> Checker<'a> {
             let one = &self.reader.nodes[pair.0];
             let other = &self.writer.nodes[pair.1];
             let is_equal = !compared.insert(pair)
-                || self.proofs.charge(size_of_node(one)).is_ok()
+                || self.proofs.charge(comparison_steps(one)).is_ok()
                     && one.types == other.types
                     && one.values == other.values
                     && one.assertions == other.assertions
@@ -418,7 +425,7 @@ fn has_only_conjuncts(node: &Node) -> bool {
 }
 
 /// The cost of comparing this subschema with another, in steps of the comparison's work limit.
-fn size_of_node(node: &Node) -> usize {
+fn comparison_steps(node: &Node) -> usize {
     let values = node.values.as_ref().map_or(0, |values| values.len());
     let children: usize = node.subschemas.values().map(Vec::len).sum();
     1 + (values + children + node.required().count()) / 8
@@ -434,7 +441,7 @@ fn pair_up(
     one.iter().map(|it| &it.0).eq(other.iter().map(|it| &it.0))
 }
 
-fn cannot_judge(keyword: &str) -> Incompatible {
+fn uncheckable_change_error(keyword: &str) -> Incompatible {
     Incompatible::new(format!(
         "a change that involves `{keyword}` cannot be checked"
     ))

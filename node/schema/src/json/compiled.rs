@@ -55,7 +55,7 @@ struct Resource {
 
 /// Counts the subschemas that `jsonschema` will compile, and fails if there are too many. It
 /// compiles a resource once for each path of resources to it. `uris` has each node's base URI.
-pub(super) fn count(
+pub(super) fn count_compiled_subschemas(
     nodes: &[Node],
     uris: impl Iterator<Item = impl Ord>,
 ) -> Result<usize, InvalidSchema> {
@@ -70,19 +70,25 @@ pub(super) fn count(
         all[*owner].next.extend(children(node).map(|id| owners[id]));
     }
     let limit = COPIES_MAX + 4 * nodes.len();
-    let left = visit(&all, 0, &mut vec![false; all.len()], limit).ok_or_else(|| {
-        InvalidSchema::new("too many paths of `$ref` lead through subschemas with an `$id`")
-    })?;
+    let left =
+        charge_resource_paths(&all, 0, &mut vec![false; all.len()], limit).ok_or_else(|| {
+            InvalidSchema::new("too many paths of `$ref` lead through subschemas with an `$id`")
+        })?;
     Ok(limit - left)
 }
 
-fn visit(all: &[Resource], at: usize, on_path: &mut [bool], left: usize) -> Option<usize> {
+fn charge_resource_paths(
+    all: &[Resource],
+    at: usize,
+    on_path: &mut [bool],
+    left: usize,
+) -> Option<usize> {
     let Resource { size, next } = &all[at];
     let mut left = left.checked_sub(*size)?;
     on_path[at] = true;
     for next in next {
         if !on_path[*next] {
-            left = visit(all, *next, on_path, left)?;
+            left = charge_resource_paths(all, *next, on_path, left)?;
         }
     }
     on_path[at] = false;

@@ -39,7 +39,7 @@ const MODERN_KEYWORDS: [&str; 7] = [
 /// `$schema`.
 pub(super) fn read(text: &str) -> Result<(String, Value), InvalidSchema> {
     let mut document = parse_json(text)?;
-    check_locations(&document, 0)?;
+    check_path_lengths(&document, 0)?;
     let canonical = document.to_string();
     if !document.is_object() || document.get("$schema").is_some() {
         check_against_draft(&document)?;
@@ -84,27 +84,29 @@ pub(super) fn check_subschema(schema: &Value, draft: Draft) -> Result<(), Invali
     })
 }
 
-fn check_locations(value: &Value, bytes: usize) -> Result<(), InvalidSchema> {
+fn check_path_lengths(value: &Value, bytes: usize) -> Result<(), InvalidSchema> {
     if bytes > LOCATION_BYTES_MAX {
         return Err(InvalidSchema::new(format!(
             "the keys and ids on a path through the schema may have {LOCATION_BYTES_MAX} bytes"
         )));
     }
     match value {
-        Value::Array(items) => items.iter().try_for_each(|it| check_locations(it, bytes)),
+        Value::Array(items) => items
+            .iter()
+            .try_for_each(|it| check_path_lengths(it, bytes)),
         Value::Object(members) => {
             let ids = ["$id", "id", "$ref"].map(|key| members.get(key)?.as_str().map(str::len));
             let bytes = bytes + ids.iter().flatten().sum::<usize>();
             members
                 .iter()
-                .try_for_each(|(key, it)| check_locations(it, bytes + key.len()))
+                .try_for_each(|(key, it)| check_path_lengths(it, bytes + key.len()))
         }
         _ => Ok(()),
     }
 }
 
 /// Builds the registry in which `$ref` is resolved, from the root schema and its imports.
-pub(super) fn link<'a>(
+pub(super) fn build_registry<'a>(
     root: &'a Value,
     imports: &[Import<'_>],
 ) -> Result<Registry<'a>, InvalidSchema> {
@@ -134,7 +136,7 @@ struct References(Vec<Document>);
 impl Document {
     /// Whether `uri` refers to this document, by its `$id` or by ending in its name. A suffix is
     /// enough, because a relative name is resolved against the `$id` of whichever document uses it.
-    fn is_at(&self, uri: &str) -> bool {
+    fn matches_uri(&self, uri: &str) -> bool {
         let name = self.name.rsplit("./").next().unwrap_or_default();
         let base = uri.strip_suffix(name.trim_start_matches('/'));
         base.is_some_and(|base| base.is_empty() || base.ends_with('/'))
@@ -145,7 +147,7 @@ impl Document {
 impl Retrieve for References {
     fn retrieve(&self, uri: &Uri<String>) -> Result<Value, Box<dyn Error + Send + Sync>> {
         let document = (self.0.iter())
-            .filter(|document| document.is_at(uri.as_str()))
+            .filter(|document| document.matches_uri(uri.as_str()))
             .max_by_key(|document| document.name.len())
             .ok_or("register that schema, and name it as a reference")?;
         if document.copies.fetch_add(1, Ordering::Relaxed) >= COPIES_MAX {

@@ -88,18 +88,18 @@ impl Graph {
         builder.add_inline(root, &outside)?;
         let mut nodes = Vec::new();
         while let Some((schema, scope)) = builder.found.get(nodes.len()).cloned() {
-            nodes.push(builder.node(schema, &scope)?);
+            nodes.push(builder.build_node(schema, &scope)?);
         }
         compiled::check_depth(&nodes)?;
         let uris = builder.found.iter().map(|(_, it)| it.resolver.base_uri());
-        let compiled = compiled::count(&nodes, uris)?;
+        let compiled = compiled::count_compiled_subschemas(&nodes, uris)?;
 
         let mut patterns = Patterns::default();
         let mut extents = vec![None; nodes.len()];
         let mut costs = Costs::default();
         let mut height = 1;
         for (id, node) in nodes.iter().enumerate() {
-            let extent = measure(&nodes, &mut extents, id, 1)?;
+            let extent = measure_extent(&nodes, &mut extents, id, 1)?;
             height = height.max(extent.height);
             costs.per_value = costs.per_value.max(1 + extent.width / 16);
             costs.per_error = costs.per_error.max(256 + 4 * extent.width);
@@ -153,7 +153,7 @@ impl<'r> Builder<'r> {
         Ok(self.add(schema, Scope { resolver, draft }))
     }
 
-    fn node(&mut self, schema: &'r Value, scope: &Scope<'r>) -> Result<Node, InvalidSchema> {
+    fn build_node(&mut self, schema: &'r Value, scope: &Scope<'r>) -> Result<Node, InvalidSchema> {
         let mut node = Node::default();
         if *schema != Value::Bool(false) {
             node.types = Types::ALL;
@@ -312,7 +312,7 @@ struct Extent {
     height: usize,
 }
 
-fn measure(
+fn measure_extent(
     nodes: &[Node],
     known: &mut [Option<Extent>],
     id: NodeId,
@@ -333,7 +333,7 @@ fn measure(
         height: 1,
     };
     for child in IN_PLACE.iter().flat_map(|keyword| node.children(keyword)) {
-        let child = measure(nodes, known, child, depth + 1)?;
+        let child = measure_extent(nodes, known, child, depth + 1)?;
         extent.width += child.width;
         extent.height = extent.height.max(child.height + 1);
     }

@@ -44,7 +44,7 @@ impl Written<'_> {
         }
     }
 
-    fn given(&self, keyword: &str) -> impl Iterator<Item = &Value> {
+    fn keyword_values(&self, keyword: &str) -> impl Iterator<Item = &Value> {
         (self.parts.iter()).filter_map(move |part| part.assertions.get(keyword))
     }
 
@@ -52,8 +52,8 @@ impl Written<'_> {
         keywords
             .iter()
             .try_for_each(|keyword| match reader.assertions.get(keyword) {
-                Some(wanted) if !self.given(keyword).any(|given| given == wanted) => {
-                    Err(stricter(keyword, wanted))
+                Some(wanted) if !self.keyword_values(keyword).any(|given| given == wanted) => {
+                    Err(stricter_reader_error(keyword, wanted))
                 }
                 _ => Ok(()),
             })
@@ -61,12 +61,14 @@ impl Written<'_> {
 
     /// The greatest length that these values can have. `keyword` is `maxLength`, `maxItems` or
     /// `maxProperties`.
-    pub(super) fn most(&self, keyword: &str) -> f64 {
-        let given = self.given(keyword).filter_map(Value::as_f64);
-        given.chain(self.length()).fold(f64::INFINITY, f64::min)
+    pub(super) fn max_length(&self, keyword: &str) -> f64 {
+        let given = self.keyword_values(keyword).filter_map(Value::as_f64);
+        given
+            .chain(self.single_value_length())
+            .fold(f64::INFINITY, f64::min)
     }
 
-    fn length(&self) -> Option<f64> {
+    fn single_value_length(&self) -> Option<f64> {
         let length = match self.value? {
             Value::String(text) => text.chars().count(),
             Value::Array(items) => items.len(),
@@ -76,15 +78,17 @@ impl Written<'_> {
     }
 
     fn check_counts(&self, reader: &Node, min: &str, max: &str) -> Result<(), Incompatible> {
-        let given = self.given(min).filter_map(Value::as_f64);
-        let least = given.chain(self.length()).fold(0.0, f64::max);
+        let given = self.keyword_values(min).filter_map(Value::as_f64);
+        let least = given.chain(self.single_value_length()).fold(0.0, f64::max);
         if let Some(wanted) = reader.assertions.get(min)
             && wanted.as_f64() > Some(least)
         {
-            return Err(stricter(min, wanted));
+            return Err(stricter_reader_error(min, wanted));
         }
         match reader.assertions.get(max) {
-            Some(wanted) if wanted.as_f64() < Some(self.most(max)) => Err(stricter(max, wanted)),
+            Some(wanted) if wanted.as_f64() < Some(self.max_length(max)) => {
+                Err(stricter_reader_error(max, wanted))
+            }
             _ => Ok(()),
         }
     }
@@ -106,11 +110,13 @@ impl Written<'_> {
             let is_met = |bound: &Value, may_equal: bool| {
                 order(bound).is_some_and(|order| order == inside || may_equal && order.is_eq())
             };
-            let mut reached = self.given(inclusive).chain(self.value);
+            let mut reached = self.keyword_values(inclusive).chain(self.value);
             if !reached.any(|bound| is_met(bound, keyword == inclusive))
-                && !self.given(exclusive).any(|bound| is_met(bound, true))
+                && !self
+                    .keyword_values(exclusive)
+                    .any(|bound| is_met(bound, true))
             {
-                return Err(stricter(keyword, wanted));
+                return Err(stricter_reader_error(keyword, wanted));
             }
         }
         Ok(())
@@ -121,11 +127,11 @@ impl Written<'_> {
             return self.check_equal(reader, &["multipleOf"]);
         };
         let integer = (self.of != Types::FRACTION).then_some(1);
-        let given = self.given("multipleOf").chain(self.value);
+        let given = self.keyword_values("multipleOf").chain(self.value);
         let mut factors = given.filter_map(Value::as_i64).chain(integer);
         factors
             .any(|factor| factor.checked_rem(divisor) == Some(0))
-            .ok_or_else(|| stricter("multipleOf", &divisor.into()))
+            .ok_or_else(|| stricter_reader_error("multipleOf", &divisor.into()))
     }
 
     fn check_required(&self, reader: &Node) -> Result<(), Incompatible> {
@@ -140,7 +146,7 @@ impl Written<'_> {
     }
 }
 
-fn stricter(keyword: &str, wanted: &Value) -> Incompatible {
+fn stricter_reader_error(keyword: &str, wanted: &Value) -> Incompatible {
     Incompatible::new(format!(
         "the writer does not guarantee the reader's `{keyword}` of {wanted}"
     ))

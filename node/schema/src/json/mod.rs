@@ -41,7 +41,7 @@ pub(crate) struct Schema {
 /// Parses a JSON Schema. Returns its canonical text and the compiled schema.
 pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schema), InvalidSchema> {
     let (canonical, root) = documents::read(text)?;
-    let registry = documents::link(&root, imports)?;
+    let registry = documents::build_registry(&root, imports)?;
     let graph = Graph::of(&root, &registry)?;
     let patterns = Arc::clone(&graph.patterns);
     let key_patterns = PatternOptions::fancy_regex()
@@ -71,7 +71,7 @@ pub(crate) fn parse(text: &str, imports: &[Import<'_>]) -> Result<(String, Schem
 
 impl Schema {
     pub(crate) fn validate(&self, body: &[u8]) -> Result<(), Violation> {
-        let document = JsonText::parse(check_size(body)?).map_err(not_json)?;
+        let document = JsonText::parse(check_size(body)?).map_err(not_json_error)?;
         let costs = Costs {
             per_number: longest_number(body) / 4,
             ..self.graph.costs
@@ -79,14 +79,14 @@ impl Schema {
         let meter = Meter::new(costs, validation_steps_max(body.len()));
         let is_valid = self.validator.is_valid(meter.wrap(document.root()));
         meter.finish()?;
-        is_valid.ok_or_else(|| self.explain(document.root(), costs))
+        is_valid.ok_or_else(|| self.find_violation(document.root(), costs))
     }
 
     pub(crate) fn compiled_bytes(&self) -> usize {
         512 * self.graph.compiled + self.graph.patterns.memory_bytes()
     }
 
-    fn explain(&self, body: JsonTextNode<'_>, costs: Costs) -> Violation {
+    fn find_violation(&self, body: JsonTextNode<'_>, costs: Costs) -> Violation {
         let meter = Meter::for_errors(costs, EXPLANATION_STEPS_MAX);
         let error = self.validator.validate(meter.wrap(body)).err();
         match error.filter(|_| meter.finish().is_ok()) {
@@ -97,7 +97,7 @@ impl Schema {
 }
 
 pub(crate) fn decode(body: &[u8]) -> Result<Value, Violation> {
-    serde_json::from_slice(check_size(body)?).map_err(not_json)
+    serde_json::from_slice(check_size(body)?).map_err(not_json_error)
 }
 
 fn check_size(body: &[u8]) -> Result<&[u8], Violation> {
@@ -119,7 +119,7 @@ fn longest_number(body: &[u8]) -> usize {
     }
 }
 
-fn not_json(error: serde_json::Error) -> Violation {
+fn not_json_error(error: serde_json::Error) -> Violation {
     Violation::new(format!("the body is not JSON: {error}"))
 }
 

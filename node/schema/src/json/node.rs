@@ -124,7 +124,7 @@ impl Types {
     }
 
     /// Splits the set into its individual types.
-    pub(super) fn each(self) -> impl Iterator<Item = Self> {
+    pub(super) fn individual_types(self) -> impl Iterator<Item = Self> {
         (0..8)
             .map(|bit| Self(1 << bit))
             .filter(move |one| self & *one != Self::NONE)

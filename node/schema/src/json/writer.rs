@@ -94,7 +94,11 @@ impl<'a> Writer<'a> {
                 }
             })));
         }
-        self.types.each().nth(1)?;
-        Some(Box::new(self.types.each().map(|one| self.with_types(one))))
+        self.types.individual_types().nth(1)?;
+        Some(Box::new(
+            self.types
+                .individual_types()
+                .map(|one| self.with_types(one)),
+        ))
     }
 }

@@ -78,7 +78,9 @@ fn check_fields(
         }
         let problem = if written.is_required() {
             "the reader lacks this required field"
-        } else if oneof_of(&written).is_some_and(|oneof| keeps_a_field(reader, &oneof)) {
+        } else if oneof_of(&written)
+            .is_some_and(|oneof| reader_keeps_field_in_oneof(reader, &oneof))
+        {
             "the reader's oneof lacks this field, so it would seem unset"
         } else {
             continue;
@@ -179,7 +181,7 @@ fn oneof_of(field: &FieldDescriptor) -> Option<OneofDescriptor> {
     field.containing_oneof().filter(|it| !it.is_synthetic())
 }
 
-fn keeps_a_field(reader: &MessageDescriptor, written: &OneofDescriptor) -> bool {
+fn reader_keeps_field_in_oneof(reader: &MessageDescriptor, written: &OneofDescriptor) -> bool {
     written
         .fields()
         .filter_map(|field| reader.get_field(field.number()))

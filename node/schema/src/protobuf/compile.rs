@@ -48,12 +48,12 @@ fn add_source(pool: &mut DescriptorPool, path: &str, source: &str) -> Result<(),
         match error.to_string().as_str() {
             // The parser misreports an invalid import path as an invalid group name.
             "invalid group name" if rest.starts_with(['"', '\'']) => {
-                at_line(line, "an import's path must be relative, and without `..`")
+                error_at_line(line, "an import's path must be relative, and without `..`")
             }
-            problem => at_line(line, problem),
+            problem => error_at_line(line, problem),
         }
     })?;
-    prepare_file(&mut file)?;
+    sanitize_file(&mut file)?;
     add_file(pool, file)
 }
 
@@ -73,10 +73,10 @@ fn add_file(pool: &mut DescriptorPool, file: FileDescriptorProto) -> Result<(), 
         }
     }
     pool.add_file_descriptor_proto(file)
-        .map_err(|error| at_line(error.line(), error))
+        .map_err(|error| error_at_line(error.line(), error))
 }
 
-fn at_line(index: Option<usize>, error: impl std::fmt::Display) -> InvalidSchema {
+fn error_at_line(index: Option<usize>, error: impl std::fmt::Display) -> InvalidSchema {
     match index {
         Some(index) => InvalidSchema::new(format!("line {}: {error}", index + 1)),
         None => InvalidSchema::new(error),
@@ -100,35 +100,35 @@ fn is_standard(option: &UninterpretedOption) -> bool {
     matches!(&option.name[..], [part] if !part.is_extension) && option.aggregate_value.is_none()
 }
 
-fn prepare_file(file: &mut FileDescriptorProto) -> Result<(), InvalidSchema> {
+fn sanitize_file(file: &mut FileDescriptorProto) -> Result<(), InvalidSchema> {
     drop_custom_options!(file);
-    let scope = qualify("", file.package())?;
+    let scope = check_and_qualify_name("", file.package())?;
     for service in &mut file.service {
-        qualify(&scope, service.name())?;
+        check_and_qualify_name(&scope, service.name())?;
         drop_custom_options!(service);
         for method in &mut service.method {
             drop_custom_options!(method);
         }
     }
-    prepare_members(&scope, &mut file.message_type, &mut file.enum_type)?;
-    prepare_fields(&scope, &mut file.extension)
+    sanitize_types(&scope, &mut file.message_type, &mut file.enum_type)?;
+    sanitize_fields(&scope, &mut file.extension)
 }
 
-fn prepare_members(
+fn sanitize_types(
     scope: &str,
     messages: &mut [DescriptorProto],
     enums: &mut [EnumDescriptorProto],
 ) -> Result<(), InvalidSchema> {
     for declaration in enums {
-        qualify(scope, declaration.name())?;
+        check_and_qualify_name(scope, declaration.name())?;
         drop_custom_options!(declaration);
         for value in &mut declaration.value {
-            qualify(scope, value.name())?;
+            check_and_qualify_name(scope, value.name())?;
             drop_custom_options!(value);
         }
     }
     for message in messages {
-        let scope = qualify(scope, message.name())?;
+        let scope = check_and_qualify_name(scope, message.name())?;
         drop_custom_options!(message);
         for oneof in &mut message.oneof_decl {
             drop_custom_options!(oneof);
@@ -136,23 +136,23 @@ fn prepare_members(
         for range in &mut message.extension_range {
             range.options = None;
         }
-        prepare_fields(&scope, &mut message.field)?;
-        prepare_fields(&scope, &mut message.extension)?;
-        prepare_members(&scope, &mut message.nested_type, &mut message.enum_type)?;
+        sanitize_fields(&scope, &mut message.field)?;
+        sanitize_fields(&scope, &mut message.extension)?;
+        sanitize_types(&scope, &mut message.nested_type, &mut message.enum_type)?;
     }
     Ok(())
 }
 
-fn prepare_fields(scope: &str, fields: &mut [FieldDescriptorProto]) -> Result<(), InvalidSchema> {
+fn sanitize_fields(scope: &str, fields: &mut [FieldDescriptorProto]) -> Result<(), InvalidSchema> {
     for field in fields {
-        qualify(scope, field.name())?;
+        check_and_qualify_name(scope, field.name())?;
         drop_custom_options!(field);
     }
     Ok(())
 }
 
 /// Checks a declaration's name, and returns its full name.
-fn qualify(scope: &str, name: &str) -> Result<String, InvalidSchema> {
+fn check_and_qualify_name(scope: &str, name: &str) -> Result<String, InvalidSchema> {
     let full = match scope {
         "" => name.to_owned(),
         _ => format!("{scope}.{name}"),

@@ -18,9 +18,9 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         is_proto3: file.syntax() == "proto3",
     };
     let syntax = if printer.is_proto3 { 3 } else { 2 };
-    printer.line(format_args!("syntax = \"proto{syntax}\";"));
+    printer.print_line(format_args!("syntax = \"proto{syntax}\";"));
     if !file.package().is_empty() {
-        printer.line(format_args!("package {};", file.package()));
+        printer.print_line(format_args!("package {};", file.package()));
     }
     let mut is_public = vec![false; file.dependency.len()];
     for index in &file.public_dependency {
@@ -30,14 +30,14 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
     }
     for (path, is_public) in file.dependency.iter().zip(is_public) {
         let public = if is_public { "public " } else { "" };
-        printer.line(format_args!("import {public}{};", quote(path)));
+        printer.print_line(format_args!("import {public}{};", quote(path)));
     }
-    printer.options(&file.options);
+    printer.print_options(&file.options);
     let mut nested = &file.message_type[..];
-    printer.extensions(&file.extension, &mut nested);
-    nested.iter().for_each(|it| printer.message(it));
-    file.enum_type.iter().for_each(|it| printer.enumeration(it));
-    file.service.iter().for_each(|it| printer.service(it));
+    printer.print_extensions(&file.extension, &mut nested);
+    nested.iter().for_each(|it| printer.print_message(it));
+    file.enum_type.iter().for_each(|it| printer.print_enum(it));
+    file.service.iter().for_each(|it| printer.print_service(it));
     printer.text
 }
 
@@ -48,35 +48,35 @@ struct Printer {
 }
 
 impl Printer {
-    fn line(&mut self, line: impl Display) {
+    fn print_line(&mut self, line: impl Display) {
         self.text += &format!("{:indent$}{line}\n", "", indent = 2 * self.depth);
     }
 
-    fn block(&mut self, head: impl Display, body: impl FnOnce(&mut Self)) {
+    fn print_block(&mut self, head: impl Display, body: impl FnOnce(&mut Self)) {
         if self.depth == 0 {
             self.text.push('\n');
         }
-        self.line(format_args!("{head} {{"));
+        self.print_line(format_args!("{head} {{"));
         self.depth += 1;
         body(self);
         self.depth -= 1;
-        self.line('}');
+        self.print_line('}');
     }
 
-    fn options(&mut self, options: &Option<impl ReflectMessage>) {
-        for option in assignments(options) {
-            self.line(format_args!("option {option};"));
+    fn print_options(&mut self, options: &Option<impl ReflectMessage>) {
+        for option in option_assignments(options) {
+            self.print_line(format_args!("option {option};"));
         }
     }
 
-    fn message(&mut self, message: &DescriptorProto) {
-        self.block(format_args!("message {}", message.name()), |printer| {
-            printer.message_body(message);
+    fn print_message(&mut self, message: &DescriptorProto) {
+        self.print_block(format_args!("message {}", message.name()), |printer| {
+            printer.print_message_body(message);
         });
     }
 
-    fn message_body(&mut self, message: &DescriptorProto) {
-        self.options(&message.options);
+    fn print_message_body(&mut self, message: &DescriptorProto) {
+        self.print_options(&message.options);
         let mut nested = &message.nested_type[..];
         let oneof_of = |field: &FieldDescriptorProto| {
             let index = field.oneof_index.filter(|_| !field.proto3_optional())?;
@@ -86,51 +86,57 @@ impl Printer {
             (oneof_of(one).zip(oneof_of(other))).is_some_and(|(one, other)| one.0 == other.0)
         };
         for fields in message.field.chunk_by(share_oneof) {
-            self.messages_declared_before(fields, &mut nested);
+            self.print_preceding_types(fields, &mut nested);
             match oneof_of(&fields[0]) {
-                Some((_, oneof)) => self.block(format_args!("oneof {}", oneof.name()), |printer| {
-                    for field in fields {
-                        printer.field(field, "", &mut nested);
-                    }
-                }),
-                None => self.field(&fields[0], self.label(&fields[0]), &mut nested),
+                Some((_, oneof)) => {
+                    self.print_block(format_args!("oneof {}", oneof.name()), |printer| {
+                        for field in fields {
+                            printer.print_field(field, "", &mut nested);
+                        }
+                    })
+                }
+                None => self.print_field(&fields[0], self.label(&fields[0]), &mut nested),
             }
         }
-        self.extensions(&message.extension, &mut nested);
-        nested.iter().for_each(|it| self.message(it));
-        message.enum_type.iter().for_each(|it| self.enumeration(it));
+        self.print_extensions(&message.extension, &mut nested);
+        nested.iter().for_each(|it| self.print_message(it));
+        message.enum_type.iter().for_each(|it| self.print_enum(it));
         for it in &message.extension_range {
-            self.range("extensions", it.start(), it.end().saturating_sub(1));
+            self.print_range("extensions", it.start(), it.end().saturating_sub(1));
         }
         for it in &message.reserved_range {
-            self.range("reserved", it.start(), it.end().saturating_sub(1));
+            self.print_range("reserved", it.start(), it.end().saturating_sub(1));
         }
-        self.reserved_names(&message.reserved_name);
+        self.print_reserved_names(&message.reserved_name);
     }
 
     /// Prints the nested types that precede the one that a map or group in `fields` declares
     /// implicitly. The order must be kept, because bodies identify their type by its index.
-    fn messages_declared_before(
+    fn print_preceding_types(
         &mut self,
         fields: &[FieldDescriptorProto],
         nested: &mut &[DescriptorProto],
     ) {
         let position = fields
             .iter()
-            .find_map(|field| nested.iter().position(|it| declares(field, it)));
+            .find_map(|field| nested.iter().position(|it| field_declares_type(field, it)));
         let earlier = nested.split_off(..position.unwrap_or(0));
         earlier
             .into_iter()
             .flatten()
-            .for_each(|it| self.message(it));
+            .for_each(|it| self.print_message(it));
     }
 
-    fn extensions(&mut self, extensions: &[FieldDescriptorProto], nested: &mut &[DescriptorProto]) {
+    fn print_extensions(
+        &mut self,
+        extensions: &[FieldDescriptorProto],
+        nested: &mut &[DescriptorProto],
+    ) {
         for fields in extensions.chunk_by(|one, other| one.extendee == other.extendee) {
-            self.messages_declared_before(fields, nested);
-            self.block(format_args!("extend {}", fields[0].extendee()), |printer| {
+            self.print_preceding_types(fields, nested);
+            self.print_block(format_args!("extend {}", fields[0].extendee()), |printer| {
                 for field in fields {
-                    printer.field(field, printer.label(field), nested);
+                    printer.print_field(field, printer.label(field), nested);
                 }
             });
         }
@@ -145,64 +151,70 @@ impl Printer {
         }
     }
 
-    fn field(
+    fn print_field(
         &mut self,
         field: &FieldDescriptorProto,
         label: &str,
         nested: &mut &[DescriptorProto],
     ) {
         let name = field.name();
-        let tail = format!("= {}{}", field.number(), brackets(field_options(field)));
-        let is_declaration = nested.first().is_some_and(|it| declares(field, it));
+        let tail = format!(
+            "= {}{}",
+            field.number(),
+            format_bracketed(field_options(field))
+        );
+        let is_declaration = nested
+            .first()
+            .is_some_and(|it| field_declares_type(field, it));
         match is_declaration.then(|| nested.split_off_first()).flatten() {
-            Some(group) if field.r#type() == Type::Group => self.block(
+            Some(group) if field.r#type() == Type::Group => self.print_block(
                 format_args!("{label}group {} {tail}", group.name()),
-                |printer| printer.message_body(group),
+                |printer| printer.print_message_body(group),
             ),
             Some(entry) => {
                 let types = Vec::from_iter(entry.field.iter().map(type_name));
-                self.line(format_args!("map<{}> {name} {tail};", types.join(", ")));
+                self.print_line(format_args!("map<{}> {name} {tail};", types.join(", ")));
             }
-            None => self.line(format_args!("{label}{} {name} {tail};", type_name(field))),
+            None => self.print_line(format_args!("{label}{} {name} {tail};", type_name(field))),
         }
     }
 
-    fn enumeration(&mut self, of: &EnumDescriptorProto) {
-        self.block(format_args!("enum {}", of.name()), |printer| {
-            printer.options(&of.options);
+    fn print_enum(&mut self, of: &EnumDescriptorProto) {
+        self.print_block(format_args!("enum {}", of.name()), |printer| {
+            printer.print_options(&of.options);
             for value in &of.value {
-                let options = brackets(assignments(&value.options));
-                printer.line(format_args!(
+                let options = format_bracketed(option_assignments(&value.options));
+                printer.print_line(format_args!(
                     "{} = {}{options};",
                     value.name(),
                     value.number()
                 ));
             }
             for it in &of.reserved_range {
-                printer.line(format_args!("reserved {} to {};", it.start(), it.end()));
+                printer.print_line(format_args!("reserved {} to {};", it.start(), it.end()));
             }
-            printer.reserved_names(&of.reserved_name);
+            printer.print_reserved_names(&of.reserved_name);
         });
     }
 
-    fn range(&mut self, keyword: &str, first: i32, last: i32) {
+    fn print_range(&mut self, keyword: &str, first: i32, last: i32) {
         match last {
-            FIELD_NUMBER_MAX.. => self.line(format_args!("{keyword} {first} to max;")),
-            _ if first == last => self.line(format_args!("{keyword} {first};")),
-            _ => self.line(format_args!("{keyword} {first} to {last};")),
+            FIELD_NUMBER_MAX.. => self.print_line(format_args!("{keyword} {first} to max;")),
+            _ if first == last => self.print_line(format_args!("{keyword} {first};")),
+            _ => self.print_line(format_args!("{keyword} {first} to {last};")),
         }
     }
 
-    fn reserved_names(&mut self, names: &[String]) {
+    fn print_reserved_names(&mut self, names: &[String]) {
         for name in names {
-            self.line(format_args!("reserved {};", quote(name)));
+            self.print_line(format_args!("reserved {};", quote(name)));
         }
     }
 
-    fn service(&mut self, service: &ServiceDescriptorProto) {
+    fn print_service(&mut self, service: &ServiceDescriptorProto) {
         let stream = |is_stream| if is_stream { "stream " } else { "" };
-        self.block(format_args!("service {}", service.name()), |printer| {
-            printer.options(&service.options);
+        self.print_block(format_args!("service {}", service.name()), |printer| {
+            printer.print_options(&service.options);
             for method in &service.method {
                 let head = format!(
                     "rpc {}({}{}) returns ({}{})",
@@ -212,14 +224,14 @@ impl Printer {
                     stream(method.server_streaming()),
                     method.output_type()
                 );
-                printer.block(head, |printer| printer.options(&method.options));
+                printer.print_block(head, |printer| printer.print_options(&method.options));
             }
         });
     }
 }
 
 /// Whether the field is a map or a group, and `message` is the type that it declares.
-fn declares(field: &FieldDescriptorProto, message: &DescriptorProto) -> bool {
+fn field_declares_type(field: &FieldDescriptorProto, message: &DescriptorProto) -> bool {
     let is_entry = message.options.as_ref().is_some_and(|it| it.map_entry());
     (field.r#type() == Type::Group || is_entry && field.label() == Label::Repeated)
         && field.type_name().rsplit('.').next() == Some(message.name())
@@ -233,7 +245,7 @@ fn type_name(field: &FieldDescriptorProto) -> String {
 }
 
 fn field_options(field: &FieldDescriptorProto) -> Vec<String> {
-    let mut options = assignments(&field.options);
+    let mut options = option_assignments(&field.options);
     if let Some(default) = &field.default_value {
         options.push(match field.r#type() {
             Type::String => format!("default = {}", quote(default)),
@@ -262,7 +274,7 @@ fn default_json_name(name: &str) -> String {
 }
 
 /// The standard options that are set, each as `name = value`.
-fn assignments(options: &Option<impl ReflectMessage>) -> Vec<String> {
+fn option_assignments(options: &Option<impl ReflectMessage>) -> Vec<String> {
     let Some(options) = options.as_ref().map(ReflectMessage::transcode_to_dynamic) else {
         return Vec::new();
     };
@@ -278,7 +290,7 @@ fn assignments(options: &Option<impl ReflectMessage>) -> Vec<String> {
     assignments.collect()
 }
 
-fn brackets(options: Vec<String>) -> String {
+fn format_bracketed(options: Vec<String>) -> String {
     match options.is_empty() {
         true => String::new(),
         false => format!(" [{}]", options.join(", ")),

@@ -20,7 +20,7 @@ use crate::numbers::float_to_json;
 
 pub(crate) fn validate(message: &MessageDescriptor, mut body: &[u8]) -> Result<(), Violation> {
     let steps_left = validation_steps_max(body.len());
-    Validator { steps_left }.message(message, &mut body, None, 0)
+    Validator { steps_left }.validate_message(message, &mut body, None, 0)
 }
 
 pub(crate) fn decode(message: MessageDescriptor, body: &[u8]) -> Result<Json, Violation> {
@@ -34,7 +34,7 @@ pub(crate) fn decode(message: MessageDescriptor, body: &[u8]) -> Result<Json, Vi
         .all_enums()
         .filter_map(|it| it.values().map(|it| it.name().len()).max());
     let steps_left = BODY_VALUES_MAX / (1 + fields.chain(values).max().unwrap_or(0) / 64);
-    Validator { steps_left }.message(&message, &mut { body }, None, 0)?;
+    Validator { steps_left }.validate_message(&message, &mut { body }, None, 0)?;
     let message = DynamicMessage::decode(message, body).map_err(Violation::new)?;
     Ok(message_to_json(&message))
 }
@@ -52,7 +52,7 @@ impl Validator {
 
     /// Validates a message's fields up to the end of `bytes`, or up to the end tag of `group`.
     /// Unknown fields are valid, as in every Protobuf library.
-    fn message(
+    fn validate_message(
         &mut self,
         message: &MessageDescriptor,
         bytes: &mut &[u8],
@@ -69,39 +69,40 @@ impl Validator {
             missing.extend(required.map(|field| field.number()));
         }
         while !bytes.is_empty() {
-            let (number, wire_type) = decode_key(bytes).map_err(|_| malformed())?;
+            let (number, wire_type) = decode_key(bytes).map_err(|_| malformed_error())?;
             if wire_type == WireType::EndGroup && group.take_if(|it| *it == number).is_some() {
                 break;
             }
             match message.get_field(number) {
                 Some(field) => self
-                    .field(&field, wire_type, bytes, depth)
+                    .validate_field(&field, wire_type, bytes, depth)
                     .map_err(|error| error.within(field.name()))?,
-                None => self.skip(number, wire_type, bytes)?,
+                None => self.skip_unknown_field(number, wire_type, bytes)?,
             }
             missing.remove(&number);
         }
         match missing.first().and_then(|it| message.get_field(*it)) {
-            _ if group.is_some() => Err(ends_early()),
+            _ if group.is_some() => Err(truncated_body_error()),
             Some(field) => Err(Violation::new("the field is required").within(field.name())),
             None => Ok(()),
         }
     }
 
-    fn skip(
+    fn skip_unknown_field(
         &mut self,
         number: u32,
         wire_type: WireType,
         bytes: &mut &[u8],
     ) -> Result<(), Violation> {
         let before = bytes.len();
-        skip_field(wire_type, number, bytes, DecodeContext::default()).map_err(|_| malformed())?;
+        skip_field(wire_type, number, bytes, DecodeContext::default())
+            .map_err(|_| malformed_error())?;
         // Charge per byte: the unknown field may be an extension, which `prost-reflect` can decode
         // into one value per byte.
         self.charge(1 + before - bytes.len())
     }
 
-    fn field(
+    fn validate_field(
         &mut self,
         field: &FieldDescriptor,
         wire_type: WireType,
@@ -117,7 +118,7 @@ impl Validator {
             && wire_type == WireType::LengthDelimited
             && !matches!(expected, WireType::LengthDelimited | WireType::StartGroup);
         if is_packed {
-            let mut values = delimited(bytes)?;
+            let mut values = read_length_delimited(bytes)?;
             while !values.is_empty() {
                 self.charge(1)?;
                 skip_number(expected, &mut values)?;
@@ -132,34 +133,36 @@ impl Validator {
         self.charge(1)?;
         match &kind {
             Kind::Message(of) if field.is_group() => {
-                self.message(of, bytes, Some(field.number()), depth + 1)
+                self.validate_message(of, bytes, Some(field.number()), depth + 1)
             }
-            Kind::Message(of) => self.message(of, &mut delimited(bytes)?, None, depth + 1),
-            Kind::String => str::from_utf8(delimited(bytes)?)
+            Kind::Message(of) => {
+                self.validate_message(of, &mut read_length_delimited(bytes)?, None, depth + 1)
+            }
+            Kind::String => str::from_utf8(read_length_delimited(bytes)?)
                 .map(drop)
                 .map_err(|_| Violation::new("the string is not UTF-8")),
-            Kind::Bytes => delimited(bytes).map(drop),
+            Kind::Bytes => read_length_delimited(bytes).map(drop),
             _ => skip_number(expected, bytes),
         }
     }
 }
 
 fn skip_number(wire_type: WireType, bytes: &mut &[u8]) -> Result<(), Violation> {
-    skip_field(wire_type, 1, bytes, DecodeContext::default()).map_err(|_| ends_early())
+    skip_field(wire_type, 1, bytes, DecodeContext::default()).map_err(|_| truncated_body_error())
 }
 
-fn delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Violation> {
+fn read_length_delimited<'a>(bytes: &mut &'a [u8]) -> Result<&'a [u8], Violation> {
     let length = decode_varint(bytes).ok();
     length
         .and_then(|length| bytes.split_off(..usize::try_from(length).ok()?))
-        .ok_or_else(ends_early)
+        .ok_or_else(truncated_body_error)
 }
 
-fn malformed() -> Violation {
+fn malformed_error() -> Violation {
     Violation::new("the bytes are not a Protobuf message")
 }
 
-fn ends_early() -> Violation {
+fn truncated_body_error() -> Violation {
     Violation::new("the message ends before this value does")
 }
 

@@ -14,7 +14,7 @@ fn record(name: &str, fields: Value) -> Value {
 }
 
 /// A record with one field, `f`.
-fn holding(of: Value) -> Value {
+fn record_with_field(of: Value) -> Value {
     record("R", json!([{"name": "f", "type": of}]))
 }
 
@@ -164,9 +164,12 @@ fn mistakes_in_a_schema_are_refused() {
     };
     let inner = record("Inner", json!([{"name": "x", "type": "int"}]));
     for (schema, expected) in [
-        (holding(json!("strng")), "strng"),
-        (holding(json!(["int", "int"])), "duplicate"),
-        (holding(holding(json!("int"))), "R is defined twice"),
+        (record_with_field(json!("strng")), "strng"),
+        (record_with_field(json!(["int", "int"])), "duplicate"),
+        (
+            record_with_field(record_with_field(json!("int"))),
+            "R is defined twice",
+        ),
         (json!({"type": "record", "fields": []}), "needs a `name`"),
         (record("no-dash", json!([])), "no-dash"),
         (
@@ -281,7 +284,11 @@ fn resolution_follows_the_specification() {
             "",
         ),
     ] {
-        assert_verdict(&avro(holding(reader)), &avro(holding(writer)), expected);
+        assert_verdict(
+            &avro(record_with_field(reader)),
+            &avro(record_with_field(writer)),
+            expected,
+        );
     }
 }
 

@@ -14,7 +14,7 @@ fn assert_widens(narrower: Value, wider: Value, reason: &str) {
     assert_verdict(&narrower, &wider, reason);
 }
 
-fn closed(fields: Value, required: &[&str]) -> Value {
+fn closed_object(fields: Value, required: &[&str]) -> Value {
     json!({"type": "object", "properties": fields, "required": required, "additionalProperties": false})
 }
 
@@ -105,8 +105,8 @@ fn field_can_be_added_to_a_closed_object_and_removed_from_an_open_one() {
     let two = json!({"a": {"type": "string"}, "b": {"type": "integer"}});
     let forbidden = "/b: the writer may send this field, and the reader forbids it";
     assert_widens(
-        closed(one.clone(), &["a"]),
-        closed(two.clone(), &["a"]),
+        closed_object(one.clone(), &["a"]),
+        closed_object(two.clone(), &["a"]),
         forbidden,
     );
     assert_widens(
@@ -129,8 +129,8 @@ fn field_can_be_added_to_a_closed_object_and_removed_from_an_open_one() {
 #[test]
 fn variants_of_a_union_are_matched_by_their_tags() {
     let internal =
-        |tag: &str, of| closed(json!({"tag": {"const": tag}, "x": {"type": of}}), &["tag"]);
-    let external = |tag: &str, of| closed(json!({tag: {"type": of}}), &[tag]);
+        |tag: &str, of| closed_object(json!({"tag": {"const": tag}, "x": {"type": of}}), &["tag"]);
+    let external = |tag: &str, of| closed_object(json!({tag: {"type": of}}), &[tag]);
     for variant in [&internal as &dyn Fn(&str, &'static str) -> Value, &external] {
         for keyword in ["oneOf", "anyOf"] {
             let old = json!({keyword: [variant("a", "integer"), variant("b", "string")]});
@@ -161,7 +161,7 @@ fn recursive_schemas_are_compared_through_references() {
     let tree = |name: &str, of| {
         let reference = json!({"$ref": format!("#/$defs/{name}")});
         let left = json!({"anyOf": [reference, {"type": "null"}]});
-        let node = closed(json!({"left": left, "value": {"type": of}}), &["value"]);
+        let node = closed_object(json!({"left": left, "value": {"type": of}}), &["value"]);
         json!({"$defs": {name: node}, "type": "array", "items": reference})
     };
     assert_widens(
@@ -187,7 +187,7 @@ fn keyword_without_a_rule_must_be_unchanged() {
 #[test]
 fn large_unions_and_enums_can_grow() {
     let variants = |count| {
-        let each = (0..count).map(|tag| closed(json!({"tag": {"const": tag}}), &["tag"]));
+        let each = (0..count).map(|tag| closed_object(json!({"tag": {"const": tag}}), &["tag"]));
         json!({"oneOf": Vec::from_iter(each)})
     };
     assert_widens(variants(200), variants(201), "no branch");

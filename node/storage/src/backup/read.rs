@@ -205,7 +205,7 @@ impl Reader {
     }
 
     fn count_rows(&mut self, chunk: &[u8]) -> Result<(), Error> {
-        let rows = chunk::rows(0, chunk, |key, value| {
+        let rows = chunk::for_each_row(0, chunk, |key, value| {
             self.section.recount.add(key, value);
             Ok(())
         });

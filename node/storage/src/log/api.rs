@@ -261,7 +261,7 @@ impl Log {
     /// # Errors
     /// [`Error::Purged`], [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Disk`].
     pub fn read(&self, from: u64, to_exclusive: u64, max_bytes: u64) -> Result<Vec<Record>, Error> {
-        read::records(&self.core, from, to_exclusive, max_bytes)
+        read::read_records(&self.core, from, to_exclusive, max_bytes)
     }
 
     /// Verifies about `max_bytes` of the records in `[from, to)` on the disk itself, bypassing all

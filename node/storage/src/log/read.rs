@@ -20,7 +20,7 @@ const GAP_BYTES_MAX: u64 = 2 * BLOCK;
 const READ_BYTES_MAX: u64 = 1 << 20;
 
 /// The records of `[from, to)`; see [`Log::read`](super::Log::read).
-pub(crate) fn records(
+pub(crate) fn read_records(
     core: &Core,
     from: u64,
     to: u64,

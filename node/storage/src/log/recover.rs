@@ -81,7 +81,7 @@ pub(crate) fn recover(
     // The remaining segments precede a gap in the numbering, so they were already purged.
     let released: Vec<_> = numbered.into_values().map(|used| used.segment).collect();
     scan.check_end(&free, &released)?;
-    check(
+    check_records_match_head(
         shard,
         &mut scan.head,
         &mut scan.index,
@@ -334,7 +334,7 @@ impl<'a> Scan<'a> {
 }
 
 /// Checks that the recovered records match the log's persisted metadata, `head`.
-fn check(
+fn check_records_match_head(
     shard: ShardId,
     head: &mut Head,
     records: &mut Index,

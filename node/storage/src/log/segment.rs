@@ -134,7 +134,7 @@ impl Segment {
         let path = dir.join(format!("{PREFIX}{number}"));
         let new = dir.join(format!("{PREFIX}{number}{NEW}"));
         File::create(&new)?;
-        Self::fill(&new, len).and_then(|()| fs::rename(&new, &path)).inspect_err(|_| {
+        Self::allocate_file(&new, len).and_then(|()| fs::rename(&new, &path)).inspect_err(|_| {
             if let Err(error) = fs::remove_file(&new) {
                 tracing::warn!(%error, path = %new.display(), "failed to remove an incomplete segment");
             }
@@ -146,7 +146,7 @@ impl Segment {
         Ok(Self::new(path, id, len, open))
     }
 
-    fn fill(new: &Path, len: u64) -> io::Result<()> {
+    fn allocate_file(new: &Path, len: u64) -> io::Result<()> {
         let file = open_synchronous(new, 0)?;
         reserve(&file, 0, len + BLOCK).or_else(|error| match error.kind() {
             io::ErrorKind::Unsupported => {

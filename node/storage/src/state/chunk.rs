@@ -47,7 +47,7 @@ impl Filling {
 }
 
 /// Calls `each` for every row of a whole, undamaged chunk; returns how many there are.
-pub(crate) fn rows(
+pub(crate) fn for_each_row(
     shard: u32,
     chunk: &[u8],
     mut each: impl FnMut(&[u8], &[u8]) -> Result<(), Error>,
@@ -111,7 +111,7 @@ mod tests {
             found.push((key.to_vec(), value.to_vec()));
             Ok(())
         };
-        assert_eq!(rows(0, &bytes, each).expect("it is whole"), 2);
+        assert_eq!(for_each_row(0, &bytes, each).expect("it is whole"), 2);
         assert_eq!(
             found,
             [

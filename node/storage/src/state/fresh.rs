@@ -174,7 +174,7 @@ impl Fresh {
 fn put_rows(shard: ShardId, map: &Map, txn: &mut RwTxn, chunk: &[u8]) -> Result<u64, FillError> {
     let mut lmdb = None;
     let mut stored = Vec::new();
-    let rows = chunk::rows(shard, chunk, |key, value| {
+    let rows = chunk::for_each_row(shard, chunk, |key, value| {
         if planted(Bug::ReceiptsNotInstalled) && key.first() == Some(&(Table::ProducerRun as u8)) {
             return Ok(());
         }

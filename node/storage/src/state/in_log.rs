@@ -161,8 +161,9 @@ pub(crate) fn add_reference(
     key: &[u8],
     place: Place,
 ) -> Result<(), heed::Error> {
-    let key = row_key(place.index, key);
-    map.in_log.put(txn, &key, &value(&key, place.len))
+    let key = reference_key(place.index, key);
+    map.in_log
+        .put(txn, &key, &encode_reference_value(&key, place.len))
 }
 
 /// Removes the reference from the row at `key` to record `index`.
@@ -172,7 +173,7 @@ pub(crate) fn remove_reference(
     key: &[u8],
     index: u64,
 ) -> Result<(), FillError> {
-    if map.in_log.delete(txn, &row_key(index, key))? {
+    if map.in_log.delete(txn, &reference_key(index, key))? {
         return Ok(());
     }
     let what = format!(
@@ -182,11 +183,11 @@ pub(crate) fn remove_reference(
     Err(Error::corrupt(map.path().display().to_string(), what).into())
 }
 
-fn row_key(index: u64, key: &[u8]) -> Vec<u8> {
+fn reference_key(index: u64, key: &[u8]) -> Vec<u8> {
     [&index.to_be_bytes(), key].concat()
 }
 
-fn value(key: &[u8], len: u32) -> [u8; 12] {
+fn encode_reference_value(key: &[u8], len: u32) -> [u8; 12] {
     let mut value = [0; 12];
     value[..4].copy_from_slice(&len.to_le_bytes());
     value[4..].copy_from_slice(
@@ -202,7 +203,9 @@ fn parse_reference<'a>(
 ) -> Result<(u64, &'a [u8], u32), Error> {
     let parts = key.split_first_chunk().zip(stored.first_chunk());
     match parts {
-        Some(((index, row), len)) if stored == value(key, u32::from_le_bytes(*len)) => {
+        Some(((index, row), len))
+            if stored == encode_reference_value(key, u32::from_le_bytes(*len)) =>
+        {
             Ok((u64::from_be_bytes(*index), row, u32::from_le_bytes(*len)))
         }
         _ => {

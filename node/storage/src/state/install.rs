@@ -86,7 +86,7 @@ impl Installer {
     pub async fn chunk(&mut self, bytes: Bytes) -> Result<(), Error> {
         let shard = self.state.core.shard;
         let last_key = &mut self.last_key;
-        let rows = chunk::rows(shard, &bytes, |key, _| {
+        let rows = chunk::for_each_row(shard, &bytes, |key, _| {
             if key <= last_key.as_slice() || key.len() > KEY_BYTES_MAX {
                 return Err(Error::BadChunk {
                     shard,

@@ -132,7 +132,7 @@ pub(crate) fn first(
         return Ok(Search::NOTHING);
     }
     let start = Key::new(from);
-    let levels = levels(overlays, |overlay| {
+    let levels = overlay_iterators(overlays, |overlay| {
         overlay.from(&start).take_while(|(key, _)| key[..] < *to)
     });
     if disk.empty {
@@ -140,7 +140,7 @@ pub(crate) fn first(
     }
     let table = disk.map.rows;
     let txn = disk.view()?.txn();
-    let rows = scan(
+    let rows = scan_disk_rows(
         table.get_greater_than_or_equal_to(txn, from),
         |key| key < to,
         |key| table.range(txn, &(Excluded(key), Excluded(to))),
@@ -159,7 +159,7 @@ pub(crate) fn last(
         return Ok(Search::NOTHING);
     }
     let end = Key::new(to);
-    let levels = levels(overlays, |overlay| {
+    let levels = overlay_iterators(overlays, |overlay| {
         overlay.below(&end).take_while(|(key, _)| key[..] >= *from)
     });
     if disk.empty {
@@ -167,7 +167,7 @@ pub(crate) fn last(
     }
     let table = disk.map.rows;
     let txn = disk.view()?.txn();
-    let rows = scan(
+    let rows = scan_disk_rows(
         table.get_lower_than(txn, to),
         |key| key >= from,
         |key| table.rev_range(txn, &(Included(from), Excluded(key))),
@@ -180,7 +180,7 @@ type Row<'d> = (&'d [u8], &'d [u8]);
 
 /// Iterates over a key range on disk, starting with the already fetched row `nearest`. Opening an
 /// LMDB range allocates, so `open_rest` is called only if more rows are needed, which is rare.
-fn scan<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
+fn scan_disk_rows<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
     nearest: heed::Result<Option<Row<'d>>>,
     is_in_range: impl Fn(&[u8]) -> bool,
     open_rest: impl Fn(&'d [u8]) -> heed::Result<R>,
@@ -198,7 +198,7 @@ fn scan<'d, R: Iterator<Item = heed::Result<Row<'d>>>>(
 }
 
 /// Opens an iterator over each overlay, for at most [`LEVELS_MAX`] overlays.
-fn levels<'a, L: Iterator>(
+fn overlay_iterators<'a, L: Iterator>(
     overlays: &[&'a Overlay],
     open: impl Fn(&'a Overlay) -> L,
 ) -> [Option<Peekable<L>>; LEVELS_MAX] {

@@ -41,9 +41,9 @@ impl Overlay {
     /// not keep its whole log entry in memory.
     pub fn set(&mut self, key: &[u8], value: Option<Value>) {
         let value = value.map(detach_from_entry);
-        self.add(key.len(), value.as_ref());
+        self.add_row_size(key.len(), value.as_ref());
         if let Some(old) = self.rows.insert(Key::new(key), value) {
-            self.subtract(key.len(), old.as_ref());
+            self.subtract_row_size(key.len(), old.as_ref());
         }
     }
 
@@ -55,11 +55,11 @@ impl Overlay {
             let old = if *needless {
                 self.rows.remove(&key)
             } else {
-                self.add(key_bytes, value.as_ref());
+                self.add_row_size(key_bytes, value.as_ref());
                 self.rows.insert(key, value)
             };
             if let Some(old) = old {
-                self.subtract(key_bytes, old.as_ref());
+                self.subtract_row_size(key_bytes, old.as_ref());
             }
         }
     }
@@ -80,13 +80,13 @@ impl Overlay {
         self.rows.iter()
     }
 
-    fn add(&mut self, key_bytes: usize, value: Option<&Value>) {
+    fn add_row_size(&mut self, key_bytes: usize, value: Option<&Value>) {
         let (cost, in_log) = row_sizes(key_bytes, value);
         self.cost += cost;
         self.in_log += in_log;
     }
 
-    fn subtract(&mut self, key_bytes: usize, value: Option<&Value>) {
+    fn subtract_row_size(&mut self, key_bytes: usize, value: Option<&Value>) {
         let (cost, in_log) = row_sizes(key_bytes, value);
         self.cost -= cost;
         self.in_log -= in_log;

@@ -19,13 +19,15 @@ pub(super) fn schema(dice: Dice, depth: usize) -> Value {
         // A union may have only one branch of each kind.
         true => (0..13)
             .filter(|kind| *kind == 0 || dice.one_in(kind, 4))
-            .filter_map(|kind| of_kind(dice.at("branch"), kind, depth))
+            .filter_map(|kind| schema_of_kind(dice.at("branch"), kind, depth))
             .collect(),
-        false => of_kind(dice, dice.below("kind", 18), depth).unwrap_or_else(|| "int".into()),
+        false => {
+            schema_of_kind(dice, dice.below("kind", 18), depth).unwrap_or_else(|| "int".into())
+        }
     }
 }
 
-fn of_kind(dice: Dice, kind: usize, depth: usize) -> Option<Value> {
+fn schema_of_kind(dice: Dice, kind: usize, depth: usize) -> Option<Value> {
     let name = format!(
         "n{}.T{kind}_{}",
         dice.place,
@@ -93,7 +95,7 @@ fn encode(dice: Dice, schema: &Value) -> Vec<u8> {
 #[test]
 fn verdicts_agree_with_another_library_and_its_reader_accepts_the_data() {
     for_each_change(|dice, writer| {
-        let texts = [dice, writer].map(|it| of_kind(it, 12, 2).unwrap());
+        let texts = [dice, writer].map(|it| schema_of_kind(it, 12, 2).unwrap());
         let context = format!("reader: {}\nwriter: {}", texts[0], texts[1]);
         let [reader, writer] = texts.each_ref().map(|it| parse(Format::Avro, it));
         let [their_reader, their_writer] = texts

@@ -25,7 +25,7 @@ fn damage(dice: Dice, original: &[u8]) -> Vec<u8> {
 }
 
 /// Parses the damaged text and uses the result, which must not panic. Returns whether it parsed.
-fn exercise(dice: Dice, original: &Schema, damaged: &str) -> Option<bool> {
+fn parse_and_exercise(dice: Dice, original: &Schema, damaged: &str) -> Option<bool> {
     let Ok(schema) = Schema::parse(original.format(), damaged, &[]) else {
         return Some(false);
     };
@@ -59,7 +59,7 @@ fn damaged_text_is_refused_or_works() {
             _ => parse(Format::Protobuf, dice.pick("file", &[ORDER, LEGACY])),
         };
         let damaged = damage(dice, original.text().as_bytes());
-        exercise(dice, &original, &String::from_utf8_lossy(&damaged))
+        parse_and_exercise(dice, &original, &String::from_utf8_lossy(&damaged))
     });
 }
 
@@ -70,6 +70,6 @@ fn damaged_descriptor_is_refused_or_works() {
         let original = dice.pick("file", &originals.each_ref());
         let descriptor = STANDARD.decode(original.descriptor("a.proto").unwrap());
         let damaged = STANDARD.encode(damage(dice, &descriptor.unwrap()));
-        exercise(dice, original, &damaged)
+        parse_and_exercise(dice, original, &damaged)
     });
 }

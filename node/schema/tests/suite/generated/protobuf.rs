@@ -43,7 +43,7 @@ pub(super) fn file(dice: Dice) -> String {
     format!("syntax = 'proto{syntax}'; {outer} {inner} enum State {{ NEW = 0; PAID = 1; }}")
 }
 
-fn outer_of(schema: &Schema) -> MessageDescriptor {
+fn outer_message(schema: &Schema) -> MessageDescriptor {
     let encoded = STANDARD.decode(schema.descriptor("a.proto").unwrap());
     let mut pool = DescriptorPool::new();
     pool.decode_file_descriptor_proto(encoded.unwrap().as_slice())
@@ -96,7 +96,7 @@ fn compatible_reader_accepts_the_writers_messages() {
         assert_eq!(printed.descriptor("a"), writer.descriptor("a"), "{context}");
 
         let is_compatible = reader.can_read(&writer).is_ok();
-        let [read, written] = [&reader, &writer].map(outer_of);
+        let [read, written] = [&reader, &writer].map(outer_message);
         for index in 0..10 {
             let body = message(dice.at(index), written.clone(), 3).encode_to_vec();
             assert!(writer.decode(&body).is_ok(), "{context}");
