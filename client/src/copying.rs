@@ -305,7 +305,7 @@ impl Run {
     async fn open(copying: &mut Copying) -> Result<Self, Error> {
         let core = copying.core.unbound();
         let target = Queues::new(core.calls.clone())
-            .definition(&copying.to)
+            .read_definition(&copying.to)
             .await?
             .queue;
         let seen = Kv::new(core.calls.clone())

@@ -237,7 +237,7 @@ impl Transaction {
             .copied()
             .map(StepOutcome::from_wire)
             .collect();
-        Ok((transaction::results(done).0, outcomes))
+        Ok((transaction::results_from_wire(done).0, outcomes))
     }
 
     fn with_join(mut self, kind: JoinKind, key: String, join: Result<v1::Join, Error>) -> Self {

@@ -169,11 +169,11 @@ impl Kv {
             let (sessions, plain): (Vec<_>, Vec<_>) =
                 (entries.into_iter()).partition(|entry| entry.key.starts_with(SESSION_PREFIX));
             let batches = plain.chunks(TRANSACTION_PARTS_MAX);
-            try_join_all(batches.map(|batch| self.calls.write(self.deletion(batch)))).await?;
+            try_join_all(batches.map(|batch| self.calls.write(self.delete_request(batch)))).await?;
             // Delete each MQTT session alone and with a long timeout: ending one takes several
             // commits, and a retry could end a new session with the same id.
             for some in sessions.chunks(SESSIONS_AT_ONCE) {
-                let each = some.chunks(1).map(|one| self.deletion(one));
+                let each = some.chunks(1).map(|one| self.delete_request(one));
                 try_join_all(each.map(|it| self.calls.write_with_long_timeout(it))).await?;
             }
             if !more {
@@ -182,7 +182,7 @@ impl Kv {
         }
     }
 
-    fn deletion(&self, entries: &[KvEntry]) -> v1::TransactRequest {
+    fn delete_request(&self, entries: &[KvEntry]) -> v1::TransactRequest {
         let delete = |entry: &KvEntry| v1::Put {
             key: entry.key.clone(),
             delete: true,

@@ -107,7 +107,7 @@ impl Moving {
         }
         self.moved = 0;
         let target = Queues::new(self.core.calls.unbound())
-            .definition(&self.to)
+            .read_definition(&self.to)
             .await?;
         let has_priorities = target.queue.settings.priorities;
         let Err(error) = self.run_in(self.core.clone(), has_priorities).await else {

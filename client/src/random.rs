@@ -53,6 +53,6 @@ impl Random for SystemRandom {
 }
 
 /// A unique name: 128 random bits in hexadecimal.
-pub(crate) fn name(random: &dyn Random) -> String {
+pub(crate) fn unique_name(random: &dyn Random) -> String {
     format!("{:016x}{:016x}", random.next_u64(), random.next_u64())
 }

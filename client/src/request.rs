@@ -89,7 +89,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
 
     /// The partitions that can take a request, in the order of preference. Empty if the queue has
     /// none.
-    async fn candidates(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
+    async fn candidate_partitions(&self, meta: &Meta, end: Instant) -> Result<Vec<u32>, Error> {
         let core = with_deadline(end, self.core());
         let partitions = core.counts().get(&core.calls, self.name()).await?;
         if partitions == 0 {
@@ -116,7 +116,7 @@ impl<T, C: Codec<T>> Queue<T, C> {
     ) -> Result<Vec<Core>, Error> {
         meta.headers
             .retain(|(name, _)| name != REPLY_PARTITION && name != REPLY_QUEUE);
-        let mut candidates = self.candidates(&meta, end).await?;
+        let mut candidates = self.candidate_partitions(&meta, end).await?;
         let mut full = None;
         let mut sent_bytes = 0;
         loop {

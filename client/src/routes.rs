@@ -112,7 +112,7 @@ impl Router {
         let mut maybe_applied = false;
         loop {
             let failed = match self
-                .current()
+                .current_router()
                 .call(deadline, attempt_timeout, &attempt)
                 .await
             {
@@ -154,7 +154,7 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.current()
+        self.current_router()
             .call_any(only, deadline, attempt)
             .await
             .inspect(|_| self.refresh_members_periodically())
@@ -170,7 +170,9 @@ impl Router {
         F: Fn(Channel) -> Fut,
         Fut: Future<Output = Result<T, Status>>,
     {
-        self.current().call_each(attempt_timeout, attempt).await
+        self.current_router()
+            .call_each(attempt_timeout, attempt)
+            .await
     }
 
     /// See [`ShardRouter::record_stream_end`].
@@ -198,7 +200,7 @@ impl Router {
 
     /// See [`ShardRouter::no_leader_error`].
     pub(crate) fn no_leader_error(&self, started: Instant) -> Error {
-        self.current().no_leader_error(started)
+        self.current_router().no_leader_error(started)
     }
 
     /// Starts refreshing the member list. Call it only after a success, or a wrong password would
@@ -206,10 +208,10 @@ impl Router {
     /// too.
     fn refresh_members_periodically(&self) {
         self.shared.first.refresh_members_periodically();
-        self.current().refresh_members_periodically();
+        self.current_router().refresh_members_periodically();
     }
 
-    fn current(&self) -> Arc<ShardRouter> {
+    fn current_router(&self) -> Arc<ShardRouter> {
         self.router_for(match &self.target {
             Target::Shard(id) => (*id, 0),
             Target::Namespace(name) => {

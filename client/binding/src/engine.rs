@@ -122,7 +122,7 @@ impl Waiting {
     pub fn spawn(self, done: impl FnOnce(Reply) + Send + 'static) -> AbortHandle {
         let mut done = Once(Some(done));
         self.runtime
-            .spawn(self.rest.map(move |reply| done.call(|| reply)))
+            .spawn(self.rest.map(move |reply| done.reply_once(|| reply)))
             .abort_handle()
     }
 }
@@ -130,7 +130,7 @@ impl Waiting {
 struct Once<F: FnOnce(Reply)>(Option<F>);
 
 impl<F: FnOnce(Reply)> Once<F> {
-    fn call(&mut self, reply: impl FnOnce() -> Reply) {
+    fn reply_once(&mut self, reply: impl FnOnce() -> Reply) {
         if let Some(done) = self.0.take() {
             done(reply());
         }
@@ -140,7 +140,7 @@ impl<F: FnOnce(Reply)> Once<F> {
 impl<F: FnOnce(Reply)> Drop for Once<F> {
     fn drop(&mut self) {
         // The call had started, so it may have taken effect.
-        self.call(|| {
+        self.reply_once(|| {
             failure::reply(&Error::Unknown {
                 cause: Box::new(Error::Closed("client")),
             })

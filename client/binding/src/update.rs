@@ -27,7 +27,11 @@ const DEPENDENT: [(&str, &str); 4] = [
     ("rate", "burst"),
 ];
 
-pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Result<(), Error> {
+pub(crate) async fn update_queue(
+    client: &Client,
+    name: &str,
+    changes: &Changes,
+) -> Result<(), Error> {
     // Accept `partitions` among the changes, so that settings can be read, edited and written back.
     let changes = &mut changes.clone();
     let wanted = changes
@@ -46,7 +50,7 @@ pub(crate) async fn queue(client: &Client, name: &str, changes: &Changes) -> Res
     client.queues().modify(name, change).await.map(drop)
 }
 
-pub(crate) async fn subscription(
+pub(crate) async fn update_subscription(
     client: &Client,
     queue: &str,
     name: &str,

@@ -102,8 +102,9 @@ fn random_tail(length: usize, noise: &mut Noise) -> String {
 
 fn random_fields(noise: &mut Noise) -> [String; 6] {
     let name = noise.pick_word(NAMES);
-    let number = noise.below(1_000_000);
-    let [month, day, hour, minute, second] = [12, 28, 23, 59, 59].map(|end| 1 + noise.below(end));
+    let number = noise.random_below(1_000_000);
+    let [month, day, hour, minute, second] =
+        [12, 28, 23, 59, 59].map(|end| 1 + noise.random_below(end));
     [
         format!(r#""id":"{:016x}","#, noise.next()),
         format!(
@@ -116,10 +117,10 @@ fn random_fields(noise: &mut Noise) -> [String; 6] {
         ),
         format!(
             r#""address":{{"street":"{} {} Street","city":"{}","postcode":"{:05}"}},"#,
-            1 + noise.below(300),
+            1 + noise.random_below(300),
             noise.pick_word(PLACES),
             noise.pick_word(PLACES),
-            noise.below(100_000)
+            noise.random_below(100_000)
         ),
         format!(
             r#""payment":{{"method":"{}","currency":"{}"}},"#,
@@ -132,22 +133,22 @@ fn random_fields(noise: &mut Noise) -> [String; 6] {
 fn random_item(noise: &mut Noise) -> String {
     format!(
         r#"{{"sku":"SKU-{:05}","title":"{} {}","quantity":{},"unit_price":{}.{:02}}},"#,
-        noise.below(20_000),
+        noise.random_below(20_000),
         noise.pick_word(KINDS),
         noise.pick_word(GOODS),
-        1 + noise.below(5),
-        noise.below(200),
-        noise.below(100)
+        1 + noise.random_below(5),
+        noise.random_below(200),
+        noise.random_below(100)
     )
 }
 
 impl Noise {
-    fn below(&mut self, end: u64) -> u64 {
+    fn random_below(&mut self, end: u64) -> u64 {
         self.next() % end
     }
 
     fn pick_word(&mut self, words: &'static str) -> &'static str {
-        let nth = self.below(words.split(' ').count() as u64);
+        let nth = self.random_below(words.split(' ').count() as u64);
         words.split(' ').nth(nth as usize).unwrap_or_default()
     }
 }

@@ -21,7 +21,7 @@ static NOISE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 /// Fills the pool, which would otherwise delay the first message of a run.
-pub(crate) fn prepare() {
+pub(crate) fn fill_pool() {
     LazyLock::force(&NOISE);
 }
 

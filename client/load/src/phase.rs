@@ -49,7 +49,7 @@ pub struct Clock {
 impl Clock {
     /// The clock for a load that runs for a fixed time.
     pub(crate) fn timed(load: &Load) -> Self {
-        crate::payload::prepare();
+        crate::payload::fill_pool();
         let start = Instant::now();
         let from = start + load.warmup;
         Self {
@@ -61,7 +61,7 @@ impl Clock {
 
     /// The clock for a load that runs until all its messages are done.
     pub(crate) fn open_ended() -> Self {
-        crate::payload::prepare();
+        crate::payload::fill_pool();
         let start = Instant::now();
         Self {
             start,

@@ -226,7 +226,7 @@ impl QueueDetails {
     }
 
     /// Fails unless every partition has responded.
-    pub(crate) fn complete(self) -> Result<QueueInfo, Error> {
+    pub(crate) fn require_all_partitions(self) -> Result<QueueInfo, Error> {
         self.unavailable
             .into_iter()
             .next()

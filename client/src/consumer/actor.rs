@@ -175,7 +175,7 @@ impl Actor {
         let ask = sync_interval(&stream.attached);
         let sync = tokio::time::sleep(ask);
         tokio::pin!(idle, sync);
-        while stream.mode == self.opener.mode() {
+        while stream.mode == self.opener.attach_only_settings() {
             self.todo.retiring.clear();
             self.todo.wake();
             let send = self.todo.has_next();
@@ -308,7 +308,7 @@ impl Actor {
             }
             Some(Response::Revoked(revoked)) => {
                 for (position, token) in self.shared.revoke(&revoked) {
-                    let release = Item::give_back(position, token, self.timeout);
+                    let release = Item::quiet_release(position, token, self.timeout);
                     self.todo.settles.push(release);
                 }
             }

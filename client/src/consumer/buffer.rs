@@ -94,6 +94,7 @@ pub(super) struct State {
     pub(super) resent: Resent,
     /// The highest lease token that the application has taken.
     pub(super) last_taken: u64,
+    /// The value of `last_taken` when the current stream began.
     pub(super) last_taken_before_stream: u64,
     pub(super) order: v1::Order,
     /// Messages are acknowledged before delivery, so the buffer survives the loss of a stream.

@@ -281,12 +281,14 @@ impl Group {
             return false;
         }
         let loads = state.loads();
-        let surplus = state.turns.step(&loads, state.next, Instant::now());
+        let surplus = state
+            .turns
+            .rotate_credit(&loads, state.next, Instant::now());
         // Update the credit first, or the released messages would be redelivered at once.
         state.send_credits();
         for partition in surplus {
             let common = &state.sessions[partition].common;
-            common.give_back(common.shared.drop_untaken());
+            common.release_dropped(common.shared.drop_untaken());
         }
         let is_buffered = loads.iter().any(|load| load.buffered > 0);
         if is_buffered && total_held(&loads) < state.turns.limit() {
@@ -519,7 +521,7 @@ impl State {
 impl Session {
     fn poll_next(&self, cx: &mut Context<'_>) -> Next {
         let (next, dropped) = self.common.shared.poll_next(cx);
-        self.common.give_back(dropped);
+        self.common.release_dropped(dropped);
         next.map(|next| next.map(|next| next.map(|delivery| (delivery, self.common.clone()))))
     }
 

@@ -56,17 +56,17 @@ impl SessionHandle {
     /// The next delivery of this session.
     pub(super) fn pop(self: &Arc<Self>) -> Option<(v1::Delivery, Arc<Self>)> {
         let (delivery, dropped) = self.shared.pop();
-        self.give_back(dropped);
+        self.release_dropped(dropped);
         delivery.map(|delivery| (delivery, self.clone()))
     }
 
     /// Releases messages dropped for an expired lease. The local estimate is early, so the server
     /// may still consider them leased. Releasing redelivers them at once and counts no failure.
-    pub(super) fn give_back(&self, dropped: Vec<(u64, u64)>) {
+    pub(super) fn release_dropped(&self, dropped: Vec<(u64, u64)>) {
         for (position, token) in dropped {
             // If the task has ended, so has the session, and the server releases the message
             // itself.
-            let mut item = Item::give_back(position, token, self.timeout);
+            let mut item = Item::quiet_release(position, token, self.timeout);
             if self.executes_runs && !self.shared.was_taken_earlier(token) {
                 item.delay_ms = quorate_terms::workflows::UNOPENED_DELAY_MS;
             }
@@ -232,7 +232,7 @@ impl Held {
         ) {
             self.common
                 .shared
-                .give_back(self.position, self.token, &self.key);
+                .mark_returned(self.position, self.token, &self.key);
         }
     }
 

@@ -438,7 +438,7 @@ impl<T, C> Consumer<T, C> {
     pub(crate) fn release_untaken(&mut self) {
         for common in self.group.session_handles() {
             if common.executes_runs {
-                common.give_back(common.shared.drop_untaken());
+                common.release_dropped(common.shared.drop_untaken());
             }
             while let Some(taken) = common.pop() {
                 match Self::raw_delivery(taken) {

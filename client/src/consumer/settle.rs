@@ -67,7 +67,7 @@ impl Item {
     }
 
     /// A best-effort release of a message that was dropped from the buffer.
-    pub(super) fn give_back(position: u64, token: u64, timeout: Duration) -> Self {
+    pub(super) fn quiet_release(position: u64, token: u64, timeout: Duration) -> Self {
         Self {
             quiet: true,
             ..Self::new(position, token, Outcome::release().into(), timeout, None)
@@ -109,9 +109,9 @@ pub(super) struct Settles {
     waiting: VecDeque<Item>,
     sent: BTreeMap<u64, Sent>,
     next_id: u64,
-    /// Whether to send an empty settle, which fetches the server time. The next field holds the id
-    /// and send time of one in flight.
+    /// Whether to send an empty settle, which fetches the server time.
     ask: bool,
+    /// The id and send time of the server time request in flight.
     asked: Option<(u64, Instant)>,
 }
 
@@ -224,7 +224,7 @@ impl Settles {
         let tokens: Vec<u64> = over.map(|item| item.token).collect();
         let mut done = 0;
         let mut extended = Vec::new();
-        shared.revoke_with(&settled.revoked);
+        shared.drop_revoked(&settled.revoked);
         let refused = rejections_by_token(&items, &settled.refused);
         for item in items {
             let result = match refused.get(&item.token).copied().flatten() {

@@ -208,7 +208,7 @@ fn pending_settlements_time_out() {
 fn releasing_a_dropped_delivery_is_best_effort() {
     let shared = SessionBuffer::default();
     let mut settles = Settles::default();
-    settles.push(Item::give_back(1, 11, Duration::from_secs(9)));
+    settles.push(Item::quiet_release(1, 11, Duration::from_secs(9)));
     let settle = settles.next().unwrap();
     assert_eq!(settle.ranges[0].outcome(), v1::Outcome::Release);
     settles.on_settled(
@@ -220,9 +220,9 @@ fn releasing_a_dropped_delivery_is_best_effort() {
         &shared,
     );
     assert!(shared.take_failures().is_empty());
-    settles.push(Item::give_back(2, 12, Duration::from_secs(9)));
+    settles.push(Item::quiet_release(2, 12, Duration::from_secs(9)));
     settles.next();
-    settles.push(Item::give_back(3, 13, Duration::from_secs(9)));
+    settles.push(Item::quiet_release(3, 13, Duration::from_secs(9)));
     settles.rewind();
     assert!(settles.is_empty());
 }

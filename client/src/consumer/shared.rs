@@ -366,7 +366,7 @@ impl SessionBuffer {
 
     /// Drops the leases that the server revoked because this consumer returned an earlier message.
     /// Matches by token, since new leases of the same messages may already be buffered.
-    pub(super) fn revoke_with(&self, all: &[v1::Revoked]) {
+    pub(super) fn drop_revoked(&self, all: &[v1::Revoked]) {
         if !all.is_empty() {
             let gone = |delivery: &v1::Delivery| {
                 all.iter()
@@ -380,7 +380,7 @@ impl SessionBuffer {
     }
 
     /// Records that the application is returning a message, which blocks those ordered behind it.
-    pub(super) fn give_back(&self, position: u64, token: u64, key: &Bytes) {
+    pub(super) fn mark_returned(&self, position: u64, token: u64, key: &Bytes) {
         let mut state = self.state.lock();
         match state.order {
             v1::Order::Total => drop(

@@ -88,7 +88,7 @@ fn run_that_was_taken_on_an_earlier_stream_is_not_released_as_unopened() {
         ..Default::default()
     };
     attach(&session.shared, &resumed);
-    session.give_back(vec![(1, 10), (2, 11)]);
+    session.release_dropped(vec![(1, 10), (2, 11)]);
     for delay_ms in [0, quorate_terms::workflows::UNOPENED_DELAY_MS] {
         assert_matches!(sent.try_recv(), Ok(Command::Settle(it)) if it.delay_ms == delay_ms);
     }
@@ -190,7 +190,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
     let shared = total_order_buffer();
     pop(&shared);
     pop(&shared);
-    shared.give_back(2, 11, &Bytes::new());
+    shared.mark_returned(2, 11, &Bytes::new());
     assert!(pop_all(&shared).is_empty(), "3 and 4 are buffered");
     shared.forget(11);
     push(&shared, vec![delivery(5, 14)]); // was already in flight
@@ -202,7 +202,7 @@ fn totally_ordered_queue_withholds_later_messages_until_a_release_is_confirmed()
         first_token,
         is_removed: false,
     };
-    shared.revoke_with(&[gone(3, 2, 12), gone(5, 1, 14)]);
+    shared.drop_revoked(&[gone(3, 2, 12), gone(5, 1, 14)]);
     shared.on_settle_answered(11);
     assert_eq!(pop_all(&shared), [15, 16]);
 }
@@ -230,7 +230,7 @@ fn key_ordered_queue_withholds_only_messages_with_the_same_key() {
         vec![of_key(1, "a"), of_key(2, "a"), of_key(3, "b")],
     );
     pop(&shared);
-    shared.give_back(1, 10, &Bytes::from("a"));
+    shared.mark_returned(1, 10, &Bytes::from("a"));
     assert_eq!(pop_all(&shared), [12], "the one of key b");
     shared.on_settle_answered(10);
     assert_eq!(pop_all(&shared), [11]);
@@ -257,7 +257,7 @@ fn buffered_auto_acked_messages_survive_a_reconnect() {
 fn confirmed_release_unblocks_later_messages() {
     let shared = total_order_buffer();
     pop(&shared);
-    shared.give_back(1, 10, &Bytes::new());
+    shared.mark_returned(1, 10, &Bytes::new());
     assert!(pop_all(&shared).is_empty());
     shared.on_settle_answered(10);
     assert_eq!(pop_all(&shared), [11, 12, 13]);
@@ -268,7 +268,7 @@ fn unconfirmed_release_still_blocks_later_messages_after_a_reconnect() {
     for (resumed, settling, handed_out) in [(true, true, 0), (true, false, 2), (false, true, 2)] {
         let shared = total_order_buffer();
         pop(&shared);
-        shared.give_back(1, 10, &Bytes::new());
+        shared.mark_returned(1, 10, &Bytes::new());
         if !settling {
             shared.forget(10);
         }
@@ -374,7 +374,7 @@ async fn expired_lease_on_a_totally_ordered_queue_drops_later_buffered_messages(
         first_token,
         is_removed: false,
     };
-    shared.revoke_with(&[gone(2, 4, 11), gone(6, 1, 15)]);
+    shared.drop_revoked(&[gone(2, 4, 11), gone(6, 1, 15)]);
     push(
         &shared,
         vec![v1::Delivery {

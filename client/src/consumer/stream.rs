@@ -27,7 +27,7 @@ pub(super) struct Stream {
     pub(super) attached: v1::Attached,
     /// When the attach request was sent.
     pub(super) asked: Instant,
-    /// Settings that only a new attach can change; see [`Opener::mode`].
+    /// Settings that only a new attach can change; see [`Opener::attach_only_settings`].
     pub(super) mode: (i32, bool),
 }
 
@@ -49,7 +49,7 @@ impl Opener {
         }
     }
 
-    pub(super) fn mode(&self) -> (i32, bool) {
+    pub(super) fn attach_only_settings(&self) -> (i32, bool) {
         (self.attach.role, self.attach.discards)
     }
 
@@ -63,7 +63,7 @@ impl Opener {
             responses,
             attached,
             asked,
-            mode: self.mode(),
+            mode: self.attach_only_settings(),
         })
     }
 }

@@ -140,14 +140,19 @@ impl Turns {
         ends
     }
 
-    /// Whether [`Turns::step`] may have something to do even if no load changes.
+    /// Whether [`Turns::rotate_credit`] may have something to do even if no load changes.
     pub(crate) fn needs_timer(&self) -> bool {
         !self.waiting.is_empty() || self.surplus_since.is_some()
     }
 
     /// Rotates credit among the partitions, and returns those whose buffered messages must be
     /// released. `next` is the partition that the application takes from next.
-    pub(crate) fn step(&mut self, loads: &[Load], next: usize, now: Instant) -> Vec<usize> {
+    pub(crate) fn rotate_credit(
+        &mut self,
+        loads: &[Load],
+        next: usize,
+        now: Instant,
+    ) -> Vec<usize> {
         let used: usize = loads.iter().map(|load| load.held + load.buffered).sum();
         if used <= self.limit() {
             self.surplus_since = None;
@@ -230,19 +235,19 @@ mod tests {
         let start = Instant::now();
         let full = loads([(1, 0), (0, 1), (0, 1)]);
         let idle = loads([(0, 0); 3]);
-        assert!(turns.step(&full, 1, start).is_empty());
+        assert!(turns.rotate_credit(&full, 1, start).is_empty());
         let now = start + GRACE;
-        assert_eq!(turns.step(&full, 1, now), [1, 2]);
+        assert_eq!(turns.rotate_credit(&full, 1, now), [1, 2]);
         assert_eq!(turns.credits(), [1, 0, 0]);
         assert!(turns.on_message_taken(0));
         for (partition, credits) in [(1, [0, 1, 0]), (2, [0, 0, 1]), (0, [1, 0, 0])] {
-            turns.step(&idle, 0, now);
+            turns.rotate_credit(&idle, 0, now);
             assert_eq!(turns.credits(), credits);
             assert!(turns.on_message_taken(partition));
         }
         // Empty partitions keep their credit.
         for seconds in 0..3 {
-            turns.step(&idle, 0, now + Duration::from_secs(seconds));
+            turns.rotate_credit(&idle, 0, now + Duration::from_secs(seconds));
         }
         assert_eq!(turns.credits(), [1, 1, 1]);
         assert!(!turns.needs_timer());

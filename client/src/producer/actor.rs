@@ -202,7 +202,9 @@ impl Actor {
                     };
                     used = Instant::now();
                     if let Some(batch) = self.ledger.next(&self.queue) {
-                        permit.send(v1::PublishRequest { request: Some(compressor.request(batch)) });
+                        permit.send(v1::PublishRequest {
+                            request: Some(compressor.encode_batch(batch)),
+                        });
                     }
                 }
                 moved = &mut probe => {

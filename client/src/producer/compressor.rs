@@ -29,7 +29,7 @@ impl Compressor {
     }
 
     /// Compresses the batch if that saves at least an eighth.
-    pub(super) fn request(&mut self, batch: PublishBatch) -> Request {
+    pub(super) fn encode_batch(&mut self, batch: PublishBatch) -> Request {
         let bytes = if self.is_enabled {
             batch.encoded_len()
         } else {
@@ -64,7 +64,7 @@ mod tests {
             messages: vec![message.to_vec().into()],
             ..PublishBatch::default()
         };
-        matches!(compressor.request(batch), Request::CompressedBatch(_))
+        matches!(compressor.encode_batch(batch), Request::CompressedBatch(_))
     }
 
     #[test]

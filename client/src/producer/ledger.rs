@@ -88,9 +88,9 @@ pub(super) struct Ledger {
     /// flight.
     stored: u64,
     pub(super) limits: BatchLimits,
-    /// The total size of `waiting`, in bytes. The next field counts the messages that a flush waits
-    /// for.
+    /// The total size of `waiting`, in bytes.
     waiting_bytes: usize,
+    /// How many messages at the front of `waiting` skip the linger, because a flush waits for them.
     hurried: usize,
 }
 

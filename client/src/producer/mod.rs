@@ -196,7 +196,7 @@ impl<T, C: Codec<T>> ProducerBuilder<T, C> {
         let is_named = self.session.is_some();
         let session = self
             .session
-            .unwrap_or_else(|| random::name(calls.router.random()));
+            .unwrap_or_else(|| random::unique_name(calls.router.random()));
         let ttl_ms = millis("ttl", self.ttl)?;
         let opener = stream::Opener::new(&calls, session.clone(), ttl_ms, self.queue.clone());
         let stream = opener

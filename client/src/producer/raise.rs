@@ -107,7 +107,7 @@ impl Sessions {
     /// count has reached all partitions.
     async fn probe_partition_count(&self) -> Option<u32> {
         let calls = &self.settings.calls;
-        let name = random::name(calls.router.random());
+        let name = random::unique_name(calls.router.random());
         let opener = Opener::new(calls, name, PROBE_TTL_MS, self.settings.queue.clone());
         let stream = Box::pin(opener.open(Instant::now() + RECOUNT_TIMEOUT))
             .await

@@ -145,7 +145,9 @@ impl Queues {
                 .unavailable
                 .retain(|(_, error)| error.reason() != Some(&Reason::UnknownQueue));
         }
-        all.into_iter().map(QueueDetails::complete).collect()
+        all.into_iter()
+            .map(QueueDetails::require_all_partitions)
+            .collect()
     }
 
     /// Returns a queue with its settings and statistics.
@@ -153,7 +155,7 @@ impl Queues {
     /// # Errors
     /// [`Error::Refused`] with reason `UNKNOWN_QUEUE`; [`Error::NoLeader`].
     pub async fn show(&self, name: &str) -> Result<QueueInfo, Error> {
-        self.details(name).await?.complete()
+        self.details(name).await?.require_all_partitions()
     }
 
     /// Checks a queue's forward rules and routes: for a deleted target, a cycle, or an owner who
@@ -265,7 +267,7 @@ impl Queues {
         name: &str,
         compression: Compression,
     ) -> Result<bool, Error> {
-        if self.definition(name).await?.compression == compression {
+        if self.read_definition(name).await?.compression == compression {
             return Ok(false);
         }
         let change = |spec: QueueSpec| Ok(spec.compression(compression));

@@ -158,8 +158,9 @@ impl Queues {
     /// # Errors
     /// Same as [`Queues::show`].
     pub async fn details(&self, name: &str) -> Result<QueueDetails, Error> {
-        let mut details = self.definition(name).await?;
-        let stat = |calls| async move { Ok(Self::new(calls).definition(name).await?.queue.stat) };
+        let mut details = self.read_definition(name).await?;
+        let stat =
+            |calls| async move { Ok(Self::new(calls).read_definition(name).await?.queue.stat) };
         let stats = partition_callers(&self.calls, self.partitions_to_sum(&details))
             .map(|calls| retry_until_defined(calls, stat));
         for (partition, stat) in (0..).zip(join_all(stats).await) {
@@ -248,7 +249,7 @@ impl Queues {
     }
 
     /// Reads a queue from a single partition, without summing statistics.
-    pub(crate) async fn definition(&self, name: &str) -> Result<QueueDetails, Error> {
+    pub(crate) async fn read_definition(&self, name: &str) -> Result<QueueDetails, Error> {
         let request = v1::ShowQueueRequest {
             namespace: self.calls.namespace(),
             name: name.to_owned(),

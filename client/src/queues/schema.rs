@@ -39,12 +39,12 @@ impl Queues {
 /// then is a new optional field a compatible change.
 pub(crate) fn close_objects(schema: Value) -> Value {
     let mut closed = schema.clone();
-    close(&mut closed).map_or(schema, |()| closed)
+    forbid_unknown_fields(&mut closed).map_or(schema, |()| closed)
 }
 
 /// Forbids unknown fields throughout a JSON Schema. Returns `None` if several subschemas describe
 /// one object, because each would forbid the others' fields.
-fn close(schema: &mut Value) -> Option<()> {
+fn forbid_unknown_fields(schema: &mut Value) -> Option<()> {
     let Value::Object(keywords) = schema else {
         return Some(());
     };
@@ -61,12 +61,12 @@ fn close(schema: &mut Value) -> Option<()> {
         .iter_mut()
         .try_for_each(|(keyword, value)| match (keyword.as_str(), value) {
             ("properties" | "$defs" | "definitions", Value::Object(all)) => {
-                all.values_mut().try_for_each(close)
+                all.values_mut().try_for_each(forbid_unknown_fields)
             }
             ("allOf" | "anyOf" | "oneOf" | "prefixItems" | "items", Value::Array(all)) => {
-                all.iter_mut().try_for_each(close)
+                all.iter_mut().try_for_each(forbid_unknown_fields)
             }
-            ("items" | "additionalProperties", one) => close(one),
+            ("items" | "additionalProperties", one) => forbid_unknown_fields(one),
             _ => Some(()),
         })
 }

@@ -57,7 +57,7 @@ impl Queues {
     ) -> Result<bool, Error> {
         let deadline = self.calls.deadline();
         loop {
-            let current = self.definition(name).await?;
+            let current = self.read_definition(name).await?;
             let update = change(current.spec.clone())?.into_update(&current.spec);
             check_modifiable(&update, &current.spec)?;
             let request = v1::UpdateQueueRequest {
@@ -78,7 +78,7 @@ impl Queues {
             // Read the settings back if one is new to this queue, because an older server ignores
             // those it does not know.
             if update.check_stored(&current.spec).is_err() {
-                let stored = self.definition(name).await?;
+                let stored = self.read_definition(name).await?;
                 if stored.queue.revision == revision {
                     update.check_stored(&stored.spec)?;
                 }

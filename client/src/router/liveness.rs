@@ -49,7 +49,7 @@ struct Suspect<'a> {
 }
 
 impl Suspect<'_> {
-    fn is(self, other: &Address) -> bool {
+    fn has_address(self, other: &Address) -> bool {
         other == self.address || Some(other) == self.advertised
     }
 }
@@ -132,7 +132,7 @@ impl ShardRouter {
             let mut found = self.successor.lock().await;
             if !found
                 .as_ref()
-                .is_some_and(|(at, leader)| *at >= since && !suspect.is(leader))
+                .is_some_and(|(at, leader)| *at >= since && !suspect.has_address(leader))
             {
                 let leader = self.await_successor(suspect, SLOW_CALL_POLL_INTERVAL).await;
                 *found = Some((Instant::now(), leader));
@@ -148,7 +148,7 @@ impl ShardRouter {
                 if let Some(leader) = self
                     .leader_reported_by(&other)
                     .await
-                    .filter(|leader| !suspect.is(leader))
+                    .filter(|leader| !suspect.has_address(leader))
                 {
                     return (other, leader);
                 }
@@ -169,7 +169,10 @@ impl ShardRouter {
 
     fn other_sources(&self, suspect: Suspect<'_>) -> Vec<Source> {
         let known = self.known.lock();
-        let nodes = known.addresses.iter().filter(|other| !suspect.is(other));
+        let nodes = known
+            .addresses
+            .iter()
+            .filter(|other| !suspect.has_address(other));
         let mut sources = Vec::from_iter(nodes.cloned().map(Source::Node));
         let may_be_balancer = suspect.advertised != Some(suspect.address)
             && known.addresses[..known.given].contains(suspect.address);
@@ -195,7 +198,7 @@ impl ShardRouter {
         }
         while let Some((leader, source)) = asking.next().await {
             match leader {
-                Some(leader) if suspect.is(&leader) => leads_on = true,
+                Some(leader) if suspect.has_address(&leader) => leads_on = true,
                 Some(leader) => {
                     self.record_new_leader(suspect, &source, leader).await;
                     return PeerReport::Moved;
@@ -223,11 +226,11 @@ impl ShardRouter {
     /// Watches the leader of an idle stream, and resolves when it has been replaced. A leader that
     /// still responds is kept, whatever other nodes report.
     pub(crate) async fn await_leader_change(self: Arc<Self>, current: &Leader) {
-        let watch = self.watch_of(current);
+        let watch = self.get_or_start_watch(current);
         watch.replaced.cancelled().await;
     }
 
-    fn watch_of(self: &Arc<Self>, current: &Leader) -> Arc<LeaderWatch> {
+    fn get_or_start_watch(self: &Arc<Self>, current: &Leader) -> Arc<LeaderWatch> {
         let latest = &mut self.known.lock().leader_watch;
         let is_usable = |it: &Arc<LeaderWatch>| {
             it.leader.has_same_route(current) && !it.replaced.is_cancelled()
@@ -320,7 +323,7 @@ mod tests {
         ));
         let channel_made = Instant::now();
         let watch = |used, advertised: Option<&'static str>| {
-            router.watch_of(&Leader {
+            router.get_or_start_watch(&Leader {
                 lane: (0, 0),
                 is_local: true,
                 address: address(used),

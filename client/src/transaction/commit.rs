@@ -122,7 +122,7 @@ impl Transaction {
     }
 }
 
-pub(crate) fn results(done: v1::TransactResponse) -> (Committed, Skipped) {
+pub(crate) fn results_from_wire(done: v1::TransactResponse) -> (Committed, Skipped) {
     let published = done.published.into_iter().map(|placed| {
         let receipts = placed.positions.iter().flat_map(receipts).collect();
         Placed {

@@ -29,7 +29,7 @@ use crate::message::{Encoder, Message, Meta};
 use crate::producer::Receipt;
 use crate::queues::Which;
 use crate::session::ArrivalCutoff;
-pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS, results};
+pub(crate) use commit::{LENGTH_BELOW, NEVER_FITS, results_from_wire};
 pub(crate) use job::JobLease;
 use placement::Leases;
 pub(crate) use workflow::locate_receiver;
@@ -597,7 +597,7 @@ impl Transaction {
     /// [`Error::StaleLease`] if it is a job's transaction, and the job has lost its lease.
     pub async fn commit(mut self) -> Result<Committed, Error> {
         // Boxed to keep the futures of callers small.
-        Ok(results(Box::pin(self.commit_for_jobs()).await?).0)
+        Ok(results_from_wire(Box::pin(self.commit_for_jobs()).await?).0)
     }
 
     /// Commits, although some messages of [`Transaction::publish_via`] cannot be stored. It also
@@ -613,7 +613,9 @@ impl Transaction {
             Tolerance::Unroutable => v1::Tolerance::Unroutable,
             Tolerance::Rejected => v1::Tolerance::Rejected,
         });
-        Box::pin(self.commit_for_jobs()).await.map(results)
+        Box::pin(self.commit_for_jobs())
+            .await
+            .map(results_from_wire)
     }
 }
 

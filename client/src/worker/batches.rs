@@ -282,7 +282,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         });
         while let Some(again) = message {
             let stalls = Stalls::new(1);
-            let (work, ending) = self.work(again, &|job| handler(vec![job]), &stalls);
+            let (work, ending) = self.call_handler(again, &|job| handler(vec![job]), &stalls);
             message = self
                 .background
                 .unless_stalled(&stalls, Box::pin(work))
@@ -424,7 +424,7 @@ async fn commit_or_release<T>(
         &[]
     };
     let mut commit = Box::pin(renewing_leases(renewed, commit(transaction, &batch)));
-    let (refused, stall) = stalls.watch(&batch, commit.as_mut()).await;
+    let (refused, stall) = stalls.await_tracking_stall(&batch, commit.as_mut()).await;
     if refused.is_some() && stall.is_some() {
         release(&reruns, &batch);
         return None;

@@ -119,7 +119,7 @@ impl<T> Handling<T> {
         let batch = std::slice::from_ref(delivery);
         let (error, stall) = self
             .stalls
-            .watch(batch, pin!(self.commit_with_backoff(transaction)))
+            .await_tracking_stall(batch, pin!(self.commit_with_backoff(transaction)))
             .await;
         let error = error?;
         if is_stale_lease(&error) {

@@ -142,7 +142,10 @@ impl<T> Job<T> {
         request: Pin<&mut F>,
     ) -> F::Output {
         match self.slot.upgrade() {
-            Some(slot) => slot.watch(&self.delivery, expected, request).await,
+            Some(slot) => {
+                slot.await_tracking_stall(&self.delivery, expected, request)
+                    .await
+            }
             None => request.await,
         }
     }

@@ -243,7 +243,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
         H: Fn(Job<T>) -> F,
         F: Future<Output: Into<Handled>> + Send + 'static,
     {
-        let (work, ending) = self.work(message, handler, stalls);
+        let (work, ending) = self.call_handler(message, handler, stalls);
         let task = self.running.tasks.spawn(work);
         if let Some(lane) = lane {
             self.running.occupied.insert(task.id(), (lane, ending));
@@ -252,7 +252,7 @@ impl<T: Send + Sync + 'static, C: Codec<T>> Run<T, C> {
 
     /// Calls the handler for a message. The returned future drives the handler and settles the
     /// message.
-    pub(super) fn work<F>(
+    pub(super) fn call_handler<F>(
         &self,
         message: WorkItem<T>,
         handler: &dyn Fn(Job<T>) -> F,

@@ -49,16 +49,18 @@ impl Stalls {
 
     /// Awaits the commit of these messages. If it was slow, also returns a `Stall`, which the
     /// caller drops once they are settled.
-    pub(super) async fn watch<T, F: Future>(
+    pub(super) async fn await_tracking_stall<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
         commit: Pin<&mut F>,
     ) -> (F::Output, Option<Stall>) {
-        self.watch_after(batch, Duration::ZERO, || {}, commit).await
+        self.await_tracking_stall_after(batch, Duration::ZERO, || {}, commit)
+            .await
     }
 
-    /// Like [`Self::watch`], for a request that may wait for `expected` without being stalled.
-    async fn watch_after<T, F: Future>(
+    /// Like [`Self::await_tracking_stall`], for a request that may wait for `expected` without
+    /// being stalled.
+    async fn await_tracking_stall_after<T, F: Future>(
         &self,
         batch: &[Arc<Delivery<T>>],
         expected: Duration,
@@ -102,7 +104,7 @@ impl Slot {
 
     /// Awaits a request. If it takes much longer than `expected`, gives up the concurrency slot,
     /// and reacquires one afterwards.
-    pub(super) async fn watch<T, F: Future>(
+    pub(super) async fn await_tracking_stall<T, F: Future>(
         &self,
         delivery: &Arc<Delivery<T>>,
         expected: Duration,
@@ -112,7 +114,7 @@ impl Slot {
         let lend = || drop(self.permit.lock().take());
         let (output, _) = self
             .stalls
-            .watch_after(batch, expected, lend, request)
+            .await_tracking_stall_after(batch, expected, lend, request)
             .await;
         if self.permit.lock().is_none() {
             let permit = self.stalls.permits.clone().acquire_owned().await;

@@ -95,7 +95,7 @@ impl<K, A, O> StepBuilder<K, A, O> {
         }
     }
 
-    fn change(mut self, change: impl FnOnce(&mut Prepared)) -> Self {
+    fn with_step(mut self, change: impl FnOnce(&mut Prepared)) -> Self {
         if let Ok(step) = &mut self.step {
             change(step);
         }
@@ -131,17 +131,17 @@ impl<A, O> StepBuilder<Local, A, O> {
     /// Fails the step after this many attempts. By default, the run is parked at the workflow's
     /// attempt limit instead.
     pub fn attempts(self, attempts: u32) -> Self {
-        self.change(|step| step.spec.attempts = Some(attempts))
+        self.with_step(|step| step.spec.attempts = Some(attempts))
     }
 
     /// Sets the first and the longest delay between attempts. Default: the workflow's.
     pub fn backoff(self, first: Duration, longest: Duration) -> Self {
-        self.change(|step| step.spec.backoff = Some((first, longest)))
+        self.with_step(|step| step.spec.backoff = Some((first, longest)))
     }
 
     /// Cancels an attempt that takes longer, and counts it as failed.
     pub fn timeout(self, timeout: Duration) -> Self {
-        self.change(|step| {
+        self.with_step(|step| {
             step.body
                 .iter_mut()
                 .for_each(|(_, limit)| *limit = Some(timeout))
@@ -151,7 +151,7 @@ impl<A, O> StepBuilder<Local, A, O> {
 
 impl<A, O> StepBuilder<Queued, A, O> {
     pub(super) fn with_call(self, change: impl FnOnce(&mut Call)) -> Self {
-        self.change(|step| step.spec.call.iter_mut().next().map_or((), change))
+        self.with_step(|step| step.spec.call.iter_mut().next().map_or((), change))
     }
 
     /// Sets the type of the result. A message that is acknowledged without one returns `null`.
@@ -167,7 +167,7 @@ impl<A, O> StepBuilder<Queued, A, O> {
 
     /// Sets the step's name. Default: that of its queue or workflow.
     pub fn name(self, name: &str) -> Self {
-        self.change(|step| step.name = name.into())
+        self.with_step(|step| step.name = name.into())
     }
 
     /// Sets the id of the message or the child. Default: the step's id.

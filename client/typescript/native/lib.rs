@@ -42,11 +42,12 @@ impl Engine {
     ) -> Result<Either<Unknown<'env>, (Object<'env>, Abort)>> {
         let data = data.map_or_else(Bytes::new, |data| Bytes::copy_from_slice(&data));
         match self.0.call(&op, &arguments, data) {
-            Started::Done(reply) => value(env, reply).map(Either::A),
+            Started::Done(reply) => reply_to_js(env, reply).map(Either::A),
             Started::Waiting(call) => {
                 let (deferred, promise) = env.create_deferred()?;
                 let resolve = |reply| {
-                    deferred.resolve(|env| value(&env, reply).map(|it| napi::JsValue::raw(&it)))
+                    deferred
+                        .resolve(|env| reply_to_js(&env, reply).map(|it| napi::JsValue::raw(&it)))
                 };
                 Ok(Either::B((promise, Abort(call.spawn(resolve)))))
             }
@@ -64,7 +65,7 @@ pub fn partition_of(key: &[u8], partitions: u32) -> u32 {
     quorate_binding::partition_of(key, partitions)
 }
 
-fn value(env: &Env, reply: Reply) -> Result<Unknown<'_>> {
+fn reply_to_js(env: &Env, reply: Reply) -> Result<Unknown<'_>> {
     if reply.is_ok && reply.data.is_empty() {
         return reply.json.into_unknown(env);
     }

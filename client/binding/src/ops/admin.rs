@@ -139,11 +139,11 @@ pub(super) async fn run(
         Action::Pause => subs.pause(&sub).await?.into(),
         Action::Resume => subs.resume(&sub).await?.into(),
         Action::Seek(to) => json!(Big(subs.seek(&sub, to.into()).await?)),
-        Action::UpdateQueue(changes) => {
-            update::queue(&state.client, &queue, &changes).await?.into()
-        }
+        Action::UpdateQueue(changes) => update::update_queue(&state.client, &queue, &changes)
+            .await?
+            .into(),
         Action::UpdateSubscription(changes) => {
-            update::subscription(&state.client, &queue, &sub, &changes, &data)
+            update::update_subscription(&state.client, &queue, &sub, &changes, &data)
                 .await?
                 .into()
         }

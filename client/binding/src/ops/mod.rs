@@ -125,7 +125,7 @@ pub(crate) fn start(
         "run.next" => execution::next(state, parse(json)?).boxed(),
         "commit" => transaction::commit(state, parse(json)?, data).boxed(),
         "request" => transaction::request(state, parse(json)?, data).boxed(),
-        "progress" => transaction::progress(state, parse(json)?).boxed(),
+        "progress" => transaction::report_progress(state, parse(json)?).boxed(),
         "inspect" => inspect::run(state, parse(json)?, data).boxed(),
         "reader.close" => now(Ok(log::close(&state, parse(json)?))),
         "schedules" => schedules::run(state, parse(json)?, data).boxed(),

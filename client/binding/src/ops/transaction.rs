@@ -24,7 +24,7 @@ pub(super) enum Held {
 }
 
 impl Held {
-    fn add(
+    fn build_with_delivery(
         self,
         state: &State,
         add: impl FnOnce(&Delivery<Bytes>) -> Transaction,
@@ -165,7 +165,7 @@ pub(super) fn raw_json(json: String) -> Result<Box<RawValue>, Error> {
 }
 
 /// Reports the progress of a job, as JSON.
-pub(super) async fn progress(
+pub(super) async fn report_progress(
     state: Arc<State>,
     (worker, number, position, partition, json): (u64, u64, Big, Option<u32>, String),
 ) -> Answer {
@@ -197,14 +197,14 @@ fn add_step(
         state.client.queue_with::<Bytes, _>(queue, content_type)
     };
     Ok(match step {
-        Step::Ack(held) => held.add(state, |delivery| tx.ack(delivery))?,
+        Step::Ack(held) => held.build_with_delivery(state, |delivery| tx.ack(delivery))?,
         Step::Reply { to, json } => {
             let answer = raw_json(json)?;
-            to.add(state, |delivery| tx.reply(delivery, &answer))?
+            to.build_with_delivery(state, |delivery| tx.reply(delivery, &answer))?
         }
         Step::Result { of, json } => {
             let result = raw_json(json)?;
-            of.add(state, |delivery| tx.ack_with_result(delivery, &result))?
+            of.build_with_delivery(state, |delivery| tx.ack_with_result(delivery, &result))?
         }
         Step::FanIn {
             name,
@@ -245,7 +245,7 @@ fn add_step(
             &target(queue, content_type),
             message.message(data)?,
         ),
-        Step::Fail { of, error, stack } => of.add(state, |delivery| {
+        Step::Fail { of, error, stack } => of.build_with_delivery(state, |delivery| {
             tx.fail(delivery, &failure::join(&error, &stack))
         })?,
         Step::SignalRun { workflow, signal } => signal_run(state, tx, workflow, signal, data)?,
@@ -278,7 +278,9 @@ fn add_step(
             subscription,
             length,
         } => tx.require_length_below(&queue, &subscription, length),
-        Step::RequireHeld(held) => held.add(state, |delivery| tx.require_held(delivery))?,
+        Step::RequireHeld(held) => {
+            held.build_with_delivery(state, |delivery| tx.require_held(delivery))?
+        }
         Step::OfJob(worker, number, Big(position)) => {
             add_jobs(state, tx, worker, number, position)?
         }

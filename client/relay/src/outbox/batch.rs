@@ -65,7 +65,7 @@ impl Batch {
 
     /// Conserves the rate quota, which also counts refused transactions: starts with `size` rows
     /// per transaction, and retries each previously failed row alone.
-    pub(super) fn save_quota(&mut self, size: usize) {
+    pub(super) fn conserve_rate_quota(&mut self, size: usize) {
         self.size = size.clamp(1, self.size_max);
         self.isolates_retries = true;
     }

@@ -53,7 +53,7 @@ impl Table {
         let mut batch = Batch::new(rows.collect(), existing, 8);
         let is_limited = draw() == 1;
         if is_limited {
-            batch.save_quota(2);
+            batch.conserve_rate_quota(2);
         }
         while !is_limited || draw() != 1 {
             let rows = batch.next();
@@ -95,7 +95,7 @@ fn saving_quota_retries_a_failed_row_alone() {
             (row, part)
         });
     let mut batch = Batch::new(rows.collect(), HashSet::new(), 8);
-    batch.save_quota(8);
+    batch.conserve_rate_quota(8);
     assert_eq!([(); 4].map(|()| batch.next().len()), [2, 1, 2, 0]);
 }
 

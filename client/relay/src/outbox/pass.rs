@@ -65,7 +65,7 @@ impl Pass {
     }
 
     /// Schedules a pass unless one is scheduled, because rows may have been added to the range.
-    pub(super) fn wake(&mut self) {
+    pub(super) fn ensure_scheduled(&mut self) {
         self.due.get_or_insert_with(|| Instant::now() + PASS_PAUSE);
     }
 

@@ -103,7 +103,7 @@ impl<'a> Term<'a> {
             let rows = self.table.read(&[(FRESH, wanted)]).await?;
             let is_idle = rows.is_empty();
             handled = self.relay(rows, true).await?.handled;
-            self.retry().await?;
+            self.retry_held_rows().await?;
             if !is_idle || self.recovering.is_some() {
                 pause = POLL_FIRST;
                 continue;
@@ -131,7 +131,7 @@ impl<'a> Term<'a> {
         self.metrics.set_backlog(&backlog);
         // Restart the retry scans: an operator may have put a held row back into the table.
         if backlog.held > 0 {
-            self.passes.iter_mut().for_each(Pass::wake);
+            self.passes.iter_mut().for_each(Pass::ensure_scheduled);
         }
         match read_rows_max(self.client).await? {
             Some(rows_max) => self.rows_max = rows_max,
@@ -147,7 +147,7 @@ impl<'a> Term<'a> {
     }
 
     /// Retries held rows: one page of each scan that is due, then the lists in `recovering`.
-    async fn retry(&mut self) -> Result<(), Error> {
+    async fn retry_held_rows(&mut self) -> Result<(), Error> {
         for index in 0..self.passes.len() {
             let Some(lists) = self.passes[index].remaining_if_due() else {
                 continue;
@@ -224,14 +224,14 @@ impl<'a> Term<'a> {
         let count = rows.len();
         let may_stop = are_new && self.is_rate_limited();
         let existing = self.lists_ahead_of(&rows).await?;
-        let overdue = Box::pin(await_overdue(self.client)).shared();
+        let overdue = Box::pin(await_locate_timeout(self.client)).shared();
         let prepared = rows
             .into_iter()
             .map(|row| build_part(self.client, row, overdue.clone()));
         let rows = join_all(prepared).await;
         let mut batch = Batch::new(rows, existing, self.rows_max);
         if self.is_rate_limited() {
-            batch.save_quota(if are_new {
+            batch.conserve_rate_quota(if are_new {
                 self.new_rows_size
             } else {
                 ROWS_MAX
@@ -257,7 +257,7 @@ impl<'a> Term<'a> {
                 (Err(Error::Cluster(error)), [(row, _)]) if is_refusal(&error) => {
                     refused += 1;
                     is_searching = false;
-                    self.fail(&mut batch, row, &error).await;
+                    self.hold_refused_row(&mut batch, row, &error).await;
                 }
                 (Err(Error::Cluster(error)), _) if is_refusal(&error) => {
                     refused += rows.len();
@@ -336,7 +336,7 @@ impl<'a> Term<'a> {
 
     /// Holds back a refused row for a retry, with the others that would be refused for the same
     /// reason.
-    async fn fail(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
+    async fn hold_refused_row(&self, batch: &mut Batch, row: &Row, error: &ClusterError) {
         let text = describe(error);
         if matches!(
             error.reason(),
@@ -366,7 +366,7 @@ impl<'a> Term<'a> {
         if batch.holds.is_empty() {
             return Ok(());
         }
-        self.passes.iter_mut().for_each(Pass::wake);
+        self.passes.iter_mut().for_each(Pass::ensure_scheduled);
         self.table.hold(&batch.holds).await?;
         let failed = batch.holds.iter().filter(|hold| hold.attempts > 0);
         self.metrics.failures.inc_by(failed.clone().count() as u64);
@@ -444,7 +444,7 @@ async fn build_part(
 }
 
 /// The timeout for locating a workflow run. It grows with the latency of a read in partition 0.
-async fn await_overdue(client: &Client) {
+async fn await_locate_timeout(client: &Client) {
     sleep(LOCATE_TIMEOUT / 2).await;
     let begun = Instant::now();
     // This read only measures the cluster's latency.

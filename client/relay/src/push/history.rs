@@ -53,6 +53,7 @@ pub(super) struct History {
     pub(super) yield_until: Option<Instant>,
     /// The time between two leases under the subscription's rate limit; zero without a limit.
     pub(super) pace: Duration,
+    /// The burst size of the subscription's rate limit.
     burst: usize,
     /// The messages charged a failed attempt since the last successful request, and when.
     blamed: VecDeque<(String, Instant)>,
@@ -265,7 +266,7 @@ mod tests {
     }
 
     /// A history with 31 refused messages, under a rate limit of one message per second.
-    fn limited(burst: u32, limit_per: &str) -> History {
+    fn rate_limited_history(burst: u32, limit_per: &str) -> History {
         let mut options = SubscriptionOptions::default().limit_per(limit_per);
         options.rate = 1;
         options.rate_period = Duration::from_secs(1);
@@ -279,7 +280,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn refused_messages_use_half_of_a_shared_rate_limit_and_its_burst() {
         let seconds = [(1, ""), (40, ""), (1000, ""), (1, "tenant")].map(|(burst, limit_per)| {
-            let wait = limited(burst, limit_per).schedule_retry("0", Duration::ZERO);
+            let wait = rate_limited_history(burst, limit_per).schedule_retry("0", Duration::ZERO);
             wait.as_secs()
         });
         assert_eq!(seconds, [60, 20, 0, 0]);
@@ -287,7 +288,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn messages_that_never_come_back_delay_no_later_retry() {
-        let mut history = limited(1, "");
+        let mut history = rate_limited_history(1, "");
         tokio::time::advance(2 * OVERDUE).await;
         history.forget_overdue();
         assert_eq!(history.postponed.len(), 31, "nothing has succeeded");

@@ -393,10 +393,10 @@ impl Execution {
             };
             let settlement = match plan {
                 Plan::Event(event) => return Ok(event),
-                Plan::Retry(problem) => return Ok(self.stop(Some(self.retry(&problem)))),
+                Plan::Retry(problem) => return Ok(self.stop(Some(self.retry_verdict(&problem)))),
                 Plan::Settle(settlement) => settlement,
                 Plan::Record(batch) => {
-                    self.record(job, progress, batch).await?;
+                    self.commit_batch(job, progress, batch).await?;
 
                     continue;
                 }
@@ -420,7 +420,7 @@ impl Execution {
         }
     }
 
-    fn retry(&self, problem: &str) -> Handled {
+    fn retry_verdict(&self, problem: &str) -> Handled {
         let (reason, stack) = failure::split(problem);
         tracing::warn!("the run {:?} is retried: {reason}", self.id());
         Outcome::retry().because(reason).with_stack(stack).into()
@@ -453,13 +453,13 @@ impl Execution {
             until_ms,
             text,
             value,
-            ..progress.record(job, entries)
+            ..progress.build_record(job, entries)
         };
         transaction.with_record(job, record)
     }
 
     /// Commits a batch to the journal, and loads its entries along with any appended before them.
-    async fn record(
+    async fn commit_batch(
         &self,
         job: &Job<Bytes>,
         progress: &mut Progress,
@@ -483,7 +483,7 @@ impl Execution {
             );
         }
         let mut transaction =
-            transaction.with_record(job, progress.record(job, batch.entries.clone()));
+            transaction.with_record(job, progress.build_record(job, batch.entries.clone()));
         let committed = loop {
             let committed = {
                 let commit = pin!(commit(&mut transaction, batch.messages.is_empty()));
@@ -572,7 +572,7 @@ impl Execution {
             // The deadline has passed locally. Commit a record to learn the cluster time, which
             // advances only with its log.
             let batch = self.replay.lock().notes_batch();
-            return self.record(job, progress, batch).await;
+            return self.commit_batch(job, progress, batch).await;
         }
         let end = due.unwrap_or(limit);
         let wait = end
@@ -589,7 +589,7 @@ impl Execution {
 }
 
 impl Progress {
-    fn record(&self, job: &Job<Bytes>, entries: Vec<JournalEntry>) -> v1::RunRecord {
+    fn build_record(&self, job: &Job<Bytes>, entries: Vec<JournalEntry>) -> v1::RunRecord {
         v1::RunRecord {
             workflow: job.queue().into(),
             position: job.position,

@@ -230,7 +230,7 @@ impl Replay {
     pub(super) fn recorded_op(&mut self, entry: &JournalEntry) -> Option<OpId> {
         let found = self.by_name.get(&entry.name).copied();
         if found.is_none() && !self.closed_early.contains(&entry.name) {
-            self.mismatch(entry, &format!("{:?}", entry.name));
+            self.report_mismatch(entry, &format!("{:?}", entry.name));
         }
         found
     }
@@ -251,12 +251,12 @@ impl Replay {
             // The journal has a patch that the code did not ask about, so the code may have taken
             // the old branch.
             (JournalKind::Patched, _) if self.unasked_patches.contains(&entry.name) => {
-                self.mismatch(entry, &format!("the patch {:?}", entry.name));
+                self.report_mismatch(entry, &format!("the patch {:?}", entry.name));
             }
             (JournalKind::Patched, _) => {}
             (JournalKind::Received, Some(note)) => self.on_receipt(entry, &note),
             (_, Some(_)) => {}
-            (_, None) => self.mismatch(entry, &format!("another end of {:?}", entry.name)),
+            (_, None) => self.report_mismatch(entry, &format!("another end of {:?}", entry.name)),
         }
     }
 
@@ -276,7 +276,7 @@ impl Replay {
         }
         let may_park = self.step(id).is_some_and(|(_, step)| !self.may_fail(step));
         let Some(step) = self.step_mut(id) else {
-            self.mismatch(&entry, &format!("the step {:?}", entry.name));
+            self.report_mismatch(&entry, &format!("the step {:?}", entry.name));
             return None;
         };
         step.must_run = false;
@@ -448,11 +448,11 @@ impl Replay {
                 self.is_compensating = true;
                 self.park_request = None;
             }
-            false => self.mismatch(entry, "a failure and its undo"),
+            false => self.report_mismatch(entry, "a failure and its undo"),
         }
     }
 
-    pub(super) fn mismatch(&mut self, entry: &JournalEntry, recorded: &str) {
+    pub(super) fn report_mismatch(&mut self, entry: &JournalEntry, recorded: &str) {
         let code = match (&self.ending, self.ops.values().next()) {
             (Some(Ending::Bug(bug)), _) => return self.broken = Some(bug.clone()),
             (_, Some(op)) => format!("waits for {:?}", op.name),

@@ -151,6 +151,7 @@ pub(super) struct Replay {
 
     /// The time of the last result that the workflow code received.
     pub(super) now_ms: u64,
+    /// The name of the operation whose result the workflow code received last.
     pub(super) last_result: String,
     /// How many random numbers and UUIDs the code has generated since the last result.
     pub(super) draws: [u64; 2],

@@ -165,7 +165,7 @@ impl Replay {
             ..
         }) = self.ops.get_mut(&id)
         else {
-            self.mismatch(entry, &format!("the wait {:?}", entry.name));
+            self.report_mismatch(entry, &format!("the wait {:?}", entry.name));
             return None;
         };
         wait.is_recorded = true;

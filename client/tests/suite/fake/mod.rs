@@ -508,7 +508,7 @@ impl Producer for Fake {
     }
 }
 
-fn receive(response: receive_response::Response) -> Result<v1::ReceiveResponse, Status> {
+fn ok_response(response: receive_response::Response) -> Result<v1::ReceiveResponse, Status> {
     Ok(v1::ReceiveResponse {
         response: Some(response),
     })
@@ -537,7 +537,7 @@ async fn serve_receive(
                         if state.total {
                             news = state.redeliver(&settle);
                         }
-                        receive(receive_response::Response::Settled(settled))
+                        ok_response(receive_response::Response::Settled(settled))
                     }
                 }
             }
@@ -547,12 +547,12 @@ async fn serve_receive(
                 if state.loses_end() {
                     return;
                 }
-                receive(receive_response::Response::Detached(v1::Detached {}))
+                ok_response(receive_response::Response::Detached(v1::Detached {}))
             }
             Some(receive_request::Request::Credit(credit)) => {
                 let state = fake.state.lock();
                 news.extend(state.late_leases.then(|| state.deliveries(0)));
-                receive(receive_response::Response::Credit(v1::CreditSet {
+                ok_response(receive_response::Response::Credit(v1::CreditSet {
                     credit: credit.credit,
                 }))
             }
@@ -563,7 +563,7 @@ async fn serve_receive(
             return;
         }
         for item in news {
-            let _ = answers.send(receive(item)).await;
+            let _ = answers.send(ok_response(item)).await;
         }
     }
 }
@@ -603,10 +603,10 @@ impl Consumer for Fake {
                 ..Default::default()
             };
             answers
-                .try_send(receive(receive_response::Response::Attached(attached)))
+                .try_send(ok_response(receive_response::Response::Attached(attached)))
                 .unwrap();
             if !state.late_leases {
-                answers.try_send(receive(state.deliveries(0))).unwrap();
+                answers.try_send(ok_response(state.deliveries(0))).unwrap();
             }
         }
         tokio::spawn(serve_receive(self.clone(), requests, answers));

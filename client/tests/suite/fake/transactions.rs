@@ -10,7 +10,7 @@ use super::{Fake, refusal, status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
-fn committed(request: &v1::TransactRequest) -> v1::TransactResponse {
+fn commit_response(request: &v1::TransactRequest) -> v1::TransactResponse {
     v1::TransactResponse {
         versions: vec![request.put[0].key.parse().unwrap()],
         ..Default::default()
@@ -40,7 +40,7 @@ impl Transactions for Fake {
             }
             return std::future::pending().await;
         }
-        Ok(Response::new(committed(request.get_ref())))
+        Ok(Response::new(commit_response(request.get_ref())))
     }
 
     async fn commit(
@@ -57,7 +57,7 @@ impl Transactions for Fake {
                 .iter()
                 .map(|request| match state.lock().in_transit {
                     true => v1::commit_result::Result::Refused(refusal("IN_TRANSIT").unwrap()),
-                    false => v1::commit_result::Result::Committed(committed(request)),
+                    false => v1::commit_result::Result::Committed(commit_response(request)),
                 });
             v1::CommitResponse {
                 results: results
