@@ -280,8 +280,8 @@ impl Node {
         self.draining.cancel();
         self.base.stop.cancel();
         OptionFuture::from(self.first.as_mut().map(Running::halt)).await;
-        replicas::join(self.servers).await;
-        replicas::join(self.tasks).await;
+        replicas::join_tasks(self.servers).await;
+        replicas::join_tasks(self.tasks).await;
         self.base.service.join().await;
         OptionFuture::from(self.first.map(|first| first.close(&self.base))).await;
     }

@@ -25,7 +25,7 @@ pub(super) struct RequestGuard(HeadTracker);
 
 impl HeadTracker {
     /// Records that a request's head has arrived.
-    pub(super) fn complete(&self, version: http::Version) -> Option<RequestGuard> {
+    pub(super) fn record_head(&self, version: http::Version) -> Option<RequestGuard> {
         if version == http::Version::HTTP_2 {
             self.disable_timeout();
             return None;
@@ -40,7 +40,7 @@ impl HeadTracker {
         self.0.store(1, Ordering::Relaxed);
     }
 
-    pub(super) fn watch<T>(self, io: T) -> HeadTimeoutIo<T> {
+    pub(super) fn with_head_timeout<T>(self, io: T) -> HeadTimeoutIo<T> {
         HeadTimeoutIo {
             io,
             heads: self,
@@ -123,7 +123,7 @@ mod tests {
     async fn header_timeout_starts_with_the_first_byte() {
         let (mut client, server) = tokio::io::duplex(64);
         let heads = HeadTracker::default();
-        let mut server = heads.clone().watch(server);
+        let mut server = heads.clone().with_head_timeout(server);
         let mut read = async || {
             tokio::time::timeout(2 * HEAD_TIMEOUT, server.read_u8())
                 .await
@@ -131,7 +131,7 @@ mod tests {
         };
         client.write_all(b"G").await.unwrap();
         read().await.unwrap().unwrap();
-        let handling = heads.complete(http::Version::HTTP_11);
+        let handling = heads.record_head(http::Version::HTTP_11);
         assert!(read().await.is_none(), "a long poll may take its time");
         drop(handling);
         assert!(read().await.is_none(), "an idle connection stays open");

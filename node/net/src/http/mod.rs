@@ -98,7 +98,7 @@ async fn serve_connection(
     let timed = heads.clone();
     let service = service_fn(move |mut request: http::Request<Incoming>| {
         request.extensions_mut().insert(connection.clone());
-        let handling = heads.complete(request.version());
+        let handling = heads.record_head(request.version());
         let response = router.clone().oneshot(CheckedBody::wrap(request));
         async move {
             let _handling = handling;
@@ -127,7 +127,8 @@ async fn serve_connection(
     } else {
         http2.max_concurrent_streams(STREAMS_MAX);
     }
-    let mut served = pin!(builder.serve_connection(TokioIo::new(timed.watch(io)), service));
+    let mut served =
+        pin!(builder.serve_connection(TokioIo::new(timed.with_head_timeout(io)), service));
     if stop.run_until_cancelled(&mut served).await.is_none() {
         served.as_mut().graceful_shutdown();
         let _ = served.await;

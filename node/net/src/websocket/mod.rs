@@ -55,19 +55,19 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
             .max_frame_size(Some(SLICE_BYTES))
             .max_message_size(Some(SLICE_BYTES));
         let respond = |request: &Request, mut response: Response| {
-            if !rules.allows(request.headers()) {
+            if !rules.allows_origin(request.headers()) {
                 let advice = "add the site's origin to --http-cors-origins";
                 let mut refusal = ErrorResponse::new(Some(advice.into()));
                 *refusal.status_mut() = StatusCode::FORBIDDEN;
                 return Err(refusal);
             }
-            let chosen = rules.choose(request.headers());
+            let chosen = rules.choose_subprotocol(request.headers());
             (response.headers_mut()).extend(chosen.map(|it| (SEC_WEBSOCKET_PROTOCOL, it)));
             Ok(response)
         };
         let socket = accept_hdr_async_with_config(Sliced::new(io), respond, Some(config)).await;
         let mut socket = socket.map_err(io::Error::other)?;
-        socket.get_mut().begin(rules.is_binary);
+        socket.get_mut().start_slicing(rules.is_binary);
         Ok(Box::new(Stream {
             socket,
             unread: Bytes::new(),
@@ -78,14 +78,14 @@ pub fn detect(io: BoxedIo, rules: Arc<Rules>) -> BoxedIo {
 impl Rules {
     /// Whether the request's `Origin` may connect: it is absent, listed, or the node's own. The
     /// last case also needs a known `Host`, to prevent DNS rebinding.
-    fn allows(&self, headers: &HeaderMap) -> bool {
+    fn allows_origin(&self, headers: &HeaderMap) -> bool {
         let text = |name| headers.get(name).map(|it| it.to_str().unwrap_or("null"));
         text(ORIGIN).is_none_or(|origin| self.origins.iter().any(|it| it == origin))
             || is_allowed_origin(&[], headers)
                 && text(HOST).is_some_and(|host| is_allowed_host(host, &self.hosts))
     }
 
-    fn choose(&self, headers: &HeaderMap) -> Option<HeaderValue> {
+    fn choose_subprotocol(&self, headers: &HeaderMap) -> Option<HeaderValue> {
         let lists = headers.get_all(SEC_WEBSOCKET_PROTOCOL).into_iter();
         let offered = lists.flat_map(|it| it.to_str().unwrap_or_default().split(','));
         let offered = Vec::from_iter(offered.map(str::trim));
@@ -101,7 +101,7 @@ enum Detecting {
 }
 
 impl Detecting {
-    fn known(&mut self) -> io::Result<Pin<&mut BoxedIo>> {
+    fn detected_io(&mut self) -> io::Result<Pin<&mut BoxedIo>> {
         match self {
             Self::Known(io) => Ok(Pin::new(io)),
             _ => Err(io::ErrorKind::NotConnected.into()),
@@ -118,7 +118,7 @@ impl AsyncRead for Detecting {
         if let Self::Pending(detection) = &mut *self {
             *self = ready!(detection.as_mut().poll(cx)).map_or(Self::Failed, Self::Known);
         }
-        self.known()?.poll_read(cx, out)
+        self.detected_io()?.poll_read(cx, out)
     }
 }
 
@@ -128,15 +128,15 @@ impl AsyncWrite for Detecting {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.known()?.poll_write(cx, bytes)
+        self.detected_io()?.poll_write(cx, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.known()?.poll_flush(cx)
+        self.detected_io()?.poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.known()?.poll_shutdown(cx)
+        self.detected_io()?.poll_shutdown(cx)
     }
 }
 

@@ -45,7 +45,7 @@ impl<T: AsyncRead> Sliced<T> {
     }
 
     /// Treats all further input as frames.
-    pub(super) fn begin(&mut self, keeps_text: bool) {
+    pub(super) fn start_slicing(&mut self, keeps_text: bool) {
         self.slicer = Some(Slicer {
             keeps_text,
             ..Slicer::default()

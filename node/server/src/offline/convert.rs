@@ -38,7 +38,7 @@ pub async fn convert(
     config.check()?;
     let old = most_up_to_date_node(from, allow_minority)?;
     let dir = DataDir::open_to_restore(&config.data_dir)?;
-    let node = restore::begin(
+    let node = restore::init_restore_dir(
         &dir,
         quorate_service::shards::FIRST,
         parts.random.id(),
@@ -46,7 +46,7 @@ pub async fn convert(
         parts,
     )
     .await?;
-    let done = populate(&node, parts, &old).await;
+    let done = import_legacy_data(&node, parts, &old).await;
     node.close().await;
     let restored = done?;
     dir.restored()?;
@@ -101,7 +101,7 @@ fn most_up_to_date_node(from: &[PathBuf], allow_minority: bool) -> Result<Legacy
     Ok(newest)
 }
 
-async fn populate(
+async fn import_legacy_data(
     node: &Stopped,
     parts: &Components,
     old: &LegacyNode,
@@ -110,9 +110,9 @@ async fn populate(
         .backup()?
         .map(|bytes| bytes.map_err(|error| error.to_string()));
     let mut sections = restore::Sections::new(stream::iter(rows));
-    let head = sections.head().await?;
+    let head = sections.read_head().await?;
     sections.install(node, parts, &head).await?;
-    let backup = sections.end().await?;
+    let backup = sections.verify_end().await?;
     // Commit all changes of the conversion under one blank entry. That entry is then purged, so
     // that other nodes receive the changes as a snapshot.
     let id = LogId {
@@ -139,7 +139,7 @@ async fn populate(
     };
     node.state.flush().await?;
     node.log.purge(id)?;
-    restore::finish(node, parts, backup, old.last.index, time_ms, Vec::new()).await
+    restore::finish_restore(node, parts, backup, old.last.index, time_ms, Vec::new()).await
 }
 
 /// Applies an entry that a crash left unapplied in the old log. Fails if a command is rejected:

@@ -8,7 +8,7 @@ use crate::start_error::StartError;
 
 /// The first record that the state has not applied. Records are read one at a time, so that a
 /// damaged record does not affect earlier ones.
-pub(super) fn next(log: &Log, state: &State) -> Result<Option<Record>, StartError> {
+pub(super) fn next_unapplied(log: &Log, state: &State) -> Result<Option<Record>, StartError> {
     let index = state
         .applied()
         .last

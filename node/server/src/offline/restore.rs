@@ -99,8 +99,8 @@ pub(crate) fn restore_into<'a>(
                 shard_dirs::set_aside(dir.path(), id)?;
             }
         }
-        let node = begin(dir, FIRST, incarnation, config, parts).await?;
-        let done = populate(&node, config, parts, backup, later).await;
+        let node = init_restore_dir(dir, FIRST, incarnation, config, parts).await?;
+        let done = install_and_replay(&node, config, parts, backup, later).await;
         node.close().await;
         let restored = done?;
         dir.restored()?;
@@ -110,7 +110,7 @@ pub(crate) fn restore_into<'a>(
 
 /// Initializes a new directory for the first node of a new cluster. A node will not start in it
 /// until [`DataDir::restored`] is called.
-pub(super) async fn begin(
+pub(super) async fn init_restore_dir(
     dir: &DataDir,
     shard: ShardId,
     incarnation: [u8; 16],
@@ -145,7 +145,7 @@ pub(super) fn peer_of(node: &Stopped, parts: &Components) -> Peer {
     }
 }
 
-async fn populate(
+async fn install_and_replay(
     node: &Stopped,
     config: &Config,
     parts: &Components,
@@ -155,7 +155,7 @@ async fn populate(
     let mut sections = Sections::new(backup);
     let mut shards = Vec::new();
     let head = loop {
-        match sections.head().await? {
+        match sections.read_head().await? {
             head if head.shard == FIRST => break head,
             _ if later.is_some() => {
                 let problem = "point-in-time recovery needs a cluster with one shard, and the backup has several";
@@ -168,7 +168,7 @@ async fn populate(
         .map_or(Ok(()), |later| later.check(&head))
         .map_err(StartError::Restore)?;
     sections.install(node, parts, &head).await?;
-    let backup = sections.end().await?;
+    let backup = sections.verify_end().await?;
     let (index, time_ms) = match later {
         Some(later) => later.apply(node, &head, parts).await?,
         None => (head.last.index, head.time_ms),
@@ -181,7 +181,7 @@ async fn populate(
                        restore to an earlier point, or from a later backup";
         return Err(StartError::Restore(problem.into()));
     }
-    finish(
+    finish_restore(
         node,
         parts,
         backup,
@@ -194,7 +194,7 @@ async fn populate(
 
 /// Makes the node the only member of its cluster. `index` is the last entry restored from the
 /// former cluster.
-pub(super) async fn finish(
+pub(super) async fn finish_restore(
     node: &Stopped,
     parts: &Components,
     backup: Summary,
@@ -246,9 +246,9 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
     }
 
     /// Reads the head of the next section.
-    pub(super) async fn head(&mut self) -> Result<Head, StartError> {
+    pub(super) async fn read_head(&mut self) -> Result<Head, StartError> {
         loop {
-            if let Piece::Head(head) = self.next().await? {
+            if let Piece::Head(head) = self.next_piece().await? {
                 return Ok(head);
             }
         }
@@ -256,7 +256,7 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
 
     /// Skips the rest of the section, but still verifies it.
     pub(super) async fn skip(&mut self) -> Result<(), StartError> {
-        while !matches!(self.next().await?, Piece::End(_)) {}
+        while !matches!(self.next_piece().await?, Piece::End(_)) {}
         Ok(())
     }
 
@@ -270,7 +270,7 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
         node.check_version(head.version)?;
         let mut installer = node.state.install(head.state_bytes).await?;
         let section = loop {
-            match self.next().await? {
+            match self.next_piece().await? {
                 Piece::Chunk(chunk) => installer.chunk(chunk).await?,
                 Piece::End(section) => break section,
                 Piece::Head(_) => {}
@@ -288,12 +288,12 @@ impl<S: Stream<Item = Result<Bytes, String>> + Unpin> Sections<S> {
     }
 
     /// Checks that nothing follows the last section.
-    pub(super) async fn end(mut self) -> Result<Summary, StartError> {
+    pub(super) async fn verify_end(mut self) -> Result<Summary, StartError> {
         while self.read_more().await? {}
         Ok(self.reader.finish()?)
     }
 
-    async fn next(&mut self) -> Result<Piece, StartError> {
+    async fn next_piece(&mut self) -> Result<Piece, StartError> {
         loop {
             if let Some(piece) = self.pieces.pop_front() {
                 return Ok(piece);
@@ -356,7 +356,7 @@ impl Later<'_> {
         parts: &Components,
     ) -> Result<(u64, u64), StartError> {
         let mut reached = (head.last.index, head.time_ms);
-        while let Some(record) = replay::next(&self.node.log, &to.state)? {
+        while let Some(record) = replay::next_unapplied(&self.node.log, &to.state)? {
             let (record, time_ms) = match record.kind {
                 // An entry that cannot be decoded fails later, when it is applied.
                 Kind::Commands => {

@@ -8,7 +8,7 @@ use quorate_service::shards::{FIRST, ShardId};
 use quorate_storage::backup::{Head, Summary};
 use quorate_storage::{DataDir, shard_dirs};
 
-use super::restore::{Restored, Sections, begin, finish};
+use super::restore::{Restored, Sections, finish_restore, init_restore_dir};
 use super::stopped::Stopped;
 use crate::backups::BackupBytes;
 use crate::components::Components;
@@ -42,7 +42,7 @@ pub async fn restore_shard(
         )));
     }
     loop {
-        let head = sections.head().await?;
+        let head = sections.read_head().await?;
         if head.cluster_id != identity.cluster_id {
             return Err(StartError::Restore(
                 "the node and the backup are from different clusters".into(),
@@ -66,10 +66,10 @@ pub(super) async fn restore_section(
     head: &Head,
 ) -> Result<Restored, StartError> {
     let dir = DataDir::open_to_restore(&shard_dirs::path(&config.data_dir, head.shard))?;
-    let node = begin(&dir, head.shard, parts.random.id(), config, parts).await?;
+    let node = init_restore_dir(&dir, head.shard, parts.random.id(), config, parts).await?;
     let filled = async {
         let section: Summary = sections.install(&node, parts, head).await?;
-        finish(
+        finish_restore(
             &node,
             parts,
             section,

@@ -86,7 +86,7 @@ impl Stopped {
     pub fn catch_up(&self) -> Result<(), StartError> {
         let active = quorate_machine::read::active_version(&self.state.read());
         self.check_version(active.map_err(|e| quorate_raft::Error::Stopped(e.to_string()))?)?;
-        while let Some(record) = replay::next(&self.log, &self.state)? {
+        while let Some(record) = replay::next_unapplied(&self.log, &self.state)? {
             replay::apply(&self.state, &record, self.versions)?;
         }
         Ok(())

@@ -175,7 +175,7 @@ impl Running {
         // Nothing frees disk space for a stopping replica, so it must not wait for any.
         self.log.stop_waiting_for_space();
         self.shard.state().stop_waiting_for_space();
-        join(std::mem::take(&mut self.tasks)).await;
+        join_tasks(std::mem::take(&mut self.tasks)).await;
     }
 
     /// Stops the replica in data-flow order: tasks, Raft, state, log.
@@ -219,7 +219,7 @@ pub(crate) fn as_member(
     }
 }
 
-pub(crate) async fn join(tasks: Vec<JoinHandle<()>>) {
+pub(crate) async fn join_tasks(tasks: Vec<JoinHandle<()>>) {
     for task in tasks {
         if let Err(e) = task.await {
             tracing::error!("background task failed: {e}");

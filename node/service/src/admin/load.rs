@@ -40,13 +40,21 @@ impl Service {
     /// # Errors
     /// See [`QueryError`].
     pub async fn load(&self, context: &Context) -> Result<Load, QueryError> {
-        let (mut parts, _) = self.query(context, [Need::Admin], own_parts).await?;
+        let (mut parts, _) = self
+            .query(context, [Need::Admin], shard_zero_namespaces)
+            .await?;
         let first = self.shard(context)?;
         for part in &mut parts {
             part.traffic = first.traffic_of(&part.name);
         }
         let (layout, mut view) = self.current_view(context).await?;
-        let answers = join_all(layout.shards.iter().map(|it| self.placed_parts(it.id))).await;
+        let answers = join_all(
+            layout
+                .shards
+                .iter()
+                .map(|it| self.fetch_shard_namespaces(it.id)),
+        )
+        .await;
         let is_complete = answers.iter().all(Option::is_some)
             && view.nodes.values().all(|node| node.is_up)
             && layout.open_split().is_none();
@@ -77,7 +85,7 @@ impl Service {
     }
 
     /// The namespaces of a data shard; `None` if its leader does not answer.
-    async fn placed_parts(&self, shard: ShardId) -> Option<Vec<Part>> {
+    async fn fetch_shard_namespaces(&self, shard: ShardId) -> Option<Vec<Part>> {
         let catalogue = self.0.directory.catalogue();
         let placed = catalogue.placements.iter();
         let names = placed.filter(|it| it.shards.contains(&shard) && !it.is_closing);
@@ -94,7 +102,7 @@ impl Service {
 }
 
 /// The namespaces of shard 0, without their traffic.
-fn own_parts(state: &StateReader<'_>) -> Result<Vec<Part>, ReadError> {
+fn shard_zero_namespaces(state: &StateReader<'_>) -> Result<Vec<Part>, ReadError> {
     let mut all: Vec<Part> = Vec::new();
     loop {
         let after = all.last().map_or("", |last| &last.name);

@@ -140,7 +140,8 @@ impl Service {
             Err(CommandError::Refused(Refusal::RevisionChanged { .. }))
         );
         if result.is_ok() || is_conflict && self.has_quotas(context, name, quotas)? {
-            self.put_partitions(context, name, Some(quotas)).await?;
+            self.update_or_delete_partitions(context, name, Some(quotas))
+                .await?;
         }
         result
     }
@@ -202,14 +203,15 @@ impl Service {
             }
             all.extend(self.list_partitions(context, name).await?);
             all.iter().try_for_each(Listed::check_empty)?;
-            self.put_partitions(context, name, None).await?;
+            self.update_or_delete_partitions(context, name, None)
+                .await?;
         }
         self.put_namespace(context, name, None, 0).await.map(drop)
     }
 
     /// Updates the quotas of every partition except 0, or deletes those partitions if `quotas` is
     /// `None`.
-    async fn put_partitions(
+    async fn update_or_delete_partitions(
         &self,
         context: &Context,
         name: &str,

@@ -197,7 +197,7 @@ impl Service {
                 name: name.clone(),
             },
         );
-        self.with_rule(context, &name, QueueSettings::default(), delete)
+        self.with_schema_rule_checks(context, &name, QueueSettings::default(), delete)
             .await
     }
 
@@ -220,7 +220,8 @@ impl Service {
                 ..command
             },
         );
-        self.with_rule(context, &name, settings, update).await
+        self.with_schema_rule_checks(context, &name, settings, update)
+            .await
     }
 
     /// Removes all of a queue's messages that are not leased.

@@ -25,7 +25,8 @@ impl Service {
         let name = command.create.name.clone();
         let settings = command.create.queue;
         let declare = self.propose(context, command);
-        self.with_rule(context, &name, settings, declare).await
+        self.with_schema_rule_checks(context, &name, settings, declare)
+            .await
     }
 
     /// A queue with its options, and the applied index of the read.

@@ -55,7 +55,7 @@ impl DiskSpool {
         sender
     }
 
-    async fn call<T: Send + 'static>(
+    async fn run_on_disk_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut SpoolFile) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
@@ -81,11 +81,11 @@ impl Spool for DiskSpool {
     }
 
     fn append(&self, upload: u64, blocks: Vec<u8>) -> SpoolResult<'_, ()> {
-        Box::pin(self.call(move |file| file.append(upload, &blocks)))
+        Box::pin(self.run_on_disk_thread(move |file| file.append(upload, &blocks)))
     }
 
     fn read(&self, upload: u64, capacity: usize) -> SpoolResult<'_, Vec<u8>> {
-        Box::pin(self.call(move |file| {
+        Box::pin(self.run_on_disk_thread(move |file| {
             let mut buffer = Vec::with_capacity(capacity);
             file.read(upload, &mut buffer).map(|()| buffer)
         }))

@@ -166,7 +166,7 @@ impl Parts {
             });
             Ok(())
         };
-        match self.directory.edit(add).await {
+        match self.directory.edit_layout(add).await {
             Ok(()) => {
                 tracing::info!(
                     "added {} at {} as a data node with id {id}",

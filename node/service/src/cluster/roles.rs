@@ -52,7 +52,7 @@ impl Parts {
         if self.me.shard != FIRST {
             return Ok(false);
         }
-        let layout = self.directory.fetch(addr).await?.layout;
+        let layout = self.directory.fetch_catalogue(addr).await?.layout;
         let own = layout.node(&self.me.name);
         Ok(own.is_some_and(|it| it.id == self.me.node_id && (it.is_data_node || it.changes_role)))
     }

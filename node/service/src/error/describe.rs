@@ -89,7 +89,7 @@ impl Describe for Unavailable {
                     "no quorum: this node knows of no leader backed by a majority of the members";
                 Description::new(Reason::NoQuorum, message)
             }
-            Self::Moving => describe_shards::moving(),
+            Self::Moving => describe_shards::namespace_moving(),
             Self::RuleChanged => {
                 let message = "a queue's schema or routes changed during the request";
                 Description::new(Reason::NoQuorum, message).action("retry; nothing was stored")

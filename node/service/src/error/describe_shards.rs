@@ -60,7 +60,7 @@ pub(crate) fn shard_down(id: ShardId) -> Description {
 
 /// The error for a namespace that a split is moving. It uses `NO_QUORUM`, because released clients
 /// retry that, and then learn the namespace's new shard.
-pub(crate) fn moving() -> Description {
+pub(crate) fn namespace_moving() -> Description {
     Description::new(Reason::NoQuorum, "the namespace is moving to another shard")
         .with([("cause", &"split")])
         .action("retry after the split; if `quorate shard list` shows no progress, check that its shards have leaders")

@@ -113,7 +113,10 @@ impl Service {
                 | CommandError::NoSpace(_)
                 | CommandError::Overload(_)),
             ) => {
-                let first = self.first_result(context, once, key).await?.ok_or(error)?;
+                let first = self
+                    .find_earlier_result(context, once, key)
+                    .await?
+                    .ok_or(error)?;
                 self.await_transit(context, first.transit, crate::partitions::relay::CALL_WAIT)
                     .await
                     .map(|()| first)?
@@ -199,7 +202,7 @@ impl Service {
         Ok((opened, 1))
     }
 
-    async fn first_result(
+    async fn find_earlier_result(
         &self,
         context: &Context,
         once: &Idempotency,

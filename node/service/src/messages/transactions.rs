@@ -399,7 +399,7 @@ impl Service {
 
     /// Checks a transaction's size and rate, removes forged user ids, and checks its changes to
     /// fan-ins and events.
-    async fn prepare(
+    async fn throttle_and_check(
         &self,
         context: &Context,
         transaction: &mut Transaction,
@@ -421,10 +421,10 @@ impl Service {
                 .remove_false_user_ids(context.namespace(), messages);
         }
         if transaction.removed_names().next().is_some() {
-            Box::pin(self.prepare_removals(context, transaction)).await?;
+            Box::pin(self.check_removal_order(context, transaction)).await?;
         }
         if !transaction.joins.is_empty() {
-            Box::pin(self.prepare_joins(context, transaction)).await?;
+            Box::pin(self.check_and_locate_joins(context, transaction)).await?;
         }
         Ok(())
     }
@@ -435,7 +435,7 @@ impl Service {
         mut transaction: Transaction,
         arrival: Arrival,
     ) -> Result<Transacted, CommandError> {
-        self.prepare(context, &mut transaction).await?;
+        self.throttle_and_check(context, &mut transaction).await?;
         let _locks = (self.end_mqtt_sessions(context, transaction.ended_mqtt_sessions()?)).await?;
         let is_routed = transaction
             .publish

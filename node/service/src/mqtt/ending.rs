@@ -16,7 +16,7 @@ use quorate_terms::routing::EXCHANGES;
 use quorate_terms::topics;
 
 use super::invalid;
-use super::retained::addressed;
+use super::retained::address_to_topic;
 use super::row::{Row, Will};
 use super::session::Session;
 use crate::access::{Need, Principal, Proof};
@@ -57,19 +57,19 @@ impl Will {
 
     fn message(&self) -> Message {
         let message = Message::decode(self.message.clone()).unwrap_or_default();
-        addressed(message, &self.topic)
+        address_to_topic(message, &self.topic)
     }
 }
 
 impl Session {
     /// Records the end of the connection, publishes the will and ends the session if they are due,
     /// and sets the next deadline.
-    pub(super) async fn close_and_advance(&mut self) -> Result<(), CommandError> {
+    pub(super) async fn close_and_set_deadline(&mut self) -> Result<(), CommandError> {
         let now_ms = self.now_ms()?;
         let was_open = self.row.connection != 0;
         self.row.close(now_ms);
         let version = self.version;
-        self.advance(false).await?;
+        self.process_will_and_expiry(false).await?;
         if was_open && self.version == version {
             self.save().await?;
         }
@@ -88,7 +88,10 @@ impl Session {
 
     /// Publishes the closed session's will and ends the session, if they are due. The session stays
     /// while its will waits for space, unless its client `is_waiting` to connect.
-    pub(super) async fn advance(&mut self, is_waiting: bool) -> Result<(), CommandError> {
+    pub(super) async fn process_will_and_expiry(
+        &mut self,
+        is_waiting: bool,
+    ) -> Result<(), CommandError> {
         let now_ms = self.now_ms()?;
         let is_due = |at_ms: Option<u64>| at_ms.is_some_and(|at_ms| at_ms <= now_ms);
         let has_ended = is_due(self.row.ends_ms());
@@ -125,7 +128,7 @@ impl Session {
                 published = self.publish_will(&will, Tolerance::Rejected).await;
             }
             match published {
-                Err(error) if is_final(&error) => {
+                Err(error) if had_no_effect(&error) => {
                     self.warn(&format!(
                         "discarding an MQTT will: {}",
                         error.describe().message
@@ -166,7 +169,7 @@ impl Session {
         }
         let message = will.message();
         let encoded = bytes::Bytes::from(message.encode_to_vec());
-        let mut put = vec![self.put()];
+        let mut put = vec![self.to_put()];
         if will.retain {
             let key = format!("{RETAINED_PREFIX}{}", will.topic);
             put.push(match message.body.is_empty() {
@@ -185,7 +188,7 @@ impl Session {
         }
         let transaction = Transaction {
             bytes: 2 * encoded.len() + put[0].value.len(),
-            require: vec![self.fence()],
+            require: vec![self.require_unchanged()],
             publish: vec![(EXCHANGES.into(), vec![encoded])],
             put,
             tolerance: tolerance.into(),
@@ -209,7 +212,7 @@ fn never_fits(error: &CommandError) -> bool {
 
 /// Whether the failed command certainly had no effect, and the stored session is unchanged since it
 /// was read.
-pub(super) fn is_final(error: &CommandError) -> bool {
+pub(super) fn had_no_effect(error: &CommandError) -> bool {
     match error {
         CommandError::Refused(refusal) => !matches!(refusal, Refusal::PreconditionFailed { .. }),
         CommandError::Denied(_) | CommandError::NoSpace(_) => true,
@@ -227,12 +230,12 @@ impl Service {
                 biased;
                 _ = leadership.changed() => {}
                 _ = moves.changed() => {}
-                () = self.attend_sessions(&served) => {}
+                () = self.process_session_deadlines(&served) => {}
             }
         }
     }
 
-    async fn attend_sessions(&self, served: &Arc<Served>) {
+    async fn process_session_deadlines(&self, served: &Arc<Served>) {
         let pause = |ms: u64| tokio::time::sleep(Duration::from_millis(ms.min(PAUSE_MS)));
         // Pause, so that a new leader can apply the sessions that its predecessor stored.
         pause(PAUSE_MS).await;
@@ -248,7 +251,7 @@ impl Service {
             let now_ms = served.shard.time.now_ms();
             let next_ms = match (running.len() < CONCURRENCY).then(|| sessions.take_due(now_ms)) {
                 Some(Ok(id)) => {
-                    running.push(self.attend_session(served, id));
+                    running.push(self.process_due_session(served, id));
                     continue;
                 }
                 Some(Err(next_ms)) => next_ms,
@@ -263,7 +266,7 @@ impl Service {
         }
     }
 
-    async fn attend_session(&self, served: &Arc<Served>, id: SessionId) {
+    async fn process_due_session(&self, served: &Arc<Served>, id: SessionId) {
         let sessions = &served.mqtt_sessions;
         let (namespace, client_id) = &id;
         let context = Context::new(Principal::Node, namespace.clone(), Some(served.clone()));
@@ -275,7 +278,7 @@ impl Service {
             if session.version == 0 || sessions.holder(&id).is_some() {
                 return Ok(());
             }
-            session.close_and_advance().await
+            session.close_and_set_deadline().await
         };
         match Box::pin(attend).await {
             Ok(()) | Err(CommandError::Refused(Refusal::UnknownNamespace(_))) => {}

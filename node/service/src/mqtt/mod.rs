@@ -170,7 +170,7 @@ impl Service {
             row.will.take_if(|_| discard_will);
             row.expiry_seconds = expiry_seconds.unwrap_or(row.expiry_seconds);
             let sessions = &context.served()?.mqtt_sessions;
-            session.close_and_advance().await?;
+            session.close_and_set_deadline().await?;
             let id = session.id();
             if let Some(holder) = sessions.holder(&id) {
                 sessions.release(&id, &holder);
@@ -213,7 +213,7 @@ impl Service {
         }
         session.row.will = None;
         session.row.expiry_seconds = 0;
-        session.close_and_advance().await?;
+        session.close_and_set_deadline().await?;
         Ok(session.lock)
     }
 
@@ -244,7 +244,7 @@ impl Session {
                 self.row.expiry_seconds = 0;
             }
             self.row.close(self.now_ms()?);
-            self.advance(true).await?;
+            self.process_will_and_expiry(true).await?;
         }
         let owner = self.context.principal().caller().map_or(0, |it| it.user);
         self.adopt_subscriptions(connection, owner != self.row.owner)

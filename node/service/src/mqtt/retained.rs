@@ -93,7 +93,7 @@ impl Service {
             }
             loop {
                 let count = page.entries.len();
-                match session.copy(&mut page, filter).await {
+                match session.copy_page(&mut page, filter).await {
                     Ok(()) if page.next.is_none() => return Ok(Copied::All),
                     Ok(()) => return Ok(Copied::Page),
                     Err(error) if lacks_space(&error) && count > 1 => {
@@ -204,7 +204,7 @@ impl Session {
     /// Publishes a page of retained messages to the session's queue, and advances the cursor. A
     /// message that was replaced meanwhile is skipped: the binding delivers the newer one, and the
     /// older must not arrive after it.
-    async fn copy(&mut self, page: &mut Page, filter: &str) -> Result<(), CommandError> {
+    async fn copy_page(&mut self, page: &mut Page, filter: &str) -> Result<(), CommandError> {
         let mut copies = self.copies.clone();
         match (&page.next, copies.cursors.get_mut(filter)) {
             (Some(next), Some(cursor)) => cursor.after.clone_from(next),
@@ -213,7 +213,9 @@ impl Session {
         let entries = &mut page.entries;
         loop {
             let now_ms = self.now_ms()?;
-            let messages = entries.iter().filter_map(|it| copy_of(it, filter, now_ms));
+            let messages = entries
+                .iter()
+                .filter_map(|it| build_retained_copy(it, filter, now_ms));
             let messages = Vec::from_iter(messages);
             if messages.is_empty() {
                 self.copies = copies;
@@ -252,9 +254,9 @@ fn topic_of(entry: &KvEntry) -> &str {
 
 /// Builds the copy of a retained message for a subscription. Returns `None` if the stored value has
 /// expired, or is not a valid message.
-fn copy_of(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
+fn build_retained_copy(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
     quorate_machine::admit(&entry.value, || u64::MAX).ok()?;
-    let mut message = addressed(Message::decode(entry.value.clone()).ok()?, topic_of(entry));
+    let mut message = address_to_topic(Message::decode(entry.value.clone()).ok()?, topic_of(entry));
     message.ttl_ms = match entry.expires_ms {
         0 => 0,
         at_ms => at_ms.checked_sub(now_ms).filter(|left| *left > 0)?,
@@ -268,7 +270,7 @@ fn copy_of(entry: &KvEntry, filter: &str, now_ms: u64) -> Option<Bytes> {
 }
 
 /// Addresses a stored message to its topic only, removing any routing headers that its writer set.
-pub(super) fn addressed(message: Message, topic: &str) -> Message {
+pub(super) fn address_to_topic(message: Message, topic: &str) -> Message {
     let mut headers = message.headers;
     headers.retain(|it| !it.name.starts_with("quorate-") && it.name != RETAINED_FOR_HEADER);
     headers.push(header(EXCHANGE_HEADER, topics::EXCHANGE));

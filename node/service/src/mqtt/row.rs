@@ -98,13 +98,13 @@ impl Row {
 
     /// When the closed session ends.
     pub(super) fn ends_ms(&self) -> Option<u64> {
-        (self.expiry_seconds != FOREVER).then(|| self.after(self.expiry_seconds))
+        (self.expiry_seconds != FOREVER).then(|| self.ms_after_close(self.expiry_seconds))
     }
 
     /// When the closed session's will is published.
     pub(super) fn will_ms(&self) -> Option<u64> {
         let delay_seconds = self.will.as_ref()?.delay_seconds;
-        Some(self.after(delay_seconds.min(self.expiry_seconds)))
+        Some(self.ms_after_close(delay_seconds.min(self.expiry_seconds)))
     }
 
     /// When the closed session's will or expiry is next due.
@@ -112,7 +112,7 @@ impl Row {
         self.will_ms().or_else(|| self.ends_ms())
     }
 
-    fn after(&self, seconds: u32) -> u64 {
+    fn ms_after_close(&self, seconds: u32) -> u64 {
         self.closed_ms + u64::from(seconds) * 1000
     }
 }

@@ -85,12 +85,12 @@ impl Session {
     }
 
     /// A precondition that fails a transaction if the stored session has changed since it was read.
-    pub(super) fn fence(&self) -> Require {
+    pub(super) fn require_unchanged(&self) -> Require {
         require_version(format!("{SESSION_PREFIX}{}", self.client_id), self.version)
     }
 
     /// Builds the KV write that stores the session.
-    pub(super) fn put(&self) -> Put {
+    pub(super) fn to_put(&self) -> Put {
         Put {
             key: format!("{SESSION_PREFIX}{}", self.client_id),
             value: self.row.encode_to_vec().into(),
@@ -101,7 +101,7 @@ impl Session {
     /// Stores the session. That works at a quota and on a full disk too, so that subscribers can
     /// reconnect and drain their queues.
     pub(super) async fn save(&mut self) -> Result<(), CommandError> {
-        self.version = self.write(vec![self.put()]).await?;
+        self.version = self.write_keys(vec![self.to_put()]).await?;
         Ok(())
     }
 
@@ -119,7 +119,9 @@ impl Session {
 
     /// Stores the cursors for copying retained messages, like [`Self::save`].
     pub(super) async fn save_copies(&mut self) -> Result<(), CommandError> {
-        self.copies_version = self.write(vec![self.put_copies(&self.copies).0]).await?;
+        self.copies_version = self
+            .write_keys(vec![self.put_copies(&self.copies).0])
+            .await?;
         Ok(())
     }
 
@@ -130,7 +132,7 @@ impl Session {
             delete: true,
             ..Put::default()
         };
-        self.write(CLIENT_PREFIXES.map(delete).into()).await?;
+        self.write_keys(CLIENT_PREFIXES.map(delete).into()).await?;
         (self.row, self.version, self.packets) = Default::default();
         (self.copies, self.copies_version) = Default::default();
         Ok(())
@@ -138,7 +140,7 @@ impl Session {
 
     /// Commits KV writes if the stored session is unchanged. Returns the new version of the first
     /// key.
-    async fn write(&self, put: Vec<Put>) -> Result<u64, CommandError> {
+    async fn write_keys(&self, put: Vec<Put>) -> Result<u64, CommandError> {
         let quota_use = match self.version {
             0 => QuotaUse::Normal,
             _ => QuotaUse::Reserve,
@@ -146,7 +148,7 @@ impl Session {
         let command = Transact {
             quota_use: quota_use.into(),
             namespace: self.context.namespace().into(),
-            require: vec![self.fence()],
+            require: vec![self.require_unchanged()],
             put,
             ..Transact::default()
         };

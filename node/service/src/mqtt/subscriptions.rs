@@ -15,7 +15,7 @@ use quorate_machine::reply::Refusal;
 use quorate_terms::mqtt::{Filter, client_queue};
 use quorate_terms::topics;
 
-use super::ending::{WILL_BYTES_MAX, is_final};
+use super::ending::{WILL_BYTES_MAX, had_no_effect};
 use super::session::Session;
 use super::{Connection, Subscription, check_connection, invalid};
 use crate::access::{Need, Principal, Subject};
@@ -161,7 +161,7 @@ fn queue_of(filter: &Filter<'_>, client_id: &str) -> String {
 impl Session {
     /// Builds the exchange binding for a topic filter. Each member of a shared subscription has its
     /// own labelled binding, so the bindings are the list of members.
-    fn binding(&self, filter: &Filter<'_>) -> Binding {
+    fn build_binding(&self, filter: &Filter<'_>) -> Binding {
         let member = filter.shared_queue.as_ref().map(|_| Label {
             name: "mqtt.client".into(),
             value: self.client_id.clone(),
@@ -179,7 +179,7 @@ impl Session {
         let Self {
             service, context, ..
         } = self;
-        let binding = self.binding(filter);
+        let binding = self.build_binding(filter);
         let sessions = &context.served()?.mqtt_sessions;
         let (order, _lock) = match &filter.shared_queue {
             Some(queue) => (
@@ -189,7 +189,7 @@ impl Session {
             None => (Order::Total, None),
         };
         if !self.exists(&binding.target).await? {
-            let declare = declaration(binding.target.clone(), order);
+            let declare = queue_declaration(binding.target.clone(), order);
             Box::pin(service.declare_queue(context, declare)).await?;
         }
         Box::pin(service.bind(context, binding, false)).await
@@ -198,11 +198,11 @@ impl Session {
     /// Removes a filter's binding. For the last member of a shared subscription, also deletes the
     /// shared queue.
     async fn unbind(&self, filter: &Filter<'_>) -> Result<(), CommandError> {
-        let context = self.as_node()?;
+        let context = self.node_context()?;
         let sessions = &context.served()?.mqtt_sessions;
-        let binding = self.binding(filter);
+        let binding = self.build_binding(filter);
         let Some(queue) = &filter.shared_queue else {
-            return unless_missing(Box::pin(self.service.bind(&context, binding, true)).await);
+            return ignore_missing(Box::pin(self.service.bind(&context, binding, true)).await);
         };
         let _lock = sessions.lock(context.namespace(), queue).await;
         let leave = async {
@@ -213,7 +213,7 @@ impl Session {
                 false => Ok(()),
             }
         };
-        unless_missing(Box::pin(leave).await)
+        ignore_missing(Box::pin(leave).await)
     }
 
     /// Deletes the session's queue, and leaves its shared subscriptions.
@@ -225,7 +225,7 @@ impl Session {
             }
         }
         if self.row.has_queue {
-            unless_missing(self.remove_queue(client_queue(&self.client_id)).await)?;
+            ignore_missing(self.remove_queue(client_queue(&self.client_id)).await)?;
         }
         Ok(())
     }
@@ -264,7 +264,7 @@ impl Session {
             };
             subscription.is_withheld = match adopt.await {
                 Ok(()) => false,
-                Err(error) if is_final(&error) => {
+                Err(error) if had_no_effect(&error) => {
                     let why = error.describe().message;
                     self.warn(&format!(
                         "withholding the MQTT subscription {text:?}: {why}"
@@ -293,7 +293,7 @@ impl Session {
                 // The subscription is permitted but suspended. It counts as unchanged only if
                 // binding it still fails, for example at a quota.
                 Ok(filter) if subscription.is_withheld => match self.bind(&filter).await {
-                    Err(error) if is_final(&error) => {}
+                    Err(error) if had_no_effect(&error) => {}
                     _ => return Ok(false),
                 },
                 Err(error) if !subscription.is_withheld => return Err(error),
@@ -305,23 +305,26 @@ impl Session {
 
     /// Whether the session's binding is on the first page of a shared queue's bindings.
     async fn is_member(&self, queue: &str, filter: &Filter<'_>) -> Result<bool, CommandError> {
-        let context = self.as_node()?;
+        let context = self.node_context()?;
         let found = (self
             .service
             .bindings(&context, Bindings::ToQueue(queue), &[]))
         .await;
-        let binding = self.binding(filter);
+        let binding = self.build_binding(filter);
         let is_member = found
             .as_ref()
             .is_ok_and(|(page, _)| page.contains(&binding));
-        unless_missing(found.map(drop).map_err(Into::into))?;
+        ignore_missing(found.map(drop).map_err(Into::into))?;
         Ok(is_member)
     }
 
     async fn exists(&self, queue: &str) -> Result<bool, CommandError> {
-        let found = self.service.declared_queue(&self.as_node()?, queue).await;
+        let found = self
+            .service
+            .declared_queue(&self.node_context()?, queue)
+            .await;
         let exists = found.is_ok();
-        unless_missing(found.map(drop).map_err(Into::into))?;
+        ignore_missing(found.map(drop).map_err(Into::into))?;
         Ok(exists)
     }
 
@@ -330,26 +333,28 @@ impl Session {
             name,
             ..RemoveQueue::default()
         };
-        self.service.remove_queue(&self.as_node()?, command).await
+        self.service
+            .remove_queue(&self.node_context()?, command)
+            .await
     }
 
     /// A context with the node's full permissions, because cleanup must work even if the user has
     /// lost a permission.
-    fn as_node(&self) -> Result<Context, CommandError> {
+    fn node_context(&self) -> Result<Context, CommandError> {
         let served = Some(self.context.served()?.clone());
         let namespace = self.context.namespace().into();
         Ok(Context::new(Principal::Node, namespace, served).preauthorized(false))
     }
 }
 
-fn unless_missing(done: Result<(), CommandError>) -> Result<(), CommandError> {
+fn ignore_missing(done: Result<(), CommandError>) -> Result<(), CommandError> {
     match done {
         Err(CommandError::Refused(Refusal::UnknownQueue(_))) => Ok(()),
         done => done,
     }
 }
 
-fn declaration(name: String, order: Order) -> DeclareQueue {
+fn queue_declaration(name: String, order: Order) -> DeclareQueue {
     DeclareQueue {
         create: CreateQueue {
             name,

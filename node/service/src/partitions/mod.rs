@@ -77,7 +77,9 @@ impl Service {
             forward: &forward,
         };
         let create = self.propose_any(context, check(context, command)?, None);
-        let done = self.with_rule(context, &name, own, create).await;
+        let done = self
+            .with_schema_rule_checks(context, &name, own, create)
+            .await;
         let done = done.map_err(|error| {
             self.with_differences(context, error, &name, "", Some(&own), delivery)
         })?;

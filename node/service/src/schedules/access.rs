@@ -57,7 +57,7 @@ pub(super) fn permit(
 }
 
 /// The principal that a schedule publishes as, or why it cannot publish.
-pub(super) fn publisher(
+pub(super) fn publishing_principal(
     state: &impl Read,
     namespace: &str,
     row: &Row,

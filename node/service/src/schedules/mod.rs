@@ -273,7 +273,8 @@ impl Service {
         name: &str,
         row: Row,
     ) -> Result<Schedule, ReadError> {
-        let problem = access::publisher(&shard.state().read(), context.namespace(), &row)?.err();
+        let problem =
+            access::publishing_principal(&shard.state().read(), context.namespace(), &row)?.err();
         let failure = context.served().ok().and_then(|served| {
             served
                 .schedules

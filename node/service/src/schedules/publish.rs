@@ -239,7 +239,7 @@ async fn publish(
         let message = with_headers(&row.message, &name, due_ms);
         change.bytes += message.len();
         change.publish = vec![(row.queue.clone(), vec![message])];
-        let found = access::publisher(&shard.state().read(), &namespace, &row);
+        let found = access::publishing_principal(&shard.state().read(), &namespace, &row);
         publisher = found.unwrap_or_else(|error| Err(error.to_string()));
     }
     if buggify("node/publish/late") {

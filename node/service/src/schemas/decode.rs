@@ -62,7 +62,7 @@ impl Service {
                 Err(SchemaError::UnknownId(_)) => continue,
                 bundle => bundle?,
             };
-            let decoded = registry.compute(move || decode_all(&bundle, bodies, bytes_left));
+            let decoded = registry.run_on_thread(move || decode_all(&bundle, bodies, bytes_left));
             let found;
             (found, bytes_left) = decoded.await??;
             for (index, text) in found {

@@ -43,8 +43,8 @@ impl Service {
         if number.is_none() {
             row.config = ConfigRow::default();
         }
-        let last_uses = registry.last_uses(subject, &chosen).await?;
-        self.check_unused(context, &name, &last_uses).await?;
+        let ids_left_unused = registry.ids_left_unused(subject, &chosen).await?;
+        self.check_unused(context, &name, &ids_left_unused).await?;
         if is_permanent {
             // Newest first, because a version may refer to an earlier one.
             for version in chosen.iter().rev() {
@@ -60,7 +60,7 @@ impl Service {
         registry.audit(Act::DeleteSchema, &name).await;
         drop(registry);
         let served = context.served()?;
-        served.validators.outdate();
+        served.validators.mark_stale();
         self.report_rule(&served.shard, context.namespace(), QueueRule::default())
             .await;
         Ok(numbers)
@@ -89,14 +89,19 @@ impl Service {
 
 impl Registry<'_> {
     /// The schema ids that no visible version will use once the `chosen` versions are deleted.
-    async fn last_uses(&self, subject: &str, chosen: &[VersionRow]) -> Result<Vec<u32>> {
+    async fn ids_left_unused(&self, subject: &str, chosen: &[VersionRow]) -> Result<Vec<u32>> {
         let mut ids = Vec::new();
         for &VersionRow { id, .. } in chosen {
             let stays = |(other, version): &(String, Version)| {
                 let goes = other == subject && chosen.iter().any(|it| it.number == version.number);
                 !goes && !version.is_deleted
             };
-            if !self.linked(&rows::uses_prefix(id)).await?.iter().any(stays) {
+            if !self
+                .linked_versions(&rows::uses_prefix(id))
+                .await?
+                .iter()
+                .any(stays)
+            {
                 ids.push(id);
             }
         }
@@ -111,7 +116,7 @@ impl Registry<'_> {
     ) -> Result<()> {
         for number in numbers {
             for (other, version) in self
-                .linked(&rows::referrers_prefix(subject, *number))
+                .linked_versions(&rows::referrers_prefix(subject, *number))
                 .await?
             {
                 let goes_too = other == subject && numbers.contains(&version.number);

@@ -94,7 +94,7 @@ impl Service {
     ) -> Result<u32, CommandError> {
         context.permit(Need::To(Permission::Publish, Subject::Queue(&rule.queue)))?;
         Validation::new(self, context, count)
-            .require(rule, bodies)
+            .require_valid(rule, bodies)
             .await?;
         Ok(rule.rule)
     }
@@ -141,9 +141,9 @@ impl Service {
                 continue;
             };
             target.strict.sort_by_key(|(index, _)| *index);
-            validation.require(&rule, target.strict).await?;
+            validation.require_valid(&rule, target.strict).await?;
             let invalid = validation
-                .find(&rule, target.tolerated, Report::All)
+                .find_violations(&rule, target.tolerated, Report::All)
                 .await?;
             let mut invalid = Vec::from_iter(invalid.into_iter().map(|(index, _)| index));
             for _ in &invalid {
@@ -208,7 +208,7 @@ fn find_targets(
             Err(ReadError::Refused(limit @ Refusal::LimitReached { .. })) => {
                 return Err(limit.into());
             }
-            reached => unless_refused(reached)?,
+            reached => default_if_refused(reached)?,
         },
         false => routes.exchanges.clone(),
     };
@@ -228,7 +228,7 @@ fn find_targets(
 }
 
 pub(crate) fn has_rules(served: &Served, namespace: &str) -> Result<bool, CommandError> {
-    unless_refused(read::has_rules(&served.shard.state().read(), namespace))
+    default_if_refused(read::has_rules(&served.shard.state().read(), namespace))
 }
 
 pub(super) fn local_rule(
@@ -236,12 +236,12 @@ pub(super) fn local_rule(
     namespace: &str,
     queue: &str,
 ) -> Result<Option<QueueRule>, CommandError> {
-    unless_refused(read::rule(&served.shard.state().read(), namespace, queue))
+    default_if_refused(read::rule(&served.shard.state().read(), namespace, queue))
 }
 
 /// Turns a refused read, such as for a missing namespace, into the default value. The state machine
 /// reports the error later.
-fn unless_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
+fn default_if_refused<T: Default>(found: Result<T, ReadError>) -> Result<T, CommandError> {
     match found {
         Ok(found) => Ok(found),
         Err(ReadError::Refused(_)) => Ok(T::default()),

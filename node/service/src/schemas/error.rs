@@ -41,7 +41,7 @@ impl SchemaError {
         CommandError::Internal(format!("cannot read {what:?} in the schema registry")).into()
     }
 
-    pub(super) fn field(field: &'static str, problem: impl Into<String>) -> Self {
+    pub(super) fn invalid_field(field: &'static str, problem: impl Into<String>) -> Self {
         let problem = problem.into().into();
         Refusal::Invalid { field, problem }.into()
     }

@@ -33,7 +33,7 @@ impl Service {
         let validators = &served.validators;
         let generation = validators.generation();
         let look_up = || self.look_up_schema(served, namespace, &key);
-        let schema = match validators.known(namespace, &key) {
+        let schema = match validators.cached_lookup(namespace, &key) {
             Some((schema, true)) => return Ok(Some(schema)),
             // Refresh the stale schema, but fall back to it so that publishing continues while
             // partition 0 is down.

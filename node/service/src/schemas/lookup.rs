@@ -95,14 +95,14 @@ impl Service {
         let mut registry = Registry::lock(self, context).await?;
         let bundle = registry.stored_bundle(id)?;
         let encode = move || bundle.parse().map(|schema| schema.descriptor("default"));
-        Ok(registry.compute(encode).await??)
+        Ok(registry.run_on_thread(encode).await??)
     }
 
     /// The versions that use the schema with this id, each with its subject.
     pub async fn schema_uses(&self, context: &Context, id: u32) -> Result<Vec<(String, Version)>> {
         let registry = Registry::open(self, context).await?;
         registry.schema(id)?;
-        registry.linked(&rows::uses_prefix(id)).await
+        registry.linked_versions(&rows::uses_prefix(id)).await
     }
 
     /// The versions whose schemas reference this version, each with its subject.
@@ -118,7 +118,7 @@ impl Service {
             .version(number, Deleted::Hidden)?
             .number;
         registry
-            .linked(&rows::referrers_prefix(subject, number))
+            .linked_versions(&rows::referrers_prefix(subject, number))
             .await
     }
 }

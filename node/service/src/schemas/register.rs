@@ -80,7 +80,9 @@ impl Service {
             );
             return Err(SchemaError::NotAllowed(problem));
         }
-        registry.check(&subject, &candidate, None).await?;
+        registry
+            .check_compatibility(&subject, &candidate, None)
+            .await?;
         let id = match registry.get(&rows::fingerprint_key(&candidate.fingerprint))? {
             Some(id) => id,
             None => registry.next_id()?,
@@ -109,7 +111,7 @@ impl Service {
         permit_admin(context)?;
         for (field, number) in [("id", import.id), ("version", import.number.unwrap_or(1))] {
             if !(1..=NUMBER_MAX).contains(&number) {
-                return Err(SchemaError::field(
+                return Err(SchemaError::invalid_field(
                     field,
                     format!("must be 1 to {NUMBER_MAX}"),
                 ));
@@ -176,7 +178,9 @@ impl Service {
         if against.is_none() && latest.is_some_and(|it| it.fingerprint == candidate.fingerprint) {
             return Ok(());
         }
-        registry.check(&subject, &candidate, against).await
+        registry
+            .check_compatibility(&subject, &candidate, against)
+            .await
     }
 }
 
@@ -217,8 +221,8 @@ impl Registry<'_> {
             .map(|it| self.resolve(it, deleted));
         let mut references = references.collect::<Result<Vec<_>>>()?;
         references.sort_by(|a, b| a.name.cmp(&b.name));
-        let bundle = self.bundle(source.format, source.text, &references)?;
-        let schema = Arc::new(self.compute(move || bundle.parse()).await??);
+        let bundle = self.load_bundle(source.format, source.text, &references)?;
+        let schema = Arc::new(self.run_on_thread(move || bundle.parse()).await??);
         let describe =
             |it: &ReferenceRow| [it.name.clone(), it.subject.clone(), it.version.to_string()];
         let described = Vec::from_iter(references.iter().flat_map(describe));
@@ -257,7 +261,7 @@ impl Registry<'_> {
         })
     }
 
-    async fn check(
+    async fn check_compatibility(
         &mut self,
         subject: &SubjectRow,
         candidate: &Candidate,
@@ -276,7 +280,7 @@ impl Registry<'_> {
                     .parse()
                     .map(|old| new.check_level(level, &old, number))
             };
-            let verdict = self.compute(compare).await??;
+            let verdict = self.run_on_thread(compare).await??;
             verdict.map_err(|conflict| SchemaError::Incompatible(level, conflict))?;
         }
         Ok(())
@@ -288,7 +292,7 @@ impl Registry<'_> {
             state.numbers_from = self.numbers_from;
             state.last_id = last_id_after_loss(state.last_id, self.numbers_from);
         }
-        state.last_id = successor(state.last_id, "schema ids")?;
+        state.last_id = checked_increment(state.last_id, "schema ids")?;
         Ok(state.last_id)
     }
 
@@ -344,10 +348,10 @@ impl Registry<'_> {
 
 fn next_number(subject: &SubjectRow) -> Result<u32> {
     let last = subject.versions.last().map_or(0, |it| it.number);
-    successor(last, "version numbers")
+    checked_increment(last, "version numbers")
 }
 
-fn successor(last: u32, what: &'static str) -> Result<u32> {
+fn checked_increment(last: u32, what: &'static str) -> Result<u32> {
     let limit = NUMBER_MAX.into();
     match last < NUMBER_MAX {
         true => Ok(last + 1),

@@ -92,7 +92,7 @@ impl<'a> Registry<'a> {
     pub(super) async fn open(service: &'a Service, context: &'a Context) -> Result<Self> {
         if context.namespace().contains('@') {
             let problem = "schemas belong to the whole namespace, so the request must not name one";
-            return Err(SchemaError::field("partition", problem));
+            return Err(SchemaError::invalid_field("partition", problem));
         }
         let keys = [rows::STATE_KEY.to_owned()];
         let found = service.query(context, [Need::Something], |state| {
@@ -140,7 +140,7 @@ impl<'a> Registry<'a> {
 
     /// Reads the link rows under a key prefix, and returns the schema versions that they point to,
     /// each with its subject.
-    pub(super) async fn linked(&self, prefix: &str) -> Result<Vec<(String, Version)>> {
+    pub(super) async fn linked_versions(&self, prefix: &str) -> Result<Vec<(String, Version)>> {
         let mut found = Vec::new();
         let mut next = Some(String::new());
         while let Some(after) = next {
@@ -162,11 +162,11 @@ impl<'a> Registry<'a> {
         Refusal::unless_at_most("subject", name.len(), SCHEMA_SUBJECT_BYTES_MAX, "bytes")?;
         if name.is_empty() || name.contains(char::is_control) {
             let problem = "must not be empty or have control characters";
-            return Err(SchemaError::field("subject", problem));
+            return Err(SchemaError::invalid_field("subject", problem));
         }
         if name.starts_with(":.") {
             let problem = "contexts are not supported; use a namespace instead";
-            return Err(SchemaError::field("subject", problem));
+            return Err(SchemaError::invalid_field("subject", problem));
         }
         let row = self.get(&rows::subject_key(name))?;
         Ok(row.unwrap_or_else(|| SubjectRow {
@@ -204,7 +204,7 @@ impl<'a> Registry<'a> {
         row.ok_or(SchemaError::UnknownId(id))
     }
 
-    fn text(&self, id: u32, schema: &SchemaRow) -> Result<String> {
+    fn read_text(&self, id: u32, schema: &SchemaRow) -> Result<String> {
         let mut bytes = Vec::new();
         for part in 0..schema.parts {
             let key = rows::text_key(id, part);
@@ -218,18 +218,18 @@ impl<'a> Registry<'a> {
         let row = self.schema(id)?;
         Ok(Source {
             format: row.format()?,
-            text: self.text(id, &row)?,
+            text: self.read_text(id, &row)?,
             references: row.references.iter().map(|it| it.to_reference()).collect(),
         })
     }
 
     pub(super) fn stored_bundle(&mut self, id: u32) -> Result<Bundle> {
         let row = self.schema(id)?;
-        self.bundle(row.format()?, self.text(id, &row)?, &row.references)
+        self.load_bundle(row.format()?, self.read_text(id, &row)?, &row.references)
     }
 
     /// Loads everything that a schema refers to, and counts it against the request's limit.
-    pub(super) fn bundle(
+    pub(super) fn load_bundle(
         &mut self,
         format: Format,
         text: String,
@@ -274,7 +274,7 @@ impl<'a> Registry<'a> {
             self.add_references(bundle, &row.references, seen)?;
             bundle.references.push(NamedText {
                 name: name.clone(),
-                text: self.text(*id, &row)?,
+                text: self.read_text(*id, &row)?,
             });
         }
         Ok(())
@@ -282,7 +282,7 @@ impl<'a> Registry<'a> {
 
     /// Runs a parser or validator on a thread, which holds the namespace's lock until it finishes,
     /// even if the caller is cancelled.
-    pub(super) async fn compute<T: Send + 'static>(
+    pub(super) async fn run_on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T> {

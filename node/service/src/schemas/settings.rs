@@ -16,7 +16,7 @@ use crate::{Context, Service};
 impl Service {
     /// Runs a command that gives a queue these settings, or deletes the queue. When this returns, a
     /// changed schema rule applies in all reachable partitions.
-    pub(crate) async fn with_rule<T>(
+    pub(crate) async fn with_schema_rule_checks<T>(
         &self,
         context: &Context,
         queue: &str,

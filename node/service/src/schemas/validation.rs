@@ -51,12 +51,16 @@ impl<'a> Validation<'a> {
     }
 
     /// Refuses the request if a body violates the queue's schema.
-    pub(super) async fn require(
+    pub(super) async fn require_valid(
         &mut self,
         rule: &QueueRule,
         bodies: Vec<Body>,
     ) -> Result<(), CommandError> {
-        let Some((index, violation)) = self.find(rule, bodies, Report::First).await?.pop() else {
+        let Some((index, violation)) = self
+            .find_violations(rule, bodies, Report::First)
+            .await?
+            .pop()
+        else {
             return Ok(());
         };
         Err(Refusal::SchemaViolation {
@@ -71,7 +75,7 @@ impl<'a> Validation<'a> {
     }
 
     /// Returns the indexes of the bodies that violate the queue's schema, each with its cause.
-    pub(super) async fn find(
+    pub(super) async fn find_violations(
         &mut self,
         rule: &QueueRule,
         bodies: Vec<Body>,
@@ -93,7 +97,8 @@ impl<'a> Validation<'a> {
                 let schema = self.service.validator(served, namespace, rule, id);
                 schemas.insert(id, schema.await?);
             }
-            let schema = id.and_then(|id| schemas[&id].clone().ok_or_else(|| unknown(rule, id)));
+            let schema =
+                id.and_then(|id| schemas[&id].clone().ok_or_else(|| unknown_schema(rule, id)));
             let is_last = schema.is_err() && report == Report::First;
             self.bodies += 1;
             self.bytes += body.len();
@@ -130,7 +135,7 @@ impl<'a> Validation<'a> {
     }
 }
 
-fn unknown(rule: &QueueRule, id: u32) -> Violation {
+fn unknown_schema(rule: &QueueRule, id: u32) -> Violation {
     let problem = match rule.rule {
         PREFIX_RULE => format!(
             "no version of {:?} has the id {id}",

@@ -117,7 +117,9 @@ impl OrderHazards {
             format!(
                 "its workers have used KV keys, requirements or cancels within 30 s. {ADAPT_WORKERS}"
             )
-        } else if let Some(wait) = self.wait(state, namespace, queue, &traits, serves_kafka)? {
+        } else if let Some(wait) =
+            self.observation_time_left(state, namespace, queue, &traits, serves_kafka)?
+        {
             format!(
                 "after a leader change or a split, it is not yet known whether its clients can use \
                  partitions. Retry in {} s",
@@ -134,7 +136,7 @@ impl OrderHazards {
 
     /// How much longer a new leader must observe the queue before it can rule out the uses that
     /// make partitioning unsafe.
-    fn wait(
+    fn observation_time_left(
         &self,
         state: &impl Read,
         namespace: &str,

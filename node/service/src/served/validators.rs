@@ -50,7 +50,7 @@ struct Lookup {
 
 impl Validators {
     /// Marks all cached lookups as stale, because schemas may have been deleted.
-    pub(crate) fn outdate(&self) {
+    pub(crate) fn mark_stale(&self) {
         self.cache.lock().generation += 1;
     }
 
@@ -59,7 +59,7 @@ impl Validators {
     }
 
     /// The result of an earlier lookup, and whether it is still trusted.
-    pub(crate) fn known(&self, namespace: &str, key: &Key) -> Option<(Arc<Schema>, bool)> {
+    pub(crate) fn cached_lookup(&self, namespace: &str, key: &Key) -> Option<(Arc<Schema>, bool)> {
         let cache = self.cache.lock();
         let found = cache.namespaces.get(namespace)?.lookups.get(key)?;
         let is_fresh = found.generation == cache.generation && found.at.elapsed() < LOOKUP_TTL;

@@ -67,7 +67,7 @@ impl Directory {
             }
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Keeps a shard's leadership on a node. With an empty name, returns both its leadership and
@@ -92,7 +92,7 @@ impl Directory {
             entry.pinned_leader = name.into();
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Pauses or resumes balancing.
@@ -101,7 +101,7 @@ impl Directory {
             layout.is_paused = is_paused;
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Sets the number of voters that the planner keeps in shard 0.
@@ -119,7 +119,7 @@ impl Directory {
             layout.voters = count;
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Starts or stops moving all replicas off a node. Returns how many shards may still need the
@@ -146,11 +146,13 @@ impl Directory {
             let may_need = |entry: &&ShardEntry| {
                 entry.uses(name)
                     || entry.is_moving() && view.leader(entry.id).is_none()
-                    || self.groups_of(name, entry.id).contains(&entry.cluster_id)
+                    || self
+                        .reported_group_ids(name, entry.id)
+                        .contains(&entry.cluster_id)
             };
             Ok(layout.shards.iter().filter(may_need).count())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Finds a shard whose replica cannot move off the named node, and the reason. Always `None`
@@ -173,7 +175,7 @@ impl Directory {
                 .retain(|node| node.name != name || !is_data_node);
             Ok(is_data_node)
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Lets a node bootstrap a new Raft group for a shard that has lost all its replicas.
@@ -198,7 +200,7 @@ impl Directory {
                 return Err(CatalogueError::unfit(&alive, problem));
             }
             let is_restored = |node: &&String| {
-                self.groups_of(node, id)
+                self.reported_group_ids(node, id)
                     .iter()
                     .any(|group| *group != entry.cluster_id)
             };
@@ -213,9 +215,12 @@ impl Directory {
                 return Err(CatalogueError::unfit(other, problem));
             }
             let was_replaced = |node: &&String| {
-                !entry.wants(node) && self.groups_of(node, id).contains(&entry.cluster_id)
+                !entry.wants(node)
+                    && self
+                        .reported_group_ids(node, id)
+                        .contains(&entry.cluster_id)
             };
-            let is_usable = !is_unrecovered && !self.groups_of(name, id).is_empty();
+            let is_usable = !is_unrecovered && !self.reported_group_ids(name, id).is_empty();
             if let Some(other) = names.iter().find(was_replaced).filter(|_| !is_usable) {
                 let problem = format!(
                     "still has a former replica of shard {id}; see `quorate cluster recover plan --shard {id}`"
@@ -230,7 +235,7 @@ impl Directory {
             };
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Whether the named node still has a replica of the shard's lost Raft group, and does not lead
@@ -254,7 +259,7 @@ impl Directory {
 
     /// The ids of the Raft groups in which the named node reports a replica of this shard. Empty if
     /// the node is down.
-    fn groups_of(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
+    fn reported_group_ids(&self, name: &str, id: ShardId) -> Vec<bytes::Bytes> {
         let reports = self
             .reports()
             .borrow()

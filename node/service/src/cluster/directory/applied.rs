@@ -35,7 +35,7 @@ impl Directory {
     /// their versions to match. A shard that is down does so later.
     pub async fn spread_version(&self, first: &Shard) {
         let mut reports = self.reports();
-        if self.edit(|_| Ok(())).await.is_ok() {
+        if self.edit_layout(|_| Ok(())).await.is_ok() {
             let catalogue = self.catalogue_with(first);
             drop(
                 timeout(

@@ -22,7 +22,7 @@ const COLLECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Directory {
     /// Applies `change` to the current layout, and commits the result if it differs.
-    pub(in crate::cluster) async fn edit<T>(
+    pub(in crate::cluster) async fn edit_layout<T>(
         &self,
         change: impl FnOnce(&mut Layout) -> Result<T, CatalogueError>,
     ) -> Result<T, CatalogueError> {
@@ -56,7 +56,7 @@ impl Directory {
         let ask = |node: &NodeEntry| {
             let addr = node.peer_addr.clone();
             timeout(COLLECT_TIMEOUT, async move {
-                self.catch_up(&addr, u64::MAX).await
+                self.update_catalogue(&addr, u64::MAX).await
             })
         };
         join_all(catalogue.layout.nodes.iter().map(ask)).await;
@@ -76,7 +76,7 @@ impl Directory {
             .max_by_key(|one| one.report.revision);
         if let Some(report) = newest.map(|one| one.report)
             && !self
-                .catch_up(&report.node.unwrap_or_default().peer_addr, report.revision)
+                .update_catalogue(&report.node.unwrap_or_default().peer_addr, report.revision)
                 .await
         {
             return Err(CatalogueError::Busy(

@@ -35,7 +35,9 @@ impl Directory {
         let chosen = async {
             let placing = self.0.placing.lock().await;
             self.await_first_reports().await?;
-            let id = self.edit(|layout| self.find_or_add_shard(layout)).await?;
+            let id = self
+                .edit_layout(|layout| self.find_or_add_shard(layout))
+                .await?;
             let is_forming =
                 |layout: &Layout| layout.shard(id).is_some_and(|entry| !entry.is_active);
             drop(
@@ -56,7 +58,7 @@ impl Directory {
 
     /// Starts the catalogue if necessary, and waits briefly until every node has reported.
     pub(super) async fn await_first_reports(&self) -> Result<(), CatalogueError> {
-        let nodes = self.edit(|layout| Ok(layout.nodes.clone())).await?;
+        let nodes = self.edit_layout(|layout| Ok(layout.nodes.clone())).await?;
         let mut reports = self.reports();
         let replicas = self.settings().replicas;
         let reported = reports.wait_for(|all| has_reports_to_place(&nodes, all, replicas));

@@ -93,7 +93,7 @@ impl Directory {
                     id: me.node_id,
                 };
             }
-            if answer.revision > 0 && self.catch_up(&addr, answer.revision).await {
+            if answer.revision > 0 && self.update_catalogue(&addr, answer.revision).await {
                 let lacking = answer.nodes.iter().filter(|it| it.lacks_kafka);
                 *self.0.sizes.lock() = Sizes {
                     lacks_kafka: lacking.map(|it| it.name.clone()).collect(),
@@ -288,11 +288,11 @@ impl Directory {
 
     /// Fetches the catalogue from `addr`, unless this node already has `revision`. Returns whether
     /// it has that revision now.
-    pub(in crate::cluster) async fn catch_up(&self, addr: &str, revision: u64) -> bool {
+    pub(in crate::cluster) async fn update_catalogue(&self, addr: &str, revision: u64) -> bool {
         if self.refresh().revision >= revision {
             return true;
         }
-        match self.fetch(addr).await {
+        match self.fetch_catalogue(addr).await {
             Ok(catalogue) => self.adopt(catalogue),
             Err(why) => tracing::debug!("failed to fetch the catalogue from {addr}: {why}"),
         }
@@ -300,7 +300,10 @@ impl Directory {
     }
 
     /// The catalogue of the node at `addr`.
-    pub(in crate::cluster) async fn fetch(&self, addr: &str) -> Result<Catalogue, String> {
+    pub(in crate::cluster) async fn fetch_catalogue(
+        &self,
+        addr: &str,
+    ) -> Result<Catalogue, String> {
         let bytes = self.0.links.fetch(addr, self.cluster_id()).await?;
         Catalogue::decode(bytes).map_err(|e| e.to_string())
     }

@@ -59,7 +59,7 @@ impl Directory {
             layout.split = Some(split);
             Ok(id)
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     fn choose_nodes(
@@ -102,7 +102,7 @@ impl Directory {
             }
             Ok(())
         };
-        self.edit(change).await
+        self.edit_layout(change).await
     }
 
     /// Sends an encoded import command to a shard's leader on another node.

@@ -16,9 +16,9 @@ impl View {
         let mut all = Vec::new();
         // Move leaderships to nodes that Kafka clients can reach. Unlike balancing, this is worth
         // aborting a split for, because those clients are cut off meanwhile.
-        all.extend(self.return_first_to_kafka(layout));
+        all.extend(self.move_shard_zero_leader_for_kafka(layout));
         let shards = layout.shards.iter();
-        all.extend(shards.filter_map(|it| self.return_to_kafka(layout, it)));
+        all.extend(shards.filter_map(|it| self.move_leader_for_kafka(layout, it)));
         if !all.is_empty() || layout.is_paused || layout.open_split().is_some() {
             return all;
         }
@@ -26,7 +26,7 @@ impl View {
             layout
                 .shards
                 .iter()
-                .filter_map(|it| self.return_to_pin(layout, it)),
+                .filter_map(|it| self.restore_pinned_leader(layout, it)),
         );
         if !all.is_empty() {
             return all;
@@ -73,7 +73,7 @@ impl View {
 
     /// Plans a leadership transfer away from a leader that Kafka clients cannot reach, unless the
     /// shard is pinned.
-    fn return_to_kafka(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
+    fn move_leader_for_kafka(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
         let from = self
             .leader(entry.id)
             .filter(|it| self.node(it).lacks_kafka)?;
@@ -81,8 +81,8 @@ impl View {
             .find(|step| step.shard == entry.id)
     }
 
-    /// Like [`Self::return_to_kafka`], for shard 0.
-    fn return_first_to_kafka(&self, layout: &Layout) -> Option<Move> {
+    /// Like [`Self::move_leader_for_kafka`], for shard 0.
+    fn move_shard_zero_leader_for_kafka(&self, layout: &Layout) -> Option<Move> {
         let from = self.leader(FIRST).filter(|it| self.node(it).lacks_kafka)?;
         let to = layout.nodes.iter().find(|node| {
             !node.is_data_node && !node.changes_role && self.may_lead(layout, &node.name)
@@ -97,7 +97,7 @@ impl View {
 
     /// Plans a leadership transfer back to the shard's pinned leader, if an election chose another
     /// node.
-    fn return_to_pin(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
+    fn restore_pinned_leader(&self, layout: &Layout, entry: &ShardEntry) -> Option<Move> {
         let to = &entry.pinned_leader;
         let from = self.leader(entry.id).filter(|from| from != to)?;
         (!entry.is_moving() && self.may_lead(layout, to)).then(|| Move::of_leader(entry, from, to))
@@ -150,7 +150,7 @@ impl View {
             taken.iter().all(|other| other.shard != step.shard)
                 && layout
                     .shard(step.shard)
-                    .is_some_and(|entry| measured.allows(entry, step))
+                    .is_some_and(|entry| measured.keeps_balance(entry, step))
         };
         let mut seen = vec![start.to_owned()];
         let mut open = VecDeque::from([(start.to_owned(), Vec::new())]);

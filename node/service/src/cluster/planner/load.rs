@@ -165,7 +165,7 @@ impl<'a> Loads<'a> {
 
     /// The load that a move transfers between nodes, in this order: disk bytes, current traffic,
     /// and the traffic of the last overload.
-    fn shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 3] {
+    fn load_shifts<'m>(&self, entry: &'m ShardEntry, step: &'m Move) -> [Vec<Shift<'m>>; 3] {
         let shard = self.view.shards.get(&entry.id).cloned().unwrap_or_default();
         let shift = |to: &'m str, amount: u64| (step.from.as_str(), to, amount as f64);
         let traffic = |resource: &Resource, amount: u64| {
@@ -194,8 +194,8 @@ impl<'a> Loads<'a> {
 
     /// Whether a move that evens out replica or leader counts leaves the load at least as balanced
     /// as before.
-    pub(super) fn allows(&self, entry: &ShardEntry, step: &Move) -> bool {
-        let [disk, traffic, recalled] = self.shifts(entry, step);
+    pub(super) fn keeps_balance(&self, entry: &ShardEntry, step: &Move) -> bool {
+        let [disk, traffic, recalled] = self.load_shifts(entry, step);
         let traffic_cost = self.traffic.cost(&traffic);
         let recalled_cost = self.recalled.cost(&recalled);
         let cost = (self.disk.cost(&disk), traffic_cost.max(recalled_cost));
@@ -203,7 +203,7 @@ impl<'a> Loads<'a> {
     }
 
     pub(super) fn apply(&mut self, entry: &ShardEntry, step: &Move) {
-        let [disk, traffic, recalled] = self.shifts(entry, step);
+        let [disk, traffic, recalled] = self.load_shifts(entry, step);
         self.disk.apply(&disk);
         self.traffic.apply(&traffic);
         self.recalled.apply(&recalled);
@@ -213,7 +213,7 @@ impl<'a> Loads<'a> {
     /// otherwise of traffic.
     fn best_move(&self, layout: &Layout, options: Vec<Move>, is_for_disk: bool) -> Option<Move> {
         let rate = |step: Move| {
-            let [disk, traffic, _] = self.shifts(layout.shard(step.shard)?, &step);
+            let [disk, traffic, _] = self.load_shifts(layout.shard(step.shard)?, &step);
             let disk_cost = self.disk.cost(&disk);
             let cost = match is_for_disk {
                 true => self.disk.is_worth_moving(&disk).then_some(disk_cost),
@@ -355,7 +355,7 @@ mod tests {
         let loads = Loads::new(&cluster.view, &cluster.layout);
         assert_eq!(loads.traffic.used(target), 2.0);
 
-        let [_, shifts, _] = loads.shifts(entry, &step);
+        let [_, shifts, _] = loads.load_shifts(entry, &step);
         assert_eq!(shifts[1], (step.from.as_str(), target.as_str(), 6.0));
     }
 }

@@ -24,13 +24,13 @@ impl Cluster {
         loads.iter().map(|it| it.traffic / MIB).max().unwrap()
     }
 
-    fn is_still(&self) -> bool {
+    fn plans_no_moves(&self) -> bool {
         self.view.clone().plan(self.layout.clone()).is_empty()
     }
 
     /// Puts these partitions into shard 0, with their traffic in MiB/s. Returns the sizes of the
     /// proposed shards.
-    fn proposed(mut self, traffic: &[u64], shards_max: usize) -> Vec<usize> {
+    fn proposed_split_sizes(mut self, traffic: &[u64], shards_max: usize) -> Vec<usize> {
         let part = |(nth, mib): (usize, &u64)| Part {
             name: quorate_terms::partitions::stored(&format!("shop@{nth}")).into(),
             traffic: mib * MIB,
@@ -60,7 +60,7 @@ fn leader_of_a_hot_shard_is_freed_of_its_other_work_and_the_layout_then_stays() 
     assert_eq!(cluster.peak(), 37);
     cluster.settle();
     assert_eq!(cluster.peak(), 30);
-    assert!(cluster.is_still());
+    assert!(cluster.plans_no_moves());
 }
 
 /// Any other leader of the shard would be just as overloaded, so no move helps.
@@ -87,9 +87,9 @@ fn pause_in_the_traffic_does_not_undo_the_relief() {
     for shard in cluster.view.shards.values_mut() {
         shard.overload_traffic = std::mem::take(&mut shard.traffic);
     }
-    assert!(cluster.is_still());
+    assert!(cluster.plans_no_moves());
     cluster.add_nodes(2, 0);
-    assert!(!cluster.is_still(), "new nodes still get their share");
+    assert!(!cluster.plans_no_moves(), "new nodes still get their share");
 }
 
 #[test]
@@ -98,13 +98,13 @@ fn nothing_moves_for_little_traffic_or_before_a_node_is_due() {
     cluster.settle();
     cluster.load(&[10, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1]);
     let due = std::mem::take(&mut cluster.view.overloaded);
-    assert!(cluster.is_still());
+    assert!(cluster.plans_no_moves());
     cluster.view.overloaded = due;
-    assert!(!cluster.is_still());
+    assert!(!cluster.plans_no_moves());
     for shard in cluster.view.shards.values_mut() {
         shard.traffic /= 40;
     }
-    assert!(cluster.is_still());
+    assert!(cluster.plans_no_moves());
 }
 
 #[test]
@@ -143,12 +143,24 @@ fn pins_hold_against_balancing_but_not_against_repair() {
 #[test]
 fn splits_are_proposed_only_where_they_help() {
     let nodes = |count| Cluster::new(count, 0, 3, 0);
-    assert_eq!(nodes(6).proposed(&[1; 24], 24), [6, 6, 6]);
-    assert_eq!(nodes(6).proposed(&[1; 24], 1), [12]);
+    assert_eq!(nodes(6).proposed_split_sizes(&[1; 24], 24), [6, 6, 6]);
+    assert_eq!(nodes(6).proposed_split_sizes(&[1; 24], 1), [12]);
     let none: [usize; 0] = [];
-    assert_eq!(nodes(6).proposed(&[0; 24], 24), none, "it is idle");
-    assert_eq!(nodes(6).proposed(&[50, 1, 1], 24), none, "one is hot");
-    assert_eq!(nodes(1).proposed(&[1; 24], 4), none, "there is one node");
+    assert_eq!(
+        nodes(6).proposed_split_sizes(&[0; 24], 24),
+        none,
+        "it is idle"
+    );
+    assert_eq!(
+        nodes(6).proposed_split_sizes(&[50, 1, 1], 24),
+        none,
+        "one is hot"
+    );
+    assert_eq!(
+        nodes(1).proposed_split_sizes(&[1; 24], 4),
+        none,
+        "there is one node"
+    );
 }
 
 #[test]
@@ -188,7 +200,7 @@ proptest! {
                 view.traffic = traffic * MIB * percent / 100;
                 view.bytes = size * MIB;
             }
-            changes += u32::from(!cluster.is_still());
+            changes += u32::from(!cluster.plans_no_moves());
             cluster.settle();
         }
         // Traffic noise may trigger a move that was just below its threshold, but each such move

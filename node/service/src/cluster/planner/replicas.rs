@@ -67,7 +67,8 @@ impl View {
         led.iter_mut().for_each(|entry| round.cancel_shrink(entry));
         led.iter_mut().for_each(|entry| round.repair(entry, &nodes));
         led.iter_mut().for_each(|entry| round.grow(entry));
-        led.iter_mut().for_each(|entry| round.reach_kafka(entry));
+        led.iter_mut()
+            .for_each(|entry| round.ensure_kafka_replica(entry));
         if !is_paused {
             led.iter_mut().for_each(|entry| round.spread_zones(entry));
             while round.balance_replicas(&mut led) {}
@@ -241,7 +242,7 @@ impl<'a> Round<'a> {
     }
 
     /// Gives a replica to a node with a Kafka listener, if repairs have left the shard without one.
-    fn reach_kafka(&mut self, entry: &mut ShardEntry) {
+    fn ensure_kafka_replica(&mut self, entry: &mut ShardEntry) {
         let lacks_kafka = |name: &String| self.view.node(name).lacks_kafka;
         if !entry.nodes.iter().all(lacks_kafka) || !self.can_rebalance(entry) {
             return;
@@ -316,7 +317,7 @@ impl<'a> Round<'a> {
                 let step = Move::of_replica(entry, &from, to);
                 entry.pinned_leader != from
                     && !self.view.node(to).lacks_kafka
-                    && self.measured.allows(entry, &step)
+                    && self.measured.keeps_balance(entry, &step)
             };
             let Some(to) = self
                 .ranked_targets(entry, &from)

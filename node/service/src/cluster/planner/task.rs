@@ -114,21 +114,23 @@ impl Planner {
         let first = self.first.clone();
         if read::catalogue_progress(&first.state().read())?.is_recovering {
             directory.collect_catalogues().await;
-            return if self.is_warm() {
+            return if self.has_warmed_up() {
                 directory.finish_recovery(&first).await
             } else {
                 Ok(())
             };
         }
         // Try the round on a copy of the layout first. Most rounds change nothing, and can skip the
-        // read barrier in `edit`.
+        // read barrier in `edit_layout`.
         let catalogue = directory.catalogue_with(&first);
         let mut layout = directory.with_current_nodes(&first, catalogue.layout.clone());
         self.advance(&mut layout);
         if layout != catalogue.layout {
             for Move {
                 shard, from, to, ..
-            } in directory.edit(|layout| Ok(self.advance(layout))).await?
+            } in directory
+                .edit_layout(|layout| Ok(self.advance(layout)))
+                .await?
             {
                 tracing::info!(shard, from, to, "moving a replica");
             }
@@ -142,7 +144,7 @@ impl Planner {
                 }
             }
             self.changed_at = Instant::now();
-        } else if self.is_warm() && self.changed_at.elapsed() >= SETTLE_DELAY {
+        } else if self.has_warmed_up() && self.changed_at.elapsed() >= SETTLE_DELAY {
             let steps = self.view(&layout).hand_overs(&layout);
             join_all(
                 steps
@@ -207,7 +209,7 @@ impl Planner {
         view
     }
 
-    fn is_warm(&self) -> bool {
+    fn has_warmed_up(&self) -> bool {
         self.leads_since.elapsed() >= WARM_UP
     }
 
@@ -243,8 +245,9 @@ impl Planner {
         }
         self.forming
             .retain(|id, _| layout.shard(*id).is_some_and(|entry| !entry.has_served()));
-        let is_warm = self.is_warm();
-        let is_down = |name: &String| is_warm && !reports.get(name).is_some_and(LastReport::is_up);
+        let has_warmed_up = self.has_warmed_up();
+        let is_down =
+            |name: &String| has_warmed_up && !reports.get(name).is_some_and(LastReport::is_up);
         let mut cannot_form = false;
         layout.shards.retain(|entry| {
             let mut is_in_time = || {
@@ -268,7 +271,7 @@ impl Planner {
             };
             split::advance(layout, seen);
         }
-        if !self.is_warm() {
+        if !self.has_warmed_up() {
             return Vec::new();
         }
         let view = self.view(layout);

@@ -50,7 +50,7 @@ impl Service {
         detours.lock().remove(&target);
         let direct = self.deliver(command.clone(), purpose.clone()).await;
         if direct.is_err() {
-            for addr in self.forwarders(&command.namespace, target).await {
+            for addr in self.detour_candidates(&command.namespace, target).await {
                 if let Ok(response) = directory.relay_to(&addr, request()).await {
                     detours.lock().insert(target, (addr, Instant::now()));
                     return Ok(response);
@@ -62,7 +62,7 @@ impl Service {
 
     /// The nodes to try if the target's leader is unreachable: one of its followers, and the leader
     /// of partition 0, which may be [holding](super::hold) its own outbox for these messages.
-    async fn forwarders(&self, namespace: &str, target: ShardId) -> Vec<String> {
+    async fn detour_candidates(&self, namespace: &str, target: ShardId) -> Vec<String> {
         let directory = &self.0.directory;
         if !self.is_follower(target) {
             return Vec::new();

@@ -33,18 +33,18 @@ impl Served {
     pub(super) async fn await_earlier_parcels(&self, joins: &Outbound, numbers: Range<u64>) {
         let namespace = bind(&joins.namespace, joins.source);
         let mut changes = self.shard.hub.transit_changes();
-        let mut left = self.unsent(&namespace, &numbers);
+        let mut left = self.unsent_parcels(&namespace, &numbers);
         let mut moved_at = Instant::now();
         while !left.is_empty() && moved_at.elapsed() < STUCK_AFTER {
             // Also poll, because an outbox can become blocked without a state change.
             drop(timeout(RETRY_MIN, changes.changed()).await);
-            if std::mem::replace(&mut left, self.unsent(&namespace, &numbers)) != left {
+            if std::mem::replace(&mut left, self.unsent_parcels(&namespace, &numbers)) != left {
                 moved_at = Instant::now();
             }
         }
     }
 
-    fn unsent(&self, namespace: &str, numbers: &Range<u64>) -> Vec<u64> {
+    fn unsent_parcels(&self, namespace: &str, numbers: &Range<u64>) -> Vec<u64> {
         let state = self.shard.state().read();
         let mut outboxes = read::outboxes(&state, Some(namespace)).unwrap_or_default();
         outboxes.retain(|outbox| {

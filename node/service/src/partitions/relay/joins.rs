@@ -32,7 +32,7 @@ use crate::{Context, Service};
 impl Service {
     /// Checks the messages of a transaction's joins (fan-ins and events), and sets each join's
     /// `home` to the partition that stores its state.
-    pub(crate) async fn prepare_joins(
+    pub(crate) async fn check_and_locate_joins(
         &self,
         context: &Context,
         all: &mut Transaction,
@@ -158,7 +158,7 @@ impl Service {
         }
         join.home = answer.home.unwrap_or(0);
         let is_crowded = || read::is_crowded_with_joins(&served.shard.state().read(), namespace);
-        match probe::check(&answer, &join.queue) {
+        match probe::check_refusal(&answer, &join.queue) {
             // Accept the join step despite a full relay backlog, because it may be what drains the
             // backlog.
             Err(Refusal::TransitFull { .. }) if !is_crowded()? => Ok(()),

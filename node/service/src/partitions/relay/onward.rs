@@ -79,12 +79,12 @@ impl Service {
     pub(super) async fn drain_multi_hop_outbox(&self, served: &Served, outbox: &Outbound) {
         tokio::select! {
             biased;
-            () = self.send_new(served, outbox) => {}
+            () = self.send_new_parcels(served, outbox) => {}
             () = self.poll_and_trim_accepted(served, outbox) => {}
         }
     }
 
-    async fn send_new(&self, served: &Served, outbox: &Outbound) {
+    async fn send_new_parcels(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
         let from = |first| {
             read::waiting_from(&served.shard.state().read(), &outbox.key, first).unwrap_or_default()

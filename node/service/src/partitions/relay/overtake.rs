@@ -20,7 +20,7 @@ const PAUSE_FACTOR: u32 = 4;
 
 impl Served {
     /// Builds a relay command for `target` with as many of the parcels in `numbers` as fit.
-    pub(super) fn relay_of(&self, outbox: &Outbound, target: u32, numbers: &[u64]) -> Relay {
+    pub(super) fn build_relay(&self, outbox: &Outbound, target: u32, numbers: &[u64]) -> Relay {
         let known = self.relays.overtaking.lock().get(&outbox.key).copied();
         let command = read::relay(&self.shard.state().read(), outbox, target, numbers);
         Relay {
@@ -47,7 +47,7 @@ impl Served {
 impl Service {
     /// Scans a blocked outbox from parcel `first`, and relays the parcels that may overtake the
     /// refused ones. Does nothing if the last scan was too recent.
-    pub(super) async fn overtake(&self, served: &Served, outbox: &Outbound, first: u64) {
+    pub(super) async fn relay_past_refused(&self, served: &Served, outbox: &Outbound, first: u64) {
         let all = &served.relays.overtaking;
         let begun = Instant::now();
         if all.lock().get(&outbox.key).and_then(|it| it.due) > Some(begun) {
@@ -85,7 +85,7 @@ impl Service {
             let turn = turns.acquire().await;
             let command = Relay {
                 overtakes: true,
-                ..served.relay_of(outbox, outbox.target, &numbers)
+                ..served.build_relay(outbox, outbox.target, &numbers)
             };
             let Some(last) = command.parcels.last().map(|parcel| parcel.number) else {
                 return true;

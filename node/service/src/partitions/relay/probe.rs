@@ -103,7 +103,7 @@ impl Service {
             .iter()
             .filter(|it| it.id.starts_with(EVENT_PREFIX) && !is_local(&it.queue))
         {
-            let keyed = keyed();
+            let keyed = placeholder_message();
             outlines.insert((cancel.queue.clone(), keyed.encode_to_vec().into()), keyed);
         }
         let joined = all.joins.iter().map(|it| it.queue.clone());
@@ -128,8 +128,11 @@ impl Service {
                 // A join checks its target queue itself, so these probes only fetch the schema
                 // rules, and ignore refusals.
                 for queue in joined {
-                    let encoded = keyed().encode_to_vec().into();
-                    match self.probe_one(context, queue, encoded, keyed()).await {
+                    let encoded = placeholder_message().encode_to_vec().into();
+                    match self
+                        .probe_one(context, queue, encoded, placeholder_message())
+                        .await
+                    {
                         Err(CommandError::Refused(_)) => {}
                         found => each.push(found?),
                     }
@@ -178,7 +181,7 @@ impl Service {
                 },
             )
             .await?;
-        check(&answer, "")?;
+        check_refusal(&answer, "")?;
         for (encoded, delay_ms) in routed
             .into_iter()
             .zip(answer.delays_ms)
@@ -239,7 +242,7 @@ impl Service {
             });
         }
         let answer = self.probe_partition_zero(context, &queue, parcel).await?;
-        check(&answer, "")?;
+        check_refusal(&answer, "")?;
         Ok(Routes {
             subjects: vec![SubjectRoute {
                 subject: message.subject,
@@ -275,7 +278,7 @@ impl Service {
         let mut answered = None;
         let probe = self.probe_partition_zero(context, &key.1, parcel);
         if let Ok(Ok(answer)) = timeout(TIMEOUT, probe).await {
-            check(&answer, &key.1)?;
+            check_refusal(&answer, &key.1)?;
             answered = Some(decode_all(answer.rules)?.pop());
         }
         let rule = {
@@ -300,7 +303,7 @@ impl Service {
 }
 
 /// A placeholder message for probes. It has a key, so that every queue accepts it.
-fn keyed() -> Message {
+fn placeholder_message() -> Message {
     Message {
         key: Bytes::from_static(b"k"),
         ..Message::default()
@@ -374,7 +377,7 @@ pub(crate) async fn fail_unless_committed(
 }
 
 /// Extracts the refusal, if any, from the response to a probe about `queue`.
-pub(super) fn check(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> {
+pub(super) fn check_refusal(answer: &RelayResponse, queue: &str) -> Result<(), Refusal> {
     let text = answer.blocked.clone();
     Err(match answer.next {
         _ if text.is_empty() => return Ok(()),
@@ -453,7 +456,7 @@ pub(super) async fn answer(shard: &Shard, command: &Relay) -> Result<RelayRespon
     encode_refusal(found)
 }
 
-/// Encodes a refusal in a response, for [`check`] to decode.
+/// Encodes a refusal in a response, for [`check_refusal`] to decode.
 pub(super) fn encode_refusal(
     found: Result<RelayResponse, ReadError>,
 ) -> Result<RelayResponse, CommandError> {

@@ -54,7 +54,7 @@ impl Transaction {
 impl Service {
     /// Postpones a transaction that deletes or cancels a fan-in or an event while steps for it are
     /// still in transit.
-    pub(crate) async fn prepare_removals(
+    pub(crate) async fn check_removal_order(
         &self,
         context: &Context,
         all: &Transaction,

@@ -67,7 +67,7 @@ impl Service {
         rule: QueueRule,
     ) -> Result<(), CommandError> {
         if rule.queue.is_empty() {
-            served.validators.outdate();
+            served.validators.mark_stale();
             return Ok(());
         }
         {

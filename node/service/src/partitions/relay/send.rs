@@ -61,7 +61,7 @@ impl Service {
             served.relays.overtaking.lock().clear();
             // Only the leader is told when schema rules change, so drop the cached ones.
             served.relays.probed.lock().clear();
-            served.validators.outdate();
+            served.validators.mark_stale();
         }
     }
 
@@ -90,7 +90,7 @@ impl Service {
     async fn drain_outbox(&self, served: &Served, outbox: Outbound) -> Bytes {
         match outbox.cargo.is_passed_on() {
             true => self.drain_multi_hop_outbox(served, &outbox).await,
-            false => self.drain_placed(served, &outbox).await,
+            false => self.drain_direct_outbox(served, &outbox).await,
         }
         served
             .relays
@@ -104,7 +104,7 @@ impl Service {
     }
 
     /// Empties an outbox whose targets store the parcels instead of passing them on.
-    async fn drain_placed(&self, served: &Served, outbox: &Outbound) {
+    async fn drain_direct_outbox(&self, served: &Served, outbox: &Outbound) {
         let mut changes = served.shard.hub.transit_changes();
         let mut next = BTreeMap::new();
         let mut busy = BTreeSet::new();
@@ -181,7 +181,7 @@ impl Service {
         if buggify("node/send/late") {
             sleep(10 * RETRY_MIN).await;
         }
-        let mut command = served.relay_of(outbox, target, &numbers);
+        let mut command = served.build_relay(outbox, target, &numbers);
         let mut ready = Ok(());
         if outbox.cargo == Cargo::Joins {
             served.mark_overtaking(outbox, &mut command.parcels);
@@ -234,7 +234,7 @@ impl Service {
                 since
             };
             if allows_overtaking {
-                Box::pin(self.overtake(served, outbox, next)).await;
+                Box::pin(self.relay_past_refused(served, outbox, next)).await;
             }
             sleep(since.elapsed().clamp(RETRY_MIN, RETRY_MAX)).await;
         }
