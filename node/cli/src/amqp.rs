@@ -35,8 +35,7 @@ Examples:
     quorate amqp policies -o json
 ")]
     Policies(Options),
-    /// Delete a policy, if it exists, and take its arguments from the queues and exchanges that
-    /// have them.
+    /// Delete a policy, if it exists, and remove its arguments from queues and exchanges.
     #[command(after_help = "\
 Examples:
   Delete a policy, and list the rest:

@@ -1,6 +1,6 @@
 //! The values of enumerated settings, as flags take them and as output shows them.
 
-/// Defines the flag type for a client enum.
+/// Defines a `clap::ValueEnum` that mirrors one of the client library's enums.
 macro_rules! choice {
     ($arg:ident for $name:ident: $($(#[$doc:meta])* $variant:ident = $text:literal,)*) => {
         #[derive(Clone, Copy, PartialEq, clap::ValueEnum)]

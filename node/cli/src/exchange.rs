@@ -53,7 +53,7 @@ Examples:
     quorate exchange bind amq.headers orders --header region=eu
 ")]
     Bind(Bind),
-    /// Remove a binding, given as it was added.
+    /// Remove a binding. Give the same options as to `bind`.
     #[command(after_help = "\
 Examples:
   By pattern:
@@ -170,7 +170,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         }
         Cmd::Unbind(args) => {
             let topology = args.options.connect().await?.topology();
-            // Bindings that differ only in their labels route alike, so all of them go.
+            // Remove every binding that differs from the given one only in its labels, since they
+            // route alike.
             let is_it = |one: &Binding| {
                 let mut plain = one.clone();
                 plain.labels.clear();

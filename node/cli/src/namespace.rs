@@ -66,7 +66,7 @@ Examples:
     quorate namespace update shop --max-queues 0
 ")]
     Update {
-        /// Add partitions until it has this many, up to 1024. Its queues keep their own numbers.
+        /// Add partitions until it has this many, up to 1024. Queues keep their partition counts.
         #[arg(long, value_name = "N", value_parser = partition::count_parser())]
         partitions: Option<u32>,
         #[command(flatten)]
@@ -99,29 +99,29 @@ pub(super) struct Put {
     /// fewer [default: a data shard for each new one].
     #[arg(long, value_name = "N", value_parser = partition::shard_count_parser())]
     shards: Option<u32>,
-    /// Maximum number of queues; 0: no quota.
+    /// Maximum number of queues. 0 means no quota.
     #[arg(long, value_name = "N")]
     max_queues: Option<u64>,
-    /// Maximum number of subscriptions across all queues; 0: no quota.
+    /// Maximum number of subscriptions across all queues. 0 means no quota.
     #[arg(long, value_name = "N")]
     max_subscriptions: Option<u64>,
-    /// Maximum number of consumers; 0: no quota.
+    /// Maximum number of consumers. 0 means no quota.
     #[arg(long, value_name = "N")]
     max_consumers: Option<u64>,
-    /// Maximum stored bytes, including the key-value store; 0: no quota.
+    /// Maximum stored bytes, including the key-value store. 0 means no quota.
     #[arg(long, value_name = "SIZE", value_parser = size)]
     max_bytes: Option<u64>,
-    /// Publish rate limit in messages per second; producers are throttled to it. 0: no quota.
+    /// Publish rate limit in messages per second; producers are throttled to it. 0 means no quota.
     #[arg(long, value_name = "N")]
     max_messages_per_second: Option<u64>,
-    /// Maximum number of AMQP connections, and of others that produce, consume, follow or watch; 0:
-    /// no quota.
+    /// Maximum number of connections: all AMQP ones, and others that produce, consume, follow or
+    /// watch. 0 means no quota.
     #[arg(long, value_name = "N")]
     max_connections: Option<u64>,
-    /// Maximum number of keys in the key-value store; 0: 1,000,000.
+    /// Maximum number of keys in the key-value store. 0 means 1,000,000.
     #[arg(long, value_name = "N")]
     max_keys: Option<u64>,
-    /// Maximum number of remembered idempotency keys; 0: 100,000,000.
+    /// Maximum number of remembered idempotency keys. 0 means 100,000,000.
     #[arg(long, value_name = "N")]
     max_idempotency_keys: Option<u64>,
     #[command(flatten)]

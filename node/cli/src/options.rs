@@ -81,7 +81,7 @@ impl Options {
         self.client_with_max_timeout(Duration::MAX)
     }
 
-    /// A client for a short command in the namespace.
+    /// A client for a short command, which fails fast if a shard of the namespace has no quorum.
     pub(super) async fn connect(&self) -> Result<Client, Failure> {
         self.connect_to(Needs::Namespace).await
     }
@@ -162,7 +162,8 @@ impl Options {
             })
     }
 
-    /// Prompts only once, although a failed command builds another client to look for the cause.
+    /// Reads the user's password. It is cached, so that the second client that diagnoses a failed
+    /// command does not prompt again.
     fn password(&self) -> Result<String, Failure> {
         static GIVEN: OnceLock<Result<String, Failure>> = OnceLock::new();
         GIVEN

@@ -55,7 +55,7 @@ pub(super) fn namespace_text(name: &str) -> String {
     }
 }
 
-/// `17`, or `3:17` in partition 3.
+/// Formats a position as `17`, or as `3:17` if it is in partition 3.
 pub(super) fn position_text(partition: Option<u32>, position: u64) -> String {
     partition.map_or_else(
         || position.to_string(),
@@ -78,7 +78,7 @@ pub(super) fn with_partition(partition: Option<u32>, mut object: Value) -> Value
     object
 }
 
-/// `partition 3`, or `partitions 0-2, 7`, from ascending numbers.
+/// Formats ascending partition numbers as `partition 3` or `partitions 0-2, 7`.
 pub(super) fn list_text(partitions: &[u32]) -> String {
     let ranges = partitions
         .chunk_by(|one, next| one + 1 == *next)
@@ -145,7 +145,7 @@ pub(super) async fn call_each<T>(
     stream::iter(calls).buffered(CALLS_MAX).collect().await
 }
 
-/// The number of a queue's partitions, or 0.
+/// The number of a queue's partitions; 0 if it is not partitioned.
 ///
 /// A user who may not see the queue gets 0 too. The command then uses the plain client, which
 /// covers all partitions or fails with PARTITION_REQUIRED.
@@ -156,7 +156,7 @@ pub(super) async fn count_of(client: &Client, queue: &str) -> Result<u32, Error>
     }
 }
 
-/// Every partition of a queue.
+/// A client for each partition of a queue.
 pub(super) async fn all_of(client: &Client, queue: &str) -> Result<Vec<Part>, Failure> {
     Ok(Part::all(client, count_of(client, queue).await?))
 }
@@ -198,7 +198,7 @@ pub(super) struct OfQueue {
 }
 
 impl OfQueue {
-    /// The chosen partition, or the plain client, which covers the whole queue.
+    /// A client for the partition in `--partition`, or for the whole queue if none was given.
     pub(super) async fn bind(self, client: &Client, queue: &str) -> Result<Part, Failure> {
         let Some(number) = self.partition else {
             return Ok(Part::new(client, None));
@@ -233,7 +233,8 @@ impl OfQueue {
         }
     }
 
-    /// The chosen partition, or all of them. A command that takes a position must choose one.
+    /// Clients for the partition in `--partition`, or else for all. A command that takes a position
+    /// must name one.
     pub(super) async fn each(
         self,
         client: &Client,
@@ -268,7 +269,8 @@ pub(super) struct OfNamespace {
 }
 
 impl OfNamespace {
-    /// A client for the chosen partition. Warns if there is a choice and none was made.
+    /// A client for the partition in `--partition`. Warns if the namespace has several and none was
+    /// given.
     pub(super) async fn bind(self, client: Client) -> Client {
         if let Some(number) = self.partition {
             return client.partition(number);
@@ -285,7 +287,7 @@ impl OfNamespace {
         client
     }
 
-    /// The chosen partition, or all of them.
+    /// Clients for the partition in `--partition`, or else for all of the namespace's partitions.
     pub(super) async fn each(self, client: &Client) -> Result<Vec<Part>, Failure> {
         if self.partition.is_some() {
             return Ok(vec![Part::new(client, self.partition)]);

@@ -1,4 +1,4 @@
-//! The released subcommands, arguments, variables and settings are still accepted.
+//! Tests that every released subcommand, argument, variable and setting is still accepted.
 
 #[path = "../../../tests/released/check.rs"]
 mod check;

@@ -114,7 +114,7 @@ pub(crate) struct NewVersion {
 struct Reference {
     name: String,
     subject: String,
-    /// 0 for the latest.
+    /// The version's number; 0 means the latest.
     version: u32,
 }
 
@@ -331,7 +331,7 @@ pub(crate) struct QueueSchema {
 }
 
 impl QueueSchema {
-    /// Like [`Self::register`], but a queue that exists must have this schema already.
+    /// Like [`Self::register`], but fails if the queue already exists with another schema.
     pub(crate) async fn for_new_queue(
         &self,
         client: &Client,
@@ -398,14 +398,15 @@ fn subject_of(queue: &str) -> String {
     format!("{queue}-value")
 }
 
-/// `action` is the advice for a file whose language is unknown.
+/// Reads a schema file. `action` is the hint to show if its format cannot be determined.
 fn read_file(file: &Path, format: Option<SchemaFormat>, action: &str) -> Result<Schema, Failure> {
     let path = file.display();
     let Some(format) = format.or_else(|| format_of(file)) else {
         let problem = format!("cannot tell the language of {path}");
         return Err(Failure::usage(problem, action));
     };
-    // A byte order mark and CRLF line ends do not count towards the limit.
+    // Read more than the schema size limit, because a byte order mark and CRLF line ends do not
+    // count towards it.
     let limit = 4 * SCHEMA_BYTES_MAX as u64;
     let text = match file == Path::new("-") {
         true => text::read(std::io::stdin(), limit),

@@ -200,8 +200,8 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-/// Pins a leadership that was moved by hand. The move has succeeded, so a failure is only a
-/// warning.
+/// Pins a shard's leader after a manual transfer, so that balancing does not undo it. The transfer
+/// has succeeded, so a failure is only a warning.
 pub(crate) async fn pin_leader(client: &Client, id: u32, leader: &str) {
     let cluster = client.with_timeout(LOOKUP_MAX).cluster();
     if let Err(error) = cluster.pin_shard(id, Some(leader)).await {

@@ -12,7 +12,8 @@ use serde_json::json;
 use crate::Failure;
 use crate::output::{Format, print_json, print_line};
 
-/// Where a new token goes: to a file before it is registered, or to standard output afterwards.
+/// The destination of a new token: a file, written before the token is registered, or else standard
+/// output, written afterwards.
 #[derive(clap::Args, Clone, Debug)]
 pub(crate) struct To {
     /// Write the token to this new file, readable only by its owner, instead of printing it.
@@ -21,7 +22,7 @@ pub(crate) struct To {
 }
 
 impl To {
-    /// Writes the token to `path`.
+    /// A destination that writes the token to the file `path`.
     pub(crate) fn file(path: &Path) -> Self {
         Self {
             to: Some(path.to_owned()),

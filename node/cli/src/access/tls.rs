@@ -184,8 +184,8 @@ pub(crate) fn sign(
     Ok(cluster.to_owned())
 }
 
-/// The CA certificate's parameters. Signing rebuilds them to identify the issuer, so only the dates
-/// may vary between calls.
+/// The CA certificate's parameters. They are built again for each signature, to identify the
+/// issuer, so only the dates may vary between calls.
 fn authority_params(cluster: &str, days: u32) -> Result<CertificateParams, Failure> {
     let mut params = CertificateParams::new(Vec::new()).map_err(certificate_error)?;
     params.distinguished_name = common_name(&format!("authority of {cluster}"));

@@ -105,7 +105,8 @@ impl Object {
     }
 }
 
-/// Validates credentials from a metadata or token service like those in environment variables.
+/// A credential provider that rejects control characters in what a metadata or token service
+/// returns, like the check of the `AWS_…` variables.
 #[derive(Debug)]
 struct Checked(AwsCredentialProvider);
 

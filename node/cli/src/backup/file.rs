@@ -58,7 +58,7 @@ impl NewFile {
         }
     }
 
-    /// The file and its name are on disk when this returns.
+    /// Completes the backup file. Its contents and its final name are on disk when this returns.
     pub(super) async fn finish(mut self) -> io::Result<()> {
         self.sync().await?;
         self.partial.persist(&self.path)?;

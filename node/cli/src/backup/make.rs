@@ -28,7 +28,7 @@ not encrypted.
 pub(crate) struct Args {
     /// Destination: a file, s3://BUCKET/KEY, or - for standard output.
     path: Place,
-    /// Rate limit in bytes per second, at least 64KiB; 0: no limit.
+    /// Rate limit in bytes per second, at least 64KiB. 0 means no limit.
     #[arg(long, value_name = "SIZE", default_value = "64MiB", value_parser = rate)]
     rate: u64,
     #[command(flatten)]

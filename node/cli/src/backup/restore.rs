@@ -55,7 +55,7 @@ pub(crate) struct Args {
 }
 
 pub(crate) async fn run(args: Args) -> Result<(), Failure> {
-    // Read first, so that a mistyped path leaves no data directory behind.
+    // Read the start of the backup first, so that a mistyped path leaves no data directory behind.
     let mut backup = args.path.read();
     let first = backup
         .try_next()

@@ -34,7 +34,7 @@ pub(super) struct Cluster {
     pub(super) partitions: u32,
 }
 
-/// Message keys, which all producers use in turn.
+/// Generates message keys. All producers cycle through the same set.
 #[derive(Clone)]
 struct Keys {
     count: u32,

@@ -79,8 +79,8 @@ Examples:
     },
 }
 
-/// In `bench transact`, producers pause at a backlog of twice the depth per worker, but never below
-/// this many messages.
+/// In `bench transact`, producers pause when the backlog reaches twice `--depth` per worker, or
+/// this many messages if that is more.
 const WAITING_MIN: u32 = 512;
 
 /// If consumers receive nothing for this long, the missing messages count as lost.
@@ -113,8 +113,7 @@ pub(super) struct Args {
     /// Number of queues to spread the load over, 1 to 10000.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     queues: u32,
-    /// Give messages one of this many keys in turn, and deliver them in order by key [default: no
-    /// keys].
+    /// Cycle through this many message keys, and deliver in order by key [default: no keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     keys: Option<u32>,
     /// Divide each queue into this many partitions, up to 1024. The namespace keeps the partitions
@@ -148,7 +147,7 @@ pub(super) struct Args {
 enum Body {
     /// Incompressible bytes.
     Random,
-    /// Varied orders of a shop, as JSON.
+    /// Varied shop orders, as JSON.
     Json,
 }
 
@@ -224,7 +223,8 @@ enum Work {
     /// Drains a backlog of this many messages.
     Receive(u64),
     Pipeline,
-    /// Publishes follow-up messages to the last queue.
+    /// Commits a transaction per message, which publishes a follow-up to the benchmark's last
+    /// queue.
     Transact(Shape),
 }
 

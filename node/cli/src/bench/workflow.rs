@@ -12,14 +12,14 @@ use tokio::time::Instant;
 use super::cluster::{BATCH, Cluster, Publisher, Subscriber};
 use crate::Failure;
 
-/// The transactions of a workflow.
+/// The options of `bench transact`: transactions in flight, and the KV keys that they write.
 #[derive(clap::Args, Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Shape {
     /// Maximum transactions in flight per worker, 1 to 1024.
     #[arg(long, value_name = "N", default_value_t = BATCH, value_parser = clap::value_parser!(u32).range(1..=1024))]
     pub(super) depth: u32,
-    /// Write this many KV keys in turn, up to 500000, and require the version of each [default: one
-    /// key per worker, no requirement].
+    /// Cycle through this many KV keys, up to 500000, with a version check on each write [default:
+    /// one key per worker, no check].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=500_000))]
     kv_keys: Option<u32>,
 }
@@ -30,7 +30,8 @@ impl Shape {
         self.kv_keys.unwrap_or(workers) as usize
     }
 
-    /// Transactions in flight must not require the same key, or all but one would be refused.
+    /// Validates `--kv-keys`. Concurrent transactions must not check the version of the same key,
+    /// or all but one would be refused.
     pub(super) fn check(self, workers: u32) -> Result<(), Failure> {
         let in_flight = self.depth * workers;
         match self.kv_keys {
@@ -95,7 +96,7 @@ impl Workflow {
     }
 }
 
-/// A key in which workers record their progress.
+/// The name of a KV key in which workers record their progress.
 pub(super) fn key(next: &str, index: usize) -> String {
     format!("{next}/{index}")
 }
@@ -134,7 +135,7 @@ impl Broker for Workflow {
     }
 }
 
-/// Commits one transaction per message. Those of one batch run concurrently.
+/// A consumer that commits one transaction per message, concurrently within each batch.
 pub(super) struct Worker {
     messages: Subscriber,
     /// One client per partition.
@@ -188,7 +189,7 @@ impl Consumer for Worker {
             if is_versioned {
                 step = step.require_version(key, self.versions[at].get(nth).copied().unwrap_or(0));
             }
-            // With the same key, the next message stays in this partition.
+            // Give the follow-up message the same key, so that it stays in this partition.
             let kept = delivery
                 .partition()
                 .map(|_| delivery.meta.key.clone())

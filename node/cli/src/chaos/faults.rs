@@ -27,7 +27,8 @@ use super::timeline::{Kind as Event, Place, Timeline};
 
 /// While workers are paused, the longest wait for their replacements' first acknowledgement.
 const TAKEOVER_MAX: Duration = Duration::from_secs(8);
-/// The longest that the replacements then work before the paused workers resume.
+/// After that first acknowledgement, the longest that replacement workers run before the paused
+/// workers resume.
 const HEAD_START_MAX: Duration = Duration::from_secs(2);
 /// Replacement workers count as finished after this long without an acknowledgement. Resumed
 /// workers get the same time.
@@ -36,7 +37,7 @@ const IDLE: Duration = Duration::from_millis(400);
 const WRITES_MAX: usize = 1_000_000;
 
 pub(super) struct Faults {
-    /// Set when the faults may begin.
+    /// The cluster and processes that faults act on. No fault begins until this is set.
     stage: OnceLock<Weak<Stage>>,
     progress: Mutex<Progress>,
     begun: Notify,
@@ -50,19 +51,20 @@ struct Progress {
     waiting: Vec<(Fault, u64)>,
     injected: Vec<Fault>,
     active: Option<Active>,
-    /// The leader and the consumer sessions when the fault began, for [`Faults::finish`].
+    /// The leader and the consumer sessions when the fault began, for [`Faults::finish`] to
+    /// recover.
     struck: Option<(Option<usize>, Sessions)>,
     writes: BTreeSet<(bool, u64, u64)>,
-    /// Whether workflow runs are replayed after every record.
+    /// Whether workflow runs are forced to replay after every write to their journal.
     replays: bool,
-    /// The error of the first run that did not match its journal.
+    /// The error of the first workflow run whose replay did not match its journal.
     mismatch: Option<String>,
 }
 
 struct Active {
     fault: Fault,
     since: Instant,
-    /// The queue that the fault reports as full.
+    /// The queue that a `FillQueue` fault reports as full.
     queue: String,
     /// Whether the next acknowledgement pauses the user's check command.
     holds_check: bool,
@@ -93,7 +95,7 @@ impl Faults {
         drop(self.stage.set(Arc::downgrade(stage)));
     }
 
-    /// Starts no further fault, and returns those that were injected.
+    /// Stops injecting faults, and returns those injected so far.
     pub(super) fn disarm(&self) -> Plan {
         let mut progress = self.progress.lock();
         progress.waiting.clear();
@@ -114,7 +116,8 @@ impl Faults {
         self.progress.lock().mismatch.clone()
     }
 
-    /// Asks the worker of a run to suspend it after this record, if the plan says so.
+    /// If the plan has the `Replay` fault, edits the response to a journal write so that the worker
+    /// suspends the workflow run and replays it.
     fn force_replay(&self, answer: &mut Answer) {
         let mut progress = self.progress.lock();
         if let Ok(Ok(Reply::Transacted(done))) = answer
@@ -210,7 +213,8 @@ impl Faults {
         }
         self.acknowledgements
             .fetch_add(is_ack.into(), Ordering::Relaxed);
-        // A refusal promises that nothing was stored, which may be false for a retry.
+        // Fake a full queue only on a first attempt. A refusal promises that nothing was stored,
+        // which may be false for a retry.
         let fillable = write
             .queue_to_report_full(state)
             .filter(|_| is_first_attempt);
@@ -370,7 +374,8 @@ impl Faults {
         stage.nodes.reset_clients(false);
         stage.workers_gateway.kill();
         stage.end_abandoned(&sessions, since).await;
-        // The check must not pass before the paused workers have had their turn.
+        // Pause the user's check at the next acknowledgement, so that it cannot pass before the
+        // paused workers have resumed.
         self.progress
             .lock()
             .active

@@ -67,7 +67,7 @@ pub(crate) struct Args {
     /// Try this many seeds, until one fails
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     seeds: u32,
-    /// Draw only these kinds of fault
+    /// Inject only these kinds of fault
     #[arg(long, value_name = "KIND,…", value_delimiter = ',')]
     only: Vec<Kind>,
     /// Run this plan instead of a seed's, such as kill-before-ack@3,kill-leader@1:500ms, or none.
@@ -110,7 +110,7 @@ fn parse_time_limit(text: &str) -> Result<Duration, String> {
 }
 
 impl Args {
-    /// The command that runs this plan with the same programs.
+    /// The `quorate chaos` command line that reruns this plan with the same workers and check.
     fn command_for(&self, plan: &Plan, repeat: u32) -> String {
         let mut words =
             Vec::from(["quorate", "chaos", "--faults", &plan.to_string()].map(String::from));
@@ -251,7 +251,8 @@ impl Search {
         Ok(trial)
     }
 
-    /// Looks for fewer faults that fail in the same way: none, each alone, and then all but one.
+    /// Looks for a smaller plan that fails in the same way. It tries no faults, each fault alone,
+    /// and then the plan with one fault left out.
     async fn reduce(&mut self, failed: &mut Trial) -> Result<(), Failure> {
         let all = failed.injected.0.clone();
         let alone = std::iter::once(Vec::new()).chain(all.iter().map(|fault| vec![fault.clone()]));
@@ -309,7 +310,7 @@ impl Search {
         Ok(false)
     }
 
-    /// Prints and writes the report, and returns the command's failure.
+    /// Prints the report of a failed trial, writes its files, and returns the error to exit with.
     async fn report(&mut self, seed: Option<u64>, mut trial: Trial) -> Result<Failure, Failure> {
         let mut repeat = self.args.repeat;
         let mut is_reliable = false;
@@ -318,7 +319,7 @@ impl Search {
                 self.reduce(&mut trial).await?;
                 self.confirm_reproducible(&mut trial).await
             };
-            // An interruption still reports what is known.
+            // If the reduction is interrupted, still report the smallest failing plan so far.
             is_reliable = reducing
                 .await
                 .inspect_err(|failure| warn(&failure.what))

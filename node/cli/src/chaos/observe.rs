@@ -1,4 +1,4 @@
-//! Translates commands, replies and effects into the messages that they are about.
+//! Extracts, from the cluster's commands, replies and effects, which messages each one affects.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::timeline::{Kind, Place, Timeline};
 
-/// What a client's command settles and publishes.
+/// The messages that one client command settles and publishes.
 pub(super) struct Write {
     /// When the command was proposed. The timeline uses this because the reply comes after the
     /// deliveries that the command causes.
@@ -34,7 +34,7 @@ pub(super) struct Write {
     pub run: Option<(Place, Vec<String>)>,
     /// The workflow steps whose results this write records or acknowledges.
     pub steps: Vec<String>,
-    /// The error of a run that does not match its journal.
+    /// The error of a workflow run whose replay does not match its journal.
     pub mismatch: Option<String>,
 }
 
@@ -195,8 +195,8 @@ impl Write {
         self.batches.iter().map(|batch| batch.lengths.len()).sum()
     }
 
-    /// A target queue that may be reported as full: any if the command also settles messages,
-    /// otherwise one that rejects publishes at its limit.
+    /// A queue that the `FillQueue` fault may report as full: any target of a command that also
+    /// settles messages, otherwise a target that rejects publishes at its limit.
     pub(super) fn queue_to_report_full(&self, state: &State) -> Option<&str> {
         let rejects = |queue: &str| {
             read::queue(&state.read(), &self.namespace, queue)
@@ -208,7 +208,7 @@ impl Write {
             .find(|queue| !self.settles.is_empty() || self.run.is_some() || rejects(queue))
     }
 
-    /// Records what the command did. Returns the messages that it published.
+    /// Adds the command's outcome to the timeline. Returns the messages that it published.
     pub(super) fn record(&self, reply: &Reply, timeline: &mut Timeline) -> Vec<Place> {
         let (refused, placed) = match reply {
             Reply::Settled(settled) => (&settled.refused[..], Vec::new()),
@@ -272,8 +272,8 @@ impl Write {
             (0..u64::from(count)).map(move |at| (first != 0).then_some((first + at, duplicate)))
         };
         let positions = Vec::from_iter(positions.iter().flat_map(each));
-        // If routing gave this queue only some of the batch, their contents are recorded on
-        // delivery.
+        // If routing gave this queue only some of the batch's messages, their contents are recorded
+        // later, on delivery.
         let batch = self
             .batches
             .get(*nth as usize)

@@ -33,7 +33,7 @@ pub(super) enum Kind {
     KillBeforeStep,
     /// Kill the workers just after the result of a workflow's step is recorded
     KillAfterStep,
-    /// Replay each workflow run after every record, for the whole run
+    /// Replay each workflow run after every journal write, throughout the test
     Replay,
 }
 
@@ -81,7 +81,8 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Fault {
     pub kind: Kind,
-    /// The fault starts at this occurrence of its trigger, or a later one if another is under way.
+    /// Which occurrence of its trigger starts the fault. If another fault is active then, a later
+    /// occurrence does.
     pub at: u64,
     /// Only workflow steps with this name trigger the fault, such as `reserve` or `reserve#2`.
     pub step: Option<String>,
@@ -97,7 +98,8 @@ impl Plan {
     /// too.
     pub(super) fn draw(seed: u64, kinds: &[Kind]) -> Self {
         let mut state = seed;
-        // SplitMix64. A library's generator may change, and with it the plan of every seed.
+        // SplitMix64, implemented here because a library's generator may change, and with it the
+        // plan of every seed.
         let mut below = |end: usize| {
             state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
             let mixed = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -106,7 +108,8 @@ impl Plan {
         };
         let mut faults = Vec::new();
         for nth in 0..3 + below(2) {
-            // Consecutive seeds cover all kinds.
+            // The seed selects the first fault's kind directly, so that consecutive seeds cover all
+            // kinds.
             let kind = kinds[if nth == 0 {
                 (seed % kinds.len() as u64) as usize
             } else {
@@ -148,7 +151,7 @@ impl Fault {
             .is_none_or(|name| name == step || name == base)
     }
 
-    /// Copies of this fault with each other duration that a seed can draw, longest first.
+    /// Copies of this fault with each of the other possible durations, longest first.
     pub(super) fn variants(&self) -> Vec<Self> {
         let all = BTreeSet::from_iter(
             self.kind

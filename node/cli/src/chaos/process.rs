@@ -24,7 +24,8 @@ const WRAPPER: &str = r#"exec 3<&0 </dev/null
 export "$1"; shift
 exec "$@" 3<&-"#;
 
-/// The developer's own credentials and namespace must not reach the temporary cluster.
+/// Environment variables to clear, so that the developer's own credentials and namespace do not
+/// reach the temporary cluster.
 const CLEARED: [&str; 9] = [
     "CA_CERT",
     "CLIENT_CERT",
@@ -116,7 +117,8 @@ impl Group {
                 .split(|byte| *byte == 0)
                 .any(|entry| entry == self.mark.as_bytes())
         };
-        // An orphan becomes our own child.
+        // Orphaned descendants are reparented to this process, so the search starts at its
+        // children.
         let is_root = |pid: i32, its: &Process| {
             its.parent == getpid().as_raw_pid()
                 && (its.group == group || pid == group && !self.has_ended || is_marked(pid))
@@ -175,7 +177,7 @@ impl Workspace {
             .prefix("quorate-chaos-")
             .tempdir()?;
         let mut shell = Command::new("/bin/sh");
-        // The pause lets the watchdogs kill whatever still writes there.
+        // The `sleep` gives the watchdogs time to kill processes that still write to the directory.
         shell
             .args(["-c", r#"read -r _; sleep 1; rm -rf "$0""#])
             .arg(directory.path())
@@ -210,8 +212,8 @@ pub(super) fn adopt_orphans() -> io::Result<()> {
     Ok(())
 }
 
-/// Kills and reaps the children that no group has claimed, except `spared`, which predate the
-/// user's commands.
+/// Kills and reaps leftover child processes, except those in `spared`, which were started before
+/// the user's commands.
 pub(super) fn kill_orphans(spared: &[Pid]) {
     while let Some(child) = children().into_iter().find(|child| !spared.contains(child)) {
         if kill_process(child, Signal::KILL)
@@ -241,7 +243,8 @@ fn processes() -> BTreeMap<i32, Process> {
         let entry = entry.ok()?;
         let pid = entry.file_name().to_str()?.parse().ok()?;
         let stat = String::from_utf8_lossy(&fs::read(entry.path().join("stat")).ok()?).into_owned();
-        // The command's name is followed by its state, its parent and its group.
+        // In `/proc/PID/stat`, the command's name is followed by its state, parent and process
+        // group.
         let mut fields = stat
             .rsplit_once(") ")?
             .1

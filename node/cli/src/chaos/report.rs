@@ -28,7 +28,7 @@ pub(super) struct Report<'a> {
     trial: &'a Trial,
     command: String,
     affected: BTreeMap<&'a Place, Reason>,
-    /// The few messages that the short timeline follows.
+    /// The few messages whose events the short timeline shows in full.
     followed: Vec<&'a Place>,
 }
 
@@ -60,7 +60,7 @@ impl<'a> Report<'a> {
         }
     }
 
-    /// The faults, and the events of the messages that are shown.
+    /// The timeline's faults, and the events of the messages that `is_shown` selects.
     fn events(&self, is_shown: impl Fn(&Place) -> bool) -> impl Iterator<Item = &Event> {
         let is_general = |event: &Event| matches!(event.kind, Kind::Fault | Kind::Note);
         self.trial
@@ -257,7 +257,7 @@ impl<'a> Report<'a> {
         html + "</table>\n"
     }
 
-    /// Writes both files, and returns the path of the page.
+    /// Writes `report.json` and `report.html`, and returns the path of the latter.
     pub(super) fn write(&self, directory: &Path) -> io::Result<PathBuf> {
         std::fs::create_dir_all(directory)?;
         std::fs::write(

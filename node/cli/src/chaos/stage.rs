@@ -1,4 +1,4 @@
-//! The cluster, the gateways and the processes of one run, which faults act on.
+//! The cluster, gateways and processes of one chaos trial, which faults act on.
 
 use std::ffi::OsString;
 use std::io;
@@ -23,14 +23,14 @@ const RECONNECT: Duration = Duration::from_millis(700);
 
 pub(super) struct Stage {
     pub nodes: Nodes,
-    /// The workers have their own gateway, so that it can be killed with them.
+    /// The AMQP gateway of the workers. It is separate, so that it can be killed with them.
     pub workers_gateway: Gateway,
     pub checks_gateway: Gateway,
     pub workers: Mutex<Vec<Worker>>,
     pub check: Mutex<Option<Group>>,
     pub setup: Mutex<Option<Group>>,
     commands: Vec<String>,
-    /// The user's own directory, which is new for each run.
+    /// A scratch directory for the user's commands, new for each trial.
     scratch: PathBuf,
     logs: Option<PathBuf>,
 }
@@ -102,7 +102,8 @@ impl Stage {
         )
     }
 
-    /// Starts each worker that is missing, or with `as_replacements` one more of each.
+    /// Starts each worker that is not running. With `as_replacements`, starts a second instance of
+    /// each.
     pub(super) fn start_workers(&self, as_replacements: bool) -> io::Result<()> {
         self.workers_gateway.start()?;
         let mut workers = self.workers.lock();

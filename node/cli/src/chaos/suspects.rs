@@ -1,11 +1,11 @@
-//! Chooses the few messages that the short timeline of a failed run follows.
+//! Chooses the few messages whose history the report of a failed trial shows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::timeline::{Content, Kind, Place, Reason, Timeline};
 
 const REPEATED_MAX: usize = 4;
-/// How many messages to add that a fault targeted but did not repeat.
+/// The report also shows up to this many messages that a fault targeted but did not repeat.
 const OTHERS_MAX: usize = 2;
 
 /// Chooses the messages to follow. Repeated messages come first, and among them those that the
@@ -26,7 +26,8 @@ pub(super) fn choose<'a>(
             .filter(|word| output_words.contains(word))
             .collect()
     };
-    // A word that few messages have, such as an order number, says more than a field name.
+    // Rank messages by the rarest word that they share with the check's output. An order number
+    // identifies a message better than a field name does.
     let mut counts = BTreeMap::<&str, usize>::new();
     for word in affected.keys().flat_map(|place| mentioned(place)) {
         *counts.entry(word).or_default() += 1;

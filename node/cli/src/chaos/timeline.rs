@@ -25,7 +25,7 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// `namespace` may name a partition.
+    /// `namespace` may have a partition suffix, as in `shop@3`.
     pub(super) fn new(namespace: &str, queue: &str, position: u64) -> Self {
         let (namespace, partition) = split(namespace);
         let namespace = if namespace.is_empty() {
@@ -78,7 +78,7 @@ pub(super) struct Event {
     pub messages: Vec<Place>,
 }
 
-/// The start of a message, as text.
+/// A text excerpt of a message, for the report.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Content {
     pub id: String,
@@ -138,7 +138,8 @@ impl Timeline {
             text: text.into(),
             messages,
         };
-        // A client may repeat a request many times.
+        // Skip an event that repeats the previous one, since a client may retry a request many
+        // times.
         if self
             .events
             .last()

@@ -1,4 +1,5 @@
-//! One run: a new cluster, the setup command, the workers, and the check under a plan's faults.
+//! One chaos trial: starts a new cluster, and runs the setup command, the workers and the check
+//! under a plan's faults.
 
 use std::io::{self, Read as _, Seek as _};
 use std::path::Path;
@@ -28,7 +29,7 @@ const NOT_FOUND: &str = "failed, because a program is missing or not executable"
 /// A worker that fails this many times before the first delivery is considered broken.
 const FAILED_STARTS_MAX: usize = 30;
 
-/// The result of a run.
+/// The result of running the check once under a fault plan.
 pub(super) struct Trial {
     /// The faults whose triggers occurred.
     pub injected: Plan,
@@ -38,7 +39,7 @@ pub(super) struct Trial {
     pub timeline: Timeline,
     /// The tail of each command's output, starting with the check.
     pub outputs: Vec<(String, String)>,
-    /// The workers that exited by themselves, by the name of their output.
+    /// The log names of the workers that exited by themselves.
     pub exited: Vec<String>,
     /// The error of a workflow run that did not match its journal. It fails the trial.
     pub mismatch: Option<String>,

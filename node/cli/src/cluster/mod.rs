@@ -137,7 +137,7 @@ That goes on if this command is interrupted.
     },
     /// Show, pause or await the balancing of data shards over the nodes.
     Rebalance(rebalance::Args),
-    /// Show or set the number of voters that shard 0 keeps.
+    /// Show or set the target number of voters in shard 0.
     Voters(voters::Args),
     /// Recover from the permanent loss of a majority, using one surviving member.
     #[command(

@@ -67,7 +67,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         layout = cluster.layout().await?;
     }
     if args.wait {
-        // An election hides a shard from the plan for a moment.
+        // During an election a shard is missing from the planned moves, so wait for leaders too.
         let is_calm = |now: &Layout| {
             now.shards
                 .iter()
@@ -78,7 +78,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         })
         .await?;
     }
-    // Unlike the layout, the load needs an administrator, a leader, and nodes that report it.
+    // The load is optional: fetching it needs admin rights, a leader and nodes that report it.
     let has_leader = layout.shards.first().is_some_and(|it| it.leader.is_some());
     let load = match has_leader {
         true => client.with_timeout(LOOKUP_MAX).cluster().load().await.ok(),

@@ -85,7 +85,8 @@ async fn apply(name: &str, shard: u32, options: &Options) -> Result<(), Failure>
     {
         return Ok(cluster.recover(name).await?);
     }
-    // A replaced replica must enter the catalogue at once, or its successors could serve beside it.
+    // Shard 0 must record the recovery in the catalogue at once. Otherwise replacement replicas
+    // could serve beside the recovered one.
     if layout.shards[0].tolerance < 0 {
         return Err(Failure::new(
             "shard 0 has no quorum",
@@ -118,7 +119,8 @@ async fn connect_to_shard(id: u32, options: &Options) -> Result<(Cluster, Layout
     find_replicas(id, options).await
 }
 
-/// Only a node with a replica can answer for a shard, and the endpoints need not include one.
+/// Connects to the nodes that have a replica of the shard. Only they can answer for it, and the
+/// configured endpoints may include none of them.
 async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), Failure> {
     let client = options.client()?;
     let layout = match client
@@ -176,7 +178,8 @@ async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), 
     Ok((cluster, layout))
 }
 
-/// What a recovery from `chosen` means for the other survivors, and for the data shards.
+/// Describes what recovering from the member `chosen` does to the other survivors and the data
+/// shards.
 fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) -> Vec<String> {
     let others = survivors
         .iter()

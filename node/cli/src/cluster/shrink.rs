@@ -25,7 +25,7 @@ pub(super) async fn remove(name: &str, cancel: bool, options: &Options) -> Resul
             .iter()
             .any(|member| member.name == name);
         match cluster.remove(name).await {
-            // An earlier attempt removed it, but its response was lost.
+            // An earlier attempt removed the member, but its response was lost.
             Err(e)
                 if was_member
                     && e.reason() == Some(&Reason::UnknownMember)
@@ -73,7 +73,7 @@ pub(super) async fn run(to: u64, options: &Options) -> Result<(), Failure> {
     vacate(&cluster, &surplus).await?;
     for name in &surplus {
         match cluster.remove(name).await {
-            // An earlier attempt removed it, but its response was lost.
+            // An earlier attempt removed the member, but its response was lost.
             Err(e) if e.reason() == Some(&Reason::UnknownMember) => {}
             done => done?,
         }

@@ -219,7 +219,7 @@ fn disk_name(disk: DiskState) -> &'static str {
     }
 }
 
-/// Values that an unreachable replica could not report are null.
+/// A replica's status as JSON. Values that an unreachable replica could not report are null.
 pub(crate) fn to_json(replica: &ReplicaStatus) -> Value {
     let known = replica.role != Role::Unreachable;
     let if_known = |value: Value| if known { value } else { Value::Null };

@@ -59,7 +59,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
 
 struct Upgrade {
     active: u32,
-    /// The highest version that a member writes.
+    /// The highest format version that any member can write.
     target: u32,
     /// Members that cannot read the target version.
     behind: Vec<String>,

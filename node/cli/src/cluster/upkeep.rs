@@ -40,7 +40,7 @@ pub(crate) struct Scrub {
     /// Only the replicas of this shard [default: all shards].
     #[arg(long, value_name = "ID")]
     shard: Option<u32>,
-    /// Read rate limit in bytes per second, at least 64KiB; 0: no limit.
+    /// Read rate limit in bytes per second, at least 64KiB. 0 means no limit.
     #[arg(long, value_name = "SIZE", default_value = "32MiB", value_parser = rate)]
     rate: u64,
     #[command(flatten)]
@@ -104,7 +104,7 @@ fn shard_suffix(shard: u32) -> String {
     }
 }
 
-/// The named node's replicas, or all replicas. The latter requires all to be reachable, because
+/// The named node's replicas, or all replicas. Selecting all requires all to be reachable, because
 /// maintenance takes a replica out of service and may stop it.
 async fn select_replicas(
     cluster: &Cluster,
@@ -116,7 +116,7 @@ async fn select_replicas(
         name.as_ref().is_none_or(|name| *name == one.name) && shard.is_none_or(|id| id == one.shard)
     });
     if replicas.is_empty() {
-        // Let the server report the error.
+        // Pass the selection on unchanged, so that the server reports the error.
         return Ok(vec![(name.unwrap_or_default(), shard.unwrap_or(0))]);
     }
     if let Some(away) = replicas

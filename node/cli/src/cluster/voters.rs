@@ -19,7 +19,7 @@ Surplus members restart as data nodes, one at a time, once all nodes are ready.
 `quorate cluster rebalance --wait` waits for the changes.
 ")]
 pub(crate) struct Args {
-    /// The number to keep: 3 tolerate one failure, and 5 tolerate two.
+    /// The target number of voters: 3 tolerate one failure, and 5 tolerate two.
     #[arg(value_parser = ["3", "5"])]
     count: Option<String>,
     #[command(flatten)]

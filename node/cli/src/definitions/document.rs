@@ -31,8 +31,8 @@ section! {
 }
 
 section! {
-    /// Without `quotas`, the quotas are unchanged, so a team's file can omit them. With
-    /// `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as
+    /// A namespace in a definitions file. If `quotas` is omitted, an import leaves them unchanged.
+    /// With `partitions`, the namespace is in data shards, unless `starts-in-shard-0` marks it as
     /// created without partitions.
     Namespace {
         partitions: Option<u32>,
@@ -154,7 +154,8 @@ impl Namespace {
                 .unwrap_or_default();
             if options.labels.contains_key(AMQP_EXCLUSIVE_LABEL)
                 || info.name.starts_with(AMQP_REPLY_TO)
-                // Without their sessions, nothing would ever remove these.
+                // Skip the queues of MQTT sessions too: imported without their sessions, they would
+                // never be removed.
                 || info.name.starts_with(MQTT_CLIENT_QUEUE_PREFIX)
                 || info.name.starts_with(MQTT_SHARED_QUEUE_PREFIX)
             {

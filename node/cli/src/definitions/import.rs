@@ -87,8 +87,9 @@ pub(crate) async fn run(
     }
 }
 
-/// Applies the steps, but defers queue and subscription quotas to the caller in `later`: a
-/// namespace may already exceed them, and a new queue briefly has a `default` subscription.
+/// Applies the plan's steps. Quotas on queues and subscriptions are returned in `later` for the
+/// caller to set last: a namespace may already exceed them, and a new queue briefly has a `default`
+/// subscription.
 async fn apply(
     client: &Client,
     steps: Vec<Step>,
@@ -134,7 +135,8 @@ async fn apply(
     Ok(())
 }
 
-/// Far above an export of the most queues that a cluster may have.
+/// The size limit of a definitions file, far above the export of a cluster with the most queues
+/// allowed.
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 fn read(file: &str) -> Result<Document, Failure> {
@@ -161,8 +163,8 @@ fn read(file: &str) -> Result<Document, Failure> {
     })
 }
 
-/// The parser's limits. Its defaults refuse ordinary files, so these grow with the file: they stop
-/// only aliases that expand a small file beyond what a namespace's queues could need.
+/// The YAML parser's limits for a file of this size. Its defaults refuse ordinary files, so these
+/// only stop aliases that expand a small file beyond what a namespace's queues could need.
 fn parser_limits(bytes: usize) -> serde_saphyr::Options {
     const EVENTS_PER_QUEUE: usize = 200;
     let events = 4 * bytes + EVENTS_PER_QUEUE * QUEUES_MAX as usize;

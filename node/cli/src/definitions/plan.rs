@@ -22,7 +22,7 @@ use crate::partition::check_namespace;
 
 const DEFAULT: &str = "default";
 
-/// One call to the cluster.
+/// One step of an import plan, which is one call to the cluster.
 pub(super) struct Step {
     /// The target's path: namespace, queue and subscription, as far as they apply. For a user, only
     /// the name.
@@ -40,11 +40,11 @@ pub(super) struct Spread {
 }
 
 pub(super) enum Action {
-    /// The flag is true if the namespace goes in a data shard.
+    /// Creates a namespace with these quotas: in a data shard if the flag is true.
     CreateNamespace(Quotas, bool),
     AddPartitions(Spread),
     UpdateNamespace(Quotas),
-    /// The quotas on keys and on idempotency keys.
+    /// Sets the quotas on KV keys and on idempotency keys, in that order.
     SetKeyQuotas(u64, u64),
     CreateQueue(Box<(QueueSpec, QueueOptions)>),
     CreatePartitionedQueue(Box<QueueSpec>),
@@ -60,7 +60,8 @@ pub(super) enum Action {
     /// Deletes a new queue's `default` subscription, if the file lists only others.
     DeleteSubscription,
     ImportSchema(Schema, SchemaVersion),
-    /// Of the subject in the path, or else of the namespace.
+    /// Sets the schema compatibility level of the subject in the step's path, or else of the
+    /// namespace.
     SetCompatibility(Compatibility),
     CreateUser,
     Grant(Grant),
@@ -277,7 +278,7 @@ impl Plan {
                 changes,
             );
         }
-        // Queues refer to schemas.
+        // Plan the schemas before the queues, which refer to them.
         let schemas = existing.map(|it| it.schemas.clone()).unwrap_or_default();
         self.0.extend(wanted.schemas.plan(name, &schemas)?);
         for (queue, wanted) in &wanted.queues {
@@ -395,7 +396,7 @@ impl Plan {
         }
         let is_workflow = wanted.settings().workflow == Some(true);
         let mut new = Queue::of(wanted.settings())?;
-        // A topic's retention follows its Kafka settings.
+        // Keep a Kafka topic's retention, which is derived from its Kafka settings.
         if let Some(existing) = existing.filter(|existing| existing.kafka_topic) {
             new.retain = Queue::of(existing.settings())?.retain;
         }
@@ -468,7 +469,8 @@ impl Plan {
                 wanted
             };
             self.plan_subscription([path[0], path[1], name], subscriptions.get(name), wanted)?;
-            // As early as possible: the queue may be at its limit of subscriptions.
+            // Delete the unwanted `default` subscription as soon as another exists, because the
+            // queue may be at its limit of subscriptions.
             if std::mem::take(&mut has_spare) {
                 self.add(
                     &[path[0], path[1], DEFAULT],

@@ -67,7 +67,8 @@ impl Schemas {
         })
     }
 
-    /// The steps that add the versions and levels which `existing` lacks.
+    /// Plans the steps that add the schema versions and compatibility levels which `existing`
+    /// lacks.
     pub(super) fn plan(&self, namespace: &str, existing: &Self) -> Result<Vec<Step>, Failure> {
         let mut steps = Vec::from_iter(level_step(
             &[namespace],
@@ -84,7 +85,8 @@ impl Schemas {
             )?);
             for version in &subject.versions {
                 let found = old.versions.iter().find(|it| it.number == version.number);
-                // If they differ, the node decides whether that is only a matter of layout.
+                // Register a version whose text differs too. The node decides whether only the
+                // formatting differs.
                 if found.is_none_or(|it| it.id != version.id || it.schema != version.schema) {
                     missing.push((name.as_str(), version));
                 }
@@ -118,7 +120,8 @@ impl Schemas {
         Ok(steps)
     }
 
-    /// Refuses an id that another schema has, because the file's queues would validate with that.
+    /// Refuses a schema id that the cluster has given to another schema, because the file's queues
+    /// would then validate against the wrong one.
     fn check_id(&self, new: &Version) -> Result<(), Failure> {
         let content = |it: &Version| {
             let json = serde_json::from_str::<serde_json::Value>(&it.schema);
@@ -173,7 +176,7 @@ impl Version {
     }
 }
 
-/// A level that the file omits is left as it is.
+/// The step that sets a compatibility level, if it differs. A level that the file omits is kept.
 fn level_step(
     path: &[&str],
     old: &Option<String>,
@@ -199,7 +202,8 @@ fn level_step(
     )
 }
 
-/// Puts each version after those that it refers to. A cycle goes last, for the node to refuse.
+/// Sorts schema versions so that each follows those that it references. Versions in a cycle go
+/// last, and the node refuses them.
 fn in_reference_order<'a>(mut left: Vec<(&'a str, &'a Version)>) -> Vec<(&'a str, &'a Version)> {
     let mut sorted = Vec::new();
     loop {

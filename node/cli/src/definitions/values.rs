@@ -121,7 +121,7 @@ word!(Compression: Lz4, Zstd, None);
 word!(Resource: Queue, Subject, Key);
 word!(Permission: Publish, Consume, Peek, Redrive, Manage, Admin);
 
-/// Defaults are not written.
+/// Whether a value is its type's default, which the file omits.
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -150,7 +150,7 @@ macro_rules! section {
             }
         }
 
-        /// A key with nothing after it, which YAML reads as null, has the defaults.
+        /// Treats a section key without a value, which YAML reads as null, as all defaults.
         impl<'de> serde::Deserialize<'de> for $name {
             fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
                 #[derive(serde::Deserialize)]

@@ -203,7 +203,7 @@ mod tests {
                 .split(' ')
                 .try_fold(&root, |subcommand, word| subcommand.find_subcommand(word))
                 .expect(line);
-            // A value may follow the option.
+            // Only the first word is the option's name; its value may follow.
             if let Some(long) = option.split_whitespace().next() {
                 assert!(
                     subcommand

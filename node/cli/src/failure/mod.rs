@@ -32,7 +32,8 @@ pub struct Failure {
     pub suggestions: Vec<String>,
     /// Whether the same command may succeed later without a change.
     pub retry: bool,
-    /// A node answered, but a request ran out of time. A shard may be down.
+    /// Whether a request timed out although a node was reachable, which suggests that a shard is
+    /// down.
     pub has_waited: bool,
     /// The exit code: 1 rejected or failed, 2 usage error, 3 timeout, 4 no leader or no connection.
     /// See [`crate`] for a node's additional codes.
@@ -189,8 +190,8 @@ impl From<Error> for Failure {
     }
 }
 
-/// Whether a node gave this answer, so that a cluster is running. Only a node can have named a data
-/// shard.
+/// Whether an endpoint's error text came from a node, which shows that a cluster is running. Text
+/// that names a data shard counts, since only a node can have supplied it.
 fn is_from_node(EndpointAnswer { answer, .. }: &EndpointAnswer) -> bool {
     const SIGNS: [&str; 5] = [
         "has no quorum",

@@ -28,7 +28,7 @@ static OUTAGE_LAYOUT: OnceLock<Layout> = OnceLock::new();
 /// The shards that a command requires.
 #[derive(Clone, Copy)]
 pub(crate) enum Needs {
-    /// The namespace's shards, as far as its queues use them.
+    /// The shards that hold the partitions of the namespace's queues.
     Namespace,
     /// The shard of one partition of the namespace. The command can run for a long time without the
     /// others.
@@ -54,7 +54,8 @@ impl Needs {
 /// Shortens the client's timeout if a required shard has no quorum.
 pub(crate) async fn fail_fast(client: Client, needs: Needs) -> Result<Client, Failure> {
     let namespace = client.namespace();
-    // Asking every node for its replicas is too costly for each command.
+    // Where possible, check only one namespace's shards. Fetching the whole layout asks every node,
+    // which is too costly for each command.
     let located = match needs {
         Needs::Namespace | Needs::Partition(_) => Some(&*namespace),
         Needs::Shard(0) => Some("default"),
@@ -68,7 +69,7 @@ pub(crate) async fn fail_fast(client: Client, needs: Needs) -> Result<Client, Fa
             .await
         {
             Ok(shards) if !shards.is_empty() => {}
-            // A second attempt would count as another failed login.
+            // Stop here, because a second request would count as another failed login.
             Err(error) if error.reason() == Some(&Reason::Unauthenticated) => {
                 return Err(error.into());
             }
@@ -158,7 +159,8 @@ pub(crate) async fn explain_failure(mut failure: Failure, options: &Options) -> 
         .shards
         .iter()
         .partition(|it| it.active && (it.tolerance < 0 || it.leader.is_none()));
-    // The client names the data shard that it called, which may only have waited for another.
+    // Blame first the shard that the client's error names. If that one is up, it may have been
+    // waiting for another of the namespace's shards.
     let called = |shard: &ShardInfo| {
         [mark(shard), format!("shard {} has no leader", shard.id)]
             .iter()

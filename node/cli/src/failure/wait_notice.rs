@@ -18,7 +18,8 @@ const WARN_AFTER: Duration = Duration::from_secs(1);
 /// Plain TCP that warns, once, if no connection was made for a while.
 pub(crate) struct WaitNotice {
     since: Instant,
-    /// Set after the first connection or the warning.
+    /// Set once a connection has succeeded or the warning was printed; no warning follows after
+    /// that.
     is_known: Arc<AtomicBool>,
     timeout: Duration,
 }

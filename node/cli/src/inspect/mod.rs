@@ -30,7 +30,7 @@ some data is corrupt, the rest is shown and the exit code is 1.
 pub(super) struct Args {
     /// The data directory.
     dir: PathBuf,
-    /// The shard whose replica is read. Those of data shards are in the folder `shards`.
+    /// The shard whose replica to read. Data shards are in the folder `shards`.
     #[arg(long, value_name = "ID", default_value_t = 0)]
     shard: u32,
     /// Print the messages stored in this queue, one JSON object per line.
@@ -104,7 +104,8 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// Without `--partition`, a queue that is only in later partitions would seem not to exist.
+/// Fails if this shard holds only partitions other than 0. Without `--partition`, their queues
+/// would seem not to exist.
 fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
     let all = overview::namespaces(rows)?;
     let own = all
@@ -113,7 +114,8 @@ fn check_first_partition(rows: &impl Read, namespace: &str) -> Result<(), Failur
         .filter(|(name, _)| *name == namespace);
     let mut held = Vec::from_iter(own.map(|(_, number)| number.unwrap_or(0)));
     held.sort_unstable();
-    // Every shard has a namespace called `default`, also one that does not hold its partition 0.
+    // Every shard has a namespace called `default`, so it counts as partition 0 only if it has
+    // queues.
     let has_first = held.first() == Some(&0) && !read::queues(rows, namespace, "", 1)?.0.is_empty();
     held.retain(|number| *number > 0);
     if has_first || held.is_empty() {

@@ -120,7 +120,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     }
     let mut copied = copying.copied();
     if parts.iter().any(|part| part.number.is_some()) {
-        // These positions are sums over the partitions, so they identify no message.
+        // Clear the positions: summed over several partitions, they identify no message.
         copied.position = 0;
         copied.position_before = 0;
     }

@@ -87,7 +87,7 @@ pub(crate) struct Put {
     key: String,
     /// The value, at most 64 KiB.
     value: String,
-    /// Write only if the key has this version; 0: only if it does not exist [default: any version].
+    /// Write only if the key has this version. 0 means it must not exist [default: any version].
     #[arg(long, value_name = "VERSION")]
     if_version: Option<u64>,
     /// Delete the key automatically after this time [default: never].
@@ -112,7 +112,7 @@ Examples:
 pub(crate) struct Delete {
     /// The key.
     key: String,
-    /// Delete all keys that begin with KEY, in batches. Schedules and the gateways' keys stay.
+    /// Delete all keys that begin with KEY, in batches. Schedules and gateway keys are kept.
     #[arg(long, conflicts_with = "if_version")]
     prefix: bool,
     /// Delete only if the key has this version [default: any version].
@@ -135,7 +135,7 @@ Examples:
 pub(crate) struct Wait {
     /// The key.
     key: String,
-    /// Wait until the key's version differs from this one; 0: until the key exists.
+    /// Wait until the key's version differs from this one. 0 waits until the key exists.
     #[arg(long, value_name = "VERSION", default_value_t = 0)]
     since: u64,
     /// Maximum time to wait.

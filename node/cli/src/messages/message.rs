@@ -137,7 +137,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
     }
 }
 
-/// The partition that a status came from.
+/// Finds the partition that holds the message of this status.
 async fn partition_of(
     status: &MessageStatus,
     parts: &[Part],

@@ -215,8 +215,8 @@ impl Which {
                     ("position", true)
                 }
             };
-            // A selector holds one condition per field, and dropping the other would select too
-            // many messages.
+            // Reject a repeated condition: a selector holds one per field, and dropping either
+            // would select too many messages.
             if is_single
                 && seen
                     .iter()

@@ -99,7 +99,8 @@ pub(crate) async fn list_parked(
     Ok(())
 }
 
-/// Counts parked messages. With `alone`, excludes those that are parked only because their key is.
+/// Counts parked messages. With `alone`, excludes those parked only because an earlier message with
+/// their key was.
 pub(crate) async fn count_parked(
     parts: &[Part],
     queue: &str,

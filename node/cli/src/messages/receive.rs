@@ -105,7 +105,7 @@ fn json_or_text(text: &str) -> Result<Value, Infallible> {
 
 /// Why receiving ended.
 enum End {
-    /// `--count` is reached, a signal came, or the reader of standard output went away.
+    /// `--count` is reached, a signal came, or standard output was closed.
     Done,
     Waited,
 }
@@ -147,7 +147,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         held: Vec::new(),
         bad_acks: 0,
     };
-    // The consumer carries on without a partition that is down, which would look like an empty one.
+    // Warn periodically about partitions that are down. The consumer skips them, so they would
+    // otherwise look empty.
     let client = run.client.clone();
     let partitions = run.consumer.partitions();
     let mut missing = Vec::new();
@@ -217,7 +218,8 @@ impl Run<'_> {
             let held = [&self.held[..], &batch];
             let written = tokio::select! {
                 biased;
-                // What was not written in full is not acknowledged.
+                // On a stop signal, leave the batch unacknowledged, since it was not written in
+                // full.
                 () = stop.requested() => return Ok(End::Done),
                 never = extend_leases(lease, &held, Some(&self.consumer)) => match never {},
                 written = write(&mut self.stdout, &out) => written,

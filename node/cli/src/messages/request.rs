@@ -54,7 +54,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
                  {0} --reply` sends replies",
                 crate::output::terminal::quoted(&args.queue)
             ),
-            // Skip the check for unavailable shards, which would run past the deadline.
+            // Clear the flag to skip the check for unavailable shards, which would run past the
+            // deadline.
             has_waited: false,
             ..error.into()
         },

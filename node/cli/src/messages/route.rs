@@ -64,7 +64,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
             duplicate,
         } in receipts
         {
-            // The message entered at partition 0, and has a position only if it stayed there.
+            // The publish was sent to partition 0. Position 0 means that the message was relayed
+            // from there to its own partition.
             let partition = if position == 0 {
                 of_message(&key, &id, partitions)
             } else {

@@ -52,10 +52,10 @@ pub(crate) struct Args {
     /// Delete a key.
     #[arg(long, value_name = "KEY")]
     delete: Vec<String>,
-    /// Commit only if the key has this version; 0: only if it does not exist.
+    /// Commit only if the key has this version. 0 means it must not exist.
     #[arg(long, value_name = "KEY=VERSION", value_parser = parse_pair::<u64>)]
     require_version: Vec<(String, u64)>,
-    /// Commit only if the last message published to the queue has this position; 0: only if none
+    /// Commit only if the last message published to the queue has this position. 0 means that none
     /// was ever published.
     #[arg(long, value_name = "QUEUE=POSITION", value_parser = parse_pair::<u64>)]
     require_tail: Vec<(String, u64)>,
@@ -127,7 +127,7 @@ fn parse_pair<T: FromStr>(text: &str) -> Result<(String, T), String> {
 }
 
 impl Args {
-    /// A client for the partition that the option or the leases name.
+    /// A client for the partition given by `--partition` or by the leases in `--ack`.
     async fn client(&self) -> Result<Client, Failure> {
         let mut named = self
             .ack

@@ -137,7 +137,7 @@ impl Bundle {
             .mode(0o600)
             .open(path)?;
         if file.metadata()?.is_file() {
-            // An existing file keeps its old mode.
+            // `mode` applies only to a new file, so restrict an existing one too.
             file.set_permissions(Permissions::from_mode(0o600))?;
         }
         // The entries inherit the archive's owner and modification time.

@@ -75,7 +75,8 @@ pub(crate) async fn run(Args { of }: Args) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The findings for one partition, as text and, for obstacles, as JSON.
+/// Why one partition is not delivering, as lines of text. A line about an obstacle also has its
+/// JSON.
 fn findings(
     answer: Result<(Vec<Obstacle>, u64), Failure>,
     part: &Part,
@@ -191,7 +192,8 @@ fn obstacle_text(obstacle: &Obstacle, part: &Part, Watched { queue, sub, .. }: &
     }
 }
 
-/// Describes a message or key that blocks later messages. Delegates any other obstacle.
+/// Describes an obstacle in which a message or key blocks later messages. Passes other obstacles on
+/// to their own formatter.
 fn ordering_text(obstacle: &Obstacle, queue: &str, of_sub: &str) -> String {
     let of_key = |key: &[u8]| match key {
         [] => String::new(),

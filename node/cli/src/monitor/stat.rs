@@ -77,7 +77,8 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// Fails if a partition does not answer, because the total would be too low.
+    /// Fetches each partition's statistics. Fails if one does not answer, because the total would
+    /// be too low.
     pub(crate) async fn of(parts: Vec<Part>, queue: &str, sub: &str) -> Result<Self, Failure> {
         let ask = async |client: &Client| client.queues().stat_details(queue, sub).await;
         let stats = call_each(&parts, ask)
@@ -127,7 +128,8 @@ impl Figures {
         object
     }
 
-    /// A table, with the total last. In a watch, that row has the publish rate.
+    /// Prints the statistics as a table, with the total last. With `--watch`, that row has the
+    /// publish rate.
     pub(crate) fn print(
         &self,
         frame: &mut Frame,
@@ -190,7 +192,7 @@ fn publish_rate(before: Sample, now: Sample) -> Option<String> {
     (seconds > 0.0).then(|| format!("{:.1}", messages as f64 / seconds))
 }
 
-/// The cells that lists show: length, ready, leased, parked, oldest and consumers.
+/// A subscription's summary columns in lists: length, ready, leased, parked, oldest and consumers.
 pub(crate) fn summary_cells(stat: Option<QueueStat>) -> [String; 6] {
     let Some(stat) = stat else {
         return ["-"; 6].map(str::to_owned);

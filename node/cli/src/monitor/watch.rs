@@ -132,7 +132,7 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    /// As [`Watch::connect`].
+    /// A client for queries in the namespace; see [`Watch::connect`].
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         self.watch.connect(&self.options).await
     }
@@ -142,7 +142,7 @@ impl Watched {
         self.part.each(client, &self.queue, false).await
     }
 
-    /// As [`Watch::show`].
+    /// Prints the output of `render`, once or at each interval; see [`Watch::show`].
     pub(crate) async fn show(
         &self,
         render: impl AsyncFnMut(&mut Frame) -> Result<(), Failure>,
@@ -220,7 +220,7 @@ fn as_redraw(text: &[u8], rows: usize, first: bool) -> Vec<u8> {
         .unwrap_or(text)
         .split(|byte| *byte == b'\n')
         .collect();
-    // The last row is where the cursor rests.
+    // Leave the last row free for the cursor.
     let max_lines = rows.saturating_sub(1).max(1);
     let shown = if lines.len() > max_lines {
         max_lines - 1

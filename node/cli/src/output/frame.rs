@@ -23,7 +23,7 @@ pub(crate) struct Frame {
 }
 
 impl Frame {
-    /// A frame for a single run of a command, written in chunks.
+    /// An output buffer for a command without `--watch`. It is written in chunks as it fills.
     pub(crate) fn streaming(format: Format) -> Self {
         Self {
             format,
@@ -32,7 +32,7 @@ impl Frame {
         }
     }
 
-    /// A frame for one refresh of a watch, buffered in full.
+    /// An output buffer for one `--watch` refresh. It is written only when complete.
     pub(crate) fn buffered(format: Format) -> Self {
         Self {
             is_streaming: false,

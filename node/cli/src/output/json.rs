@@ -19,7 +19,7 @@ pub(crate) fn put_bytes(object: &mut Map<String, Value>, name: &str, bytes: &[u8
     };
 }
 
-/// The message fields common to all subcommands. Each adds its own.
+/// The JSON fields of a message that all subcommands print. Each subcommand adds its own.
 pub(crate) fn message(
     position: u64,
     published_at_ms: u64,

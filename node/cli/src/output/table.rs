@@ -81,7 +81,7 @@ impl Table {
         Self { optional, ..self }
     }
 
-    /// Puts a column for the partition first, if the rows have one.
+    /// Prepends a partition column if the queue is partitioned.
     pub(crate) fn partitioned(mut self, parts: &[Part]) -> Self {
         if parts.iter().any(|part| part.number.is_some()) {
             self.names.insert(0, "PARTITION");

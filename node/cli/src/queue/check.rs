@@ -1,4 +1,5 @@
-//! Shows warnings about a queue's forward rules, routes and pending copies.
+//! Shows warnings about a queue's forward rules, its routes, and messages still waiting to be
+//! forwarded.
 
 use quorate_client::{Client, Error};
 use tokio::time::timeout;

@@ -146,8 +146,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     report(&answer, has, updated, args.options.output)
 }
 
-/// Takes the compression out of `spec` unless a new queue needs it. An existing queue may still get
-/// it, but only after every other check has passed.
+/// Removes the compression from `spec` and returns it, unless a new queue needs a non-default one.
+/// The caller applies it to an existing queue only after every other check has passed.
 async fn defer_compression(
     queues: &Queues,
     name: &str,
@@ -158,7 +158,8 @@ async fn defer_compression(
     spec.compression.take_if(|_| is_deferred)
 }
 
-/// Replaces the default compression, but not another explicit one. Returns whether it changed.
+/// Sets a queue's compression if it has the default, and fails if it has a different explicit one.
+/// Returns whether it changed.
 async fn apply_compression(
     queues: &Queues,
     name: &str,

@@ -204,7 +204,7 @@ async fn show(client: &Client, name: &str, frame: &mut Frame) -> Result<(), Fail
         found.is_partial = !missing.is_empty();
         queue.stat = missing.is_empty().then(|| found.total());
     }
-    // Partition 0 has the whole definition, and answers while others are down.
+    // Ask partition 0, which has the queue's whole definition and answers while others are down.
     let extras = Extras::of(
         &Part::new(client, (partitions > 0).then_some(0)).client,
         name,
@@ -281,8 +281,8 @@ fn print_summary(queue: &QueueInfo, is_complete: bool, frame: &mut Frame) -> Res
 }
 
 impl Destroy {
-    /// A client, once the user at a terminal has confirmed the loss of messages. Scripts are not
-    /// asked.
+    /// Asks the user at a terminal to confirm the loss of messages, and returns a client. Scripts
+    /// are not asked.
     async fn connect_after_confirmation(&self, action: &str) -> Result<Client, Failure> {
         let client = self.options.connect().await?;
         let mut pending = match check::warnings(&client, &self.name).await {
@@ -309,7 +309,8 @@ impl Destroy {
             .list()
             .await
             .unwrap_or_default();
-        // A Kafka topic has messages without a subscription.
+        // Also count the queue's own messages, because a Kafka topic stores them without a
+        // subscription.
         let own = client
             .queues()
             .show(&self.name)

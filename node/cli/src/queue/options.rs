@@ -69,7 +69,7 @@ impl OptionFlags {
         ))
     }
 
-    /// Rejects a key level that one of the topics cannot have.
+    /// Rejects a `--key-level` that one of the `--topic` filters cannot have.
     pub(super) fn check_key_level(&self) -> Result<(), Failure> {
         let level = self.key_level.map_or(0, usize::from);
         let is_short = |it: &&String| !it.ends_with('#') && it.split('/').count() < level;
@@ -100,7 +100,7 @@ impl OptionFlags {
         options
     }
 
-    /// Binds the queue to its topics. Returns whether any is new to it.
+    /// Binds the queue to its MQTT topic filters. Returns whether any binding is new.
     pub(super) async fn bind_topics(&self, client: &Client, name: &str) -> Result<bool, Failure> {
         let topology = client.topology();
         let mut has_new = false;

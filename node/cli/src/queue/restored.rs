@@ -110,7 +110,8 @@ async fn partition_count_warnings(client: &Client, only: Option<&str>) -> Vec<(S
             };
             let name = &other.queue.name;
             let mut action = repair_hint(name, own);
-            // The repair adds a subscription, which would keep a topic's records for ever.
+            // The suggested repair creates a `default` subscription, which would retain a Kafka
+            // topic's records forever. Tell the user to delete it.
             if other.is_topic
                 && own.is_none()
                 && let Ok(subs) = client.partition(number).subscriptions(name).list().await

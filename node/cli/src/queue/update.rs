@@ -34,8 +34,8 @@ pub(crate) struct Args {
     settings: UpdateFlags,
     #[command(flatten)]
     schema: crate::schema::QueueSchema,
-    /// Partition the queue, in order and up to 1024 ways. Raising the number later requires
-    /// --remap-keys, and it can never be lowered.
+    /// Divide the queue into up to 1024 partitions, keeping order. Raising the number later
+    /// requires --remap-keys, and it can never be lowered.
     #[arg(long, value_name = "P", value_parser = partition::count_parser())]
     partitions: Option<u32>,
     /// Accept that keys move to other partitions, while their stored messages, ids and local KV
@@ -69,7 +69,8 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     if args.default_subscription.is_given() {
         update_sub(&client, &args.name, "default", &args.default_subscription).await?;
     }
-    // Last, because the other options may remove what a partitioned queue cannot have.
+    // Partition the queue last, because the other options may remove settings that a partitioned
+    // queue cannot have.
     if let Some(partitions) = args.partitions.filter(|count| *count > 1) {
         let queues = client.queues();
         let shards = args.shards.unwrap_or(0);
@@ -96,7 +97,7 @@ async fn set_schema(client: &Client, args: &Args) -> Result<(), Failure> {
     if args.schema == Default::default() {
         return Ok(());
     }
-    // A mistyped name must not register anything.
+    // Check that the queue exists first, so that a mistyped name registers no schema.
     let queues = client.queues();
     queues.partitions(&args.name).await?;
     let id = args.schema.register(client, &args.name).await?;
@@ -118,7 +119,8 @@ async fn release(client: &Client, name: &str) -> Result<(), Failure> {
     Ok(client.queues().release_partitions(name).await?)
 }
 
-/// Whether keys move without their order. Refuses what is not allowed before anything is changed.
+/// Validates `--partitions` before anything is changed. Returns whether keys move to other
+/// partitions at once, which gives up their order.
 async fn remaps_keys(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else {
         return Ok(false);

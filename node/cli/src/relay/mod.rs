@@ -18,7 +18,7 @@ use crate::Failure;
 use crate::output::Format;
 use crate::stop::Stop;
 
-/// The options of a command that runs until it is stopped.
+/// The options shared by `outbox run` and `push`, which run until they are stopped.
 #[derive(clap::Args)]
 pub(crate) struct Service {
     /// Serve /livez, /readyz and /metrics at this address, such as 127.0.0.1:7410.

@@ -28,7 +28,8 @@ const PORTS_USED: usize = 3;
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(60);
 
 const DATA_DIR: &str = "./quorate-data";
-/// The nodes stop together, which these modules would report as failures of each other.
+/// The log filter of `dev`. It silences modules that would report peer failures when all nodes stop
+/// together.
 const LOG: &str = "warn,quorate_raft::failover=error,openraft::raft::raft_inner=off";
 
 /// The peer ports always listen here, because all nodes are in one process.
@@ -55,7 +56,7 @@ pub struct Args {
     #[arg(long, default_value = DATA_DIR, value_name = "DIR")]
     data_dir: PathBuf,
     /// First port. Node i listens for clients on PORT + 10·(i−1), and uses the next two ports for
-    /// peers and HTTP; 0: pick free ports and print them
+    /// peers and HTTP. 0 picks free ports and prints them
     #[arg(long, value_name = "PORT", default_value_t = 7400, value_parser = clap::value_parser!(u16).range(0..=65_000))]
     port_base: u16,
     /// Keep the data in a temporary directory that is deleted on exit
@@ -162,7 +163,7 @@ impl Args {
         Ok(())
     }
 
-    /// Where a client on this host connects.
+    /// The IP address that a client on this host connects to.
     fn host(&self) -> IpAddr {
         if self.listen.is_unspecified() {
             LOOPBACK
@@ -298,7 +299,8 @@ fn warn_if_old_format(nodes: &[Node], is_new: bool) {
     }
 }
 
-/// Gives `default` a shard for each node, so that the partitions of a topic have different leaders.
+/// Gives the namespace `default` one shard per node, so that a Kafka topic's partitions have
+/// different leaders.
 async fn spread_partitions(nodes: &[Node]) {
     let count = nodes.len() as u32;
     let spread = async {
@@ -441,8 +443,8 @@ fn configs(args: &Args, ports: &[u16], dir: &Path) -> Vec<Config> {
         config.peer_addr = addr(LOOPBACK, ports[1]);
         config.http_addr = addr(args.listen, ports[2]);
         config.insecure = args.insecure;
-        // Never empty: a container's port is often published on loopback, where DNS rebinding
-        // reaches it.
+        // Always list a host, which turns on the `Host` header check. A container's port is often
+        // published on loopback, where DNS rebinding reaches it.
         config.http.hosts = [&args.http_hosts[..], &["localhost".into()]].concat();
         config.http.cors_origins.clone_from(&args.http_cors_origins);
         config.bootstrap = bootstrap.clone();

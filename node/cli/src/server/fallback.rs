@@ -13,7 +13,7 @@ use quorate_raft::transport::{BoxedIo, Listener, Tcp, Transport};
 
 use super::settings::Settings;
 
-/// How long a peer's own address is tried alone.
+/// How long to try a peer's own address before also trying the fallback host.
 const HEAD_START: Duration = Duration::from_millis(50);
 
 struct Fallback {

@@ -123,8 +123,8 @@ pub struct Args {
     /// [default: none]
     #[arg(long, value_name = "NAME")]
     zone: Option<String>,
-    /// The voters that a new cluster keeps in shard 0; further nodes become data nodes. auto: 3, or
-    /// 5 if five or more nodes bootstrap it; 0: no limit [default: auto]
+    /// The number of voters in shard 0 of a new cluster; further nodes become data nodes. auto
+    /// means 3, or 5 if five or more nodes bootstrap it. 0 means no limit [default: auto]
     #[arg(long, value_name = "N")]
     voters_max: Option<String>,
     /// Replicas of each data shard, 3 or 5 [default: 3]
@@ -142,7 +142,7 @@ pub struct Args {
     #[arg(long, value_name = "N")]
     shards_per_node: Option<String>,
     /// Data shards refuse requests on this node when it has not reached the leader of shard 0 for
-    /// this long, at least 5s; 0: never [default: 0]
+    /// this long, at least 5s. 0 means never [default: 0]
     #[arg(long, value_name = "DURATION")]
     catalogue_max_age: Option<String>,
     /// Purge old Raft log entries when the log exceeds both this size and the size that queued
@@ -160,7 +160,8 @@ pub struct Args {
     /// Maximum number of connections with producers or consumers per user [default: 3072]
     #[arg(long, value_name = "N")]
     user_connections_max: Option<String>,
-    /// Rate limit per user, in calls, batches and transactions per second; 0: no limit [default: 0]
+    /// Rate limit per user, in calls, batches and transactions per second. 0 means no limit
+    /// [default: 0]
     #[arg(long, value_name = "N")]
     user_requests_per_second: Option<String>,
     /// Maximum number of subscriptions with their own metrics; those with the longest backlogs are
@@ -171,8 +172,8 @@ pub struct Args {
     /// of the log or the state has less than this free [default: 256MiB]
     #[arg(long, value_name = "SIZE")]
     disk_reserve: Option<String>,
-    /// Worker threads for clients and consensus, up to 1024; 0: one per core. With 1, a slow disk
-    /// read delays everything [default: 0]
+    /// Worker threads for clients and consensus, up to 1024. 0 means one per core. With 1, a slow
+    /// disk read delays everything [default: 0]
     #[arg(long, value_name = "N")]
     threads: Option<String>,
     /// Interval between the leader's heartbeats to its followers [default: 100ms]
@@ -187,11 +188,11 @@ pub struct Args {
     #[arg(long, value_name = "DURATION")]
     log_stall_after: Option<String>,
     /// Rate limit in bytes per second for sending a snapshot to a member that is catching up, at
-    /// least 1MiB; 0: no limit [default: 0]
+    /// least 1MiB. 0 means no limit [default: 0]
     #[arg(long, value_name = "SIZE")]
     snapshot_rate: Option<String>,
     /// Automatically compact a member when the free space in its state file exceeds both this size
-    /// and the space in use; 0: never [default: 0]
+    /// and the space in use. 0 means never [default: 0]
     #[arg(long, value_name = "SIZE")]
     compact_above: Option<String>,
     /// Destination of scheduled backups, which the leader writes: a directory or s3://BUCKET/FOLDER
@@ -201,11 +202,11 @@ pub struct Args {
     /// Interval between scheduled backups, at least 1s [default: 1h]
     #[arg(long, value_name = "DURATION")]
     backup_every: Option<String>,
-    /// Number of scheduled backups to keep; 0: all [default: 24]
+    /// Number of scheduled backups to keep. 0 keeps all [default: 24]
     #[arg(long, value_name = "N")]
     backup_keep: Option<String>,
-    /// Rate limit for scheduled backups in bytes per second, at least 64KiB; 0: no limit [default:
-    /// 64MiB]
+    /// Rate limit for scheduled backups in bytes per second, at least 64KiB. 0 means no limit
+    /// [default: 64MiB]
     #[arg(long, value_name = "SIZE")]
     backup_rate: Option<String>,
     /// Initialize the cluster from this backup if all --bootstrap nodes are new; ignored otherwise
@@ -265,8 +266,8 @@ pub struct Args {
     /// Print the effective settings and their sources, then exit
     #[arg(long)]
     pub(super) print_config: bool,
-    /// The settings as [`Args::runtime`] found them: their file may be a pipe, which can be read
-    /// only once.
+    /// The settings that [`Args::runtime`] read, cached because their file may be a pipe, which can
+    /// be read only once.
     #[arg(skip)]
     pub(super) first: Option<Result<Settings, settings::Error>>,
 }
@@ -285,7 +286,8 @@ impl Args {
             Ok(1) => return Builder::new_current_thread().enable_all().build(),
             Ok(threads) => _ = runtime.worker_threads(threads),
         }
-        // No other worker can take a task from the LIFO slot of one that blocks in a disk read.
+        // Disable tokio's LIFO slot: a task in it cannot be stolen while its worker blocks in a
+        // disk read.
         #[cfg(tokio_unstable)]
         runtime.disable_lifo_slot();
         runtime.enable_all().build()

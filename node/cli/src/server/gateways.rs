@@ -19,7 +19,7 @@ use super::settings::{Settings, number};
 /// node forwards to the leader with its own TLS settings.
 const HOST: &str = "this-node.invalid";
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
-/// How long a stopping node waits for their connections to close.
+/// How long a stopping node waits for the gateways' connections to close.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct ThisNode(Local);
@@ -41,7 +41,7 @@ impl Connector for ThisNode {
     }
 }
 
-/// The gateways' settings. STOMP has AMQP's.
+/// The gateways' settings. STOMP uses the AMQP settings.
 #[derive(Clone, Default)]
 pub(super) struct GatewayConfig {
     amqp: Config,
@@ -49,14 +49,14 @@ pub(super) struct GatewayConfig {
 }
 
 impl GatewayConfig {
-    /// Lowers the limits on connections to what the node's open file limit allows. An AMQP
-    /// connection also takes a client connection. MQTT's share theirs.
+    /// Lowers the gateways' connection limits to what the open file limit allows. Each AMQP
+    /// connection also uses a client connection to the node, while MQTT connections share theirs.
     pub(super) fn cap_connections(&mut self, node: &quorate_node::Config) {
         let half = node.client_connections_max.div_ceil(2);
         self.amqp.connections_max = self.amqp.connections_max.min(half);
         self.mqtt.logins_max = half;
         let wanted = self.mqtt.connections_max;
-        // The replicas need spare descriptors too.
+        // Leave a quarter of the spare file descriptors for the replicas.
         self.mqtt.connections_max = wanted.min((node.spare_descriptors / 4 * 3).max(half));
         if node.mqtt_addr.is_some() && self.mqtt.connections_max < wanted {
             tracing::warn!(
@@ -108,7 +108,7 @@ impl Settings {
     }
 }
 
-/// The gateways for which a node has ports.
+/// The running AMQP, MQTT and STOMP gateways of a node.
 #[derive(Default)]
 pub(super) struct Gateways {
     amqp: Option<Arc<quorate_amqp::Gateway>>,

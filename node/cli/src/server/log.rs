@@ -20,7 +20,7 @@ const MOVED_MODULES: [(&str, &str); 5] = [
     ("quorate_node::edge", "quorate_net"),
     ("quorate_node::edge::grpc", "quorate_grpc"),
 ];
-/// The folders in which a moved module may be.
+/// The submodules in which to look for a log target whose module has moved to another crate.
 const SERVICE_GROUPS: [&str; 6] = [
     "",
     "::access",
@@ -81,7 +81,8 @@ fn parse(levels: &str) -> Result<Targets, ParseError> {
         .map(with_aliases)
 }
 
-/// Gives the node's other crates the levels that are set for `quorate_node` and its former modules.
+/// Extends the log levels set for `quorate_node` and its former modules to the crates that now hold
+/// that code.
 fn with_aliases(given: Targets) -> Targets {
     let mut all = given.clone();
     for (old, new) in MOVED_MODULES {
@@ -130,11 +131,12 @@ pub(super) fn init_stderr_logging(log: Log) -> Levels {
             .with_ansi(crate::output::terminal::is_stderr_coloured())
             .boxed(),
     };
-    // Below `info`, libraries log what they send, including credentials.
+    // Keep only `info` and above for debug bundles: at lower levels, libraries log what they send,
+    // including credentials.
     let recent = fmt::layer()
         .with_ansi(false)
         .with_writer((|| Lines).with_max_level(tracing::Level::INFO));
-    // A second call in one process changes nothing.
+    // Ignore the error of a second call in one process, which changes nothing.
     let _ = tracing_subscriber::registry()
         .with(levels)
         .with(recent)

@@ -1,5 +1,5 @@
-//! The settings for logging and backups. They are apart from the others, which a fuzz target
-//! compiles alone.
+//! The settings for logging and backups. They are separate from `settings.rs`, because a fuzz
+//! target compiles that file alone.
 
 use std::sync::Arc;
 use std::time::Duration;

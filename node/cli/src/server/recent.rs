@@ -13,7 +13,7 @@ const LOG_BYTES_MAX: usize = 1 << 20;
 /// The recent log output of the whole process.
 static LOG: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
 
-/// Keeps the last lines that are written to it.
+/// A log writer that keeps the most recent lines in memory, for debug bundles.
 pub(super) struct Lines;
 
 impl io::Write for Lines {

@@ -51,7 +51,8 @@ pub async fn run(mut args: Args) -> Result<(), Failure> {
     let transport = settings
         .transport()
         .map_err(|e| invalid_settings(e.into()))?;
-    // openraft's first histogram computes 26 MB of tables. That takes as long as opening the log.
+    // Precompute openraft's 26 MB of histogram tables on another thread, since that takes as long
+    // as opening the log.
     let tables = async { drop(base2histogram::Histogram::<()>::new()) };
     drop(Threads.run("quorate-tables", Box::pin(tables)));
     let backups = settings.backups().map_err(invalid_settings)?;

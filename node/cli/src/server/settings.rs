@@ -239,7 +239,7 @@ impl Settings {
         Ok(config)
     }
 
-    /// Threads of the runtime; 0: one for each core.
+    /// The number of runtime worker threads. 0 means one per core.
     pub fn threads(&self) -> Result<usize, Error> {
         match number("threads", self.text("threads"))? {
             threads @ 0..=1024 => Ok(threads),

@@ -32,7 +32,7 @@ fn table() -> String {
         .fold(TABLE.to_owned(), |page, row| page + &row)
 }
 
-/// `QUORATE_GOLDEN=write` writes the page.
+/// Checks the settings table in `docs/configuration.md`. `QUORATE_GOLDEN=write` updates it.
 #[test]
 fn every_setting_is_documented() {
     let written = std::fs::read_to_string(PAGE).expect("the page");

@@ -14,8 +14,8 @@ impl Settings {
             _ => duration("catalogue-max-age")?,
         };
         let voters_max = match self.text("voters-max") {
-            // The Helm chart's disruption budget assumes that all pods vote, unless it sets a
-            // number.
+            // In Kubernetes, `auto` makes every node a voter, as the Helm chart's disruption budget
+            // assumes.
             "auto" if !self.text("pod-uid").is_empty() => Some(0),
             "auto" => None,
             text => Some(number("voters-max", text)?),

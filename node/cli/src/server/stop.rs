@@ -25,7 +25,7 @@ pub(super) struct NodeStop {
 }
 
 impl NodeStop {
-    /// `reload` is called at each SIGHUP.
+    /// Starts the thread that listens for signals. It calls `reload` at each SIGHUP.
     pub(super) async fn listen(reload: impl Fn() + Send + Sync + 'static) -> Result<Self, Failure> {
         let requested = CancellationToken::new();
         let (report, listening) = oneshot::channel();

@@ -127,7 +127,8 @@ async fn split_or_cancel(client: &Client, args: &Args) -> Result<(), Failure> {
     }
 }
 
-/// Splits until a namespace's partitions, whose shards are `placed`, are in `shards` shards.
+/// Splits shards until a namespace's partitions are spread over `shards` shards. `placed` has each
+/// partition's current shard.
 pub(crate) async fn spread(
     client: &Client,
     namespace: &str,
@@ -142,7 +143,8 @@ pub(crate) async fn spread(
         ));
     }
     while let Some(moving) = next_to_move(&placed, shards as usize) {
-        // Such a request has always succeeded if the partitions are in several shards.
+        // Before the format version with splits, only warn if the partitions already span several
+        // shards. Earlier releases accepted that request, so it must not fail.
         let is_spread = placed.iter().any(|shard| *shard != placed[0]);
         if is_spread && cluster.version().await?.active < SPLITS_VERSION {
             warn("existing partitions stay in their shards until the upgrade is finalized");

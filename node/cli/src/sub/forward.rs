@@ -45,7 +45,7 @@ pub(super) fn apply_rules(named: &[Rule], mut rules: Forward) -> Forward {
     rules
 }
 
-/// The events that have a target, each with its queue.
+/// The forward rules that are set: each reason to dead-letter a message, with its target queue.
 fn targets(rules: &Forward) -> impl Iterator<Item = (&'static str, &str)> {
     let all = [
         &rules.exhausted,

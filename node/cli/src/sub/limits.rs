@@ -10,22 +10,21 @@ use crate::units::{duration, ms};
 
 #[derive(clap::Args, Default, PartialEq)]
 pub(crate) struct LimitFlags {
-    /// Keep the status and result of each finished message with an id for this long; 0: keep none
+    /// Keep the status and result of each finished message with an id for this long. 0 keeps none
     /// [default: 0].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     keep_status: Option<Duration>,
-    /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d; 0: no limit
-    /// [default: 0].
+    /// Rate limit across all consumers, such as 50 (per second), 100/1m or 5000/1d. 0 means no
+    /// limit [default: 0].
     #[arg(long, value_name = "N[/PERIOD]", value_parser = parse_rate)]
     rate: Option<(u32, Duration)>,
-    /// Deliveries that --rate allows at once after an idle time [default: those of 100ms, at least
-    /// 1].
+    /// Deliveries that --rate allows at once after an idle time [default: 100ms worth, at least 1].
     #[arg(long, value_name = "N")]
     burst: Option<u32>,
-    /// Maximum in-flight messages across all consumers; 0: no limit [default: 0].
+    /// Maximum in-flight messages across all consumers. 0 means no limit [default: 0].
     #[arg(long, value_name = "N")]
     max_concurrency: Option<u32>,
-    /// Apply --rate and --max-concurrency to each value of this header, such as a tenant; empty: to
+    /// Apply --rate and --max-concurrency per value of this header, such as a tenant. Empty means
     /// the whole subscription.
     #[arg(long, value_name = "HEADER")]
     limit_per: Option<String>,
@@ -114,7 +113,7 @@ impl LimitFlags {
     }
 }
 
-/// The options that are set, by their names in JSON.
+/// Fetches a subscription's limits and status retention as JSON, omitting those that are not set.
 pub(crate) async fn fetch_as_json(
     client: &Client,
     queue: &str,

@@ -27,8 +27,8 @@ pub(crate) struct SubFlags {
     /// Shorten each backoff at random by up to this percentage, 0 to 100 [default: 20].
     #[arg(long, value_name = "PERCENT", value_parser = clap::value_parser!(u8).range(0..=100))]
     jitter: Option<u8>,
-    /// Failed attempts after which a message is exhausted and --on-exhausted applies; 0: no limit
-    /// [default: 0].
+    /// Failed attempts after which a message is exhausted and --on-exhausted applies. 0 means no
+    /// limit [default: 0].
     #[arg(long, value_name = "N")]
     max_attempts: Option<u32>,
     /// Action for a message that has exhausted its attempts; requires --max-attempts [default:
@@ -57,8 +57,8 @@ pub(crate) struct SubFlags {
     /// Acknowledge messages before sending them, for at-most-once delivery [default: false].
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true")]
     auto_ack: Option<bool>,
-    /// Maximum backlog in messages, so that an abandoned subscription cannot fill the disk; 0: no
-    /// limit [default: 0].
+    /// Maximum backlog in messages, so that an abandoned subscription cannot fill the disk. 0 means
+    /// no limit [default: 0].
     #[arg(long, value_name = "N")]
     max_lag: Option<u64>,
     /// Overflow policy when the backlog limit is reached; requires --max-lag [default: reject].

@@ -1,4 +1,4 @@
-//! `quorate workflow create`.
+//! `quorate workflow create`: creates a workflow with explicit settings.
 
 use std::time::Duration;
 
@@ -24,19 +24,19 @@ Examples:
 pub(crate) struct Args {
     /// The workflow's name.
     name: String,
-    /// How long a finished run is kept. Its id cannot start another until then [default: 7d].
+    /// How long a finished run is kept. Its id cannot be reused during that time [default: 7d].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     keep_runs: Option<Duration>,
     /// Failures of a step, or of the workflow's code, after which a run parks [default: 10].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     max_attempts: Option<u32>,
-    /// The first and the longest delay between those attempts [default: 1s..60s].
+    /// The first and the longest delay before retrying a failure [default: 1s..60s].
     #[arg(long, value_name = "FIRST..LAST", value_parser = duration_range)]
     backoff: Option<(Duration, Duration)>,
     /// How long a worker that stops responding keeps its runs [default: 30s].
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     lease: Option<Duration>,
-    /// The queue that gets the signals which a run never consumed.
+    /// The queue that receives signals which a run never consumed.
     #[arg(long, value_name = "QUEUE")]
     unread: Option<String>,
     /// A run parks once its journal has this many entries [default: 25000].

@@ -1,4 +1,4 @@
-//! `quorate workflow list`.
+//! `quorate workflow list`: lists workflows, or their runs.
 
 use quorate_client::{Client, RunPage, RunState};
 use quorate_terms::workflows::PAGE_MAX;
@@ -30,7 +30,7 @@ Examples:
     quorate workflow list checkout --state parked -o json
 ")]
 pub(crate) struct Args {
-    /// The workflow. Without it, the workflows are listed, or with --state the runs of all.
+    /// The workflow whose runs to list. Without it, list workflows, or with --state all their runs.
     name: Option<String>,
     /// Only runs that are queued, running, waiting, parked, completed, failed or cancelled.
     #[arg(long)]

@@ -32,7 +32,8 @@ type Untyped = Workflow<Box<RawValue>, ()>;
 
 #[derive(clap::Subcommand)]
 pub(crate) enum Cmd {
-    /// Create a workflow with settings. Workers and starts create a missing one with the defaults.
+    /// Create a workflow with settings. A worker or `start` creates a missing one with the
+    /// defaults.
     Create(create::Args),
     /// Start a run, unless the workflow already has one with this id.
     Start(Start),
@@ -160,10 +161,10 @@ pub(crate) struct Resume {
     /// The run's key, which saves a search of the partitions.
     #[arg(long, conflicts_with = "all")]
     key: Option<String>,
-    /// Resume every parked run, or with one of the next two options every unfinished run.
+    /// Resume every parked run, or with --ignore-arguments or --republish every unfinished run.
     #[arg(long)]
     all: bool,
-    /// Accept that recorded steps now get other arguments.
+    /// Allow recorded steps to replay with different arguments.
     #[arg(long)]
     ignore_arguments: bool,
     /// Publish the messages of open steps again, after a restore has lost them.
@@ -359,7 +360,7 @@ async fn resume(args: Resume) -> Result<(), Failure> {
     while let Some(cursor) = after {
         let (page, unavailable) = workflow.list_available(state, &cursor, PAGE_MAX).await?;
         failure = failure.or_else(|| unavailable.into_iter().next());
-        // Unfinished runs come first.
+        // The list has unfinished runs first, so a finished one means that no more follow.
         let has_finished = page.runs.iter().any(|run| run.state.is_finished());
         for run in page.runs.into_iter().filter(|run| !run.state.is_finished()) {
             match resume(RunId::from(run.id).key(run.key)).await {

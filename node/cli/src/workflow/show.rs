@@ -18,7 +18,7 @@ use crate::units::{format_age, ms, rfc3339};
 
 /// The longest value that the table shows, in characters.
 const VALUE_CHARS: usize = 60;
-/// How many of a run's open steps are looked up, and for how long.
+/// The maximum number of a run's unfinished steps to check for what blocks them.
 const LOOKUPS_MAX: usize = 8;
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -191,7 +191,7 @@ fn summary(entry: &TimelineEntry) -> String {
     Vec::from_iter(parts.into_iter().flatten()).join(" ")
 }
 
-/// A value of a journal. One that was not published as JSON becomes text.
+/// Converts a value from a run's journal to JSON. One that is not valid JSON becomes a string.
 pub(super) fn json_value(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| String::from_utf8_lossy(bytes).into())
 }

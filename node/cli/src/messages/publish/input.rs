@@ -27,7 +27,7 @@ pub(crate) enum Form {
     Jsonl,
 }
 
-/// One message.
+/// The bytes of one message from the input.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Line {
     /// The line number, counted from 1.

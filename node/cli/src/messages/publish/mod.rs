@@ -116,8 +116,8 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     .bind(&client, &args.queue)
     .await?;
     let queue = part.client.raw_queue(&args.queue);
-    // `end_with_refusal` sends everything through one partition, which hides the positions in the
-    // others, so it is off for a single message.
+    // `end_with_refusal` sends all messages through one partition, which cannot report positions in
+    // the others. It is off for a single message, so that its position can be printed.
     let producer = queue
         .producer()
         .window(args.window)
@@ -139,7 +139,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     if let Err(error) = producer.close().await
         && run.report.failed.is_none()
     {
-        // Every message has its receipt; only the session's name stays until it expires.
+        // Only warn: every message has its receipt, and the unclosed session expires by itself.
         warn(&format!("failed to close the producer session: {error}"));
     }
     run.report.end(ended, args.options.output)
@@ -163,7 +163,7 @@ fn check(args: &Args, is_one: bool) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One run of the command.
+/// The state of one `quorate publish` invocation.
 struct Run<'a> {
     args: &'a Args,
     /// Line numbers and pending receipts, in input order.
@@ -201,8 +201,9 @@ impl Run<'_> {
                 () = stop.requested() => return Err(Failure::new("interrupted", "")),
                 sent = producer.send(message) => match sent {
                     Ok(pending) => {
-                        // Lines enter at partition 0, and the number of partitions may rise
-                        // meanwhile.
+                        // A stream of lines is sent through partition 0, and the queue may gain
+                        // partitions meanwhile. The client's choice is therefore reliable only for
+                        // partition 0, or for a single message.
                         let chosen = pending.partition().filter(|it| *it == 0 || self.report.whole);
                         self.report
                             .record_target(producer.partitions(), self.args.partition.or(chosen));
@@ -302,7 +303,7 @@ impl Run<'_> {
 fn extract_field(value: &serde_json::Value, pointer: &str, line: u64) -> Result<String, Failure> {
     match value.pointer(pointer) {
         Some(serde_json::Value::String(text)) => Ok(text.clone()),
-        // Rounding could map different numbers to the same text.
+        // Reject floating-point numbers: rounding could map different ones to the same key or id.
         Some(serde_json::Value::Number(number)) if number.is_f64() => Err(Failure::new(
             format!("line {line} has a number at {pointer} that is not a 64-bit integer"),
             "write it as a string",

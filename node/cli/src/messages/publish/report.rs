@@ -7,7 +7,7 @@ use crate::Failure;
 use crate::output::{Format, print_json, print_line};
 use crate::partition::{suffix, with_partition};
 
-/// Where the messages went.
+/// The partitions that the published messages were sent to.
 #[derive(Clone, Copy, Default, PartialEq)]
 enum Target {
     #[default]
@@ -30,7 +30,7 @@ pub(super) struct Report {
     has_relayed: bool,
     first_position: u64,
     last_position: u64,
-    /// Every line up to this one has its receipt.
+    /// The highest line number up to which every line has its receipt.
     complete_to: u64,
     /// First line without a receipt, and why.
     pub(super) failed: Option<(u64, Error)>,
