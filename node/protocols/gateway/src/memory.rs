@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::Outbox;
 use crate::limits::{PREFETCH_BYTES, SMALL_BYTES_MAX, STALL_TIMEOUT};
 
-/// A connection that buffers less than this counts as keeping up with its deliveries.
+/// A connection with fewer undelivered bytes than this counts as keeping up with its deliveries.
 const KEEPS_UP_BYTES: usize = 1 << 20;
 
 /// One connection's access to the budgets.
@@ -35,7 +35,7 @@ struct Charge {
 }
 
 impl Memory {
-    /// A connection's access to its namespace's shares.
+    /// Creates a connection's access to its namespace's share of each memory budget.
     pub fn new(budgets: &SessionBudgets, namespace: &str) -> Self {
         Self {
             uploads: budgets.uploads.share(namespace),

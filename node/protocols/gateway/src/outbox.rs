@@ -52,7 +52,7 @@ impl Outbox {
         })
     }
 
-    /// Holds `charge` until [`Self::written_bytes`] reaches `out_at`.
+    /// Holds a memory charge until [`Self::written_bytes`] reaches `out_at`.
     pub fn hold(&self, charge: Box<dyn Send + Sync>, out_at: u64) {
         let mut charges = self.charges.lock();
         if self.written_bytes() < out_at {
@@ -89,7 +89,7 @@ impl Outbox {
         self.is_closed.load(Ordering::Relaxed)
     }
 
-    /// Returns some time after the socket has failed.
+    /// Waits until a write to the socket has failed. The failure may be noticed with a delay.
     pub async fn wait_until_failed(&self) {
         loop {
             tokio::time::sleep(CLOSE_TIMEOUT).await;

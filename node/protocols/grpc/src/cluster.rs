@@ -463,7 +463,8 @@ fn replicas_out(node: &NodeStatus, all: &[NodeStatus], layout: &Layout) -> Vec<v
     let is_down = node.replicas.is_none();
     let mut replicas = node.replicas.clone().unwrap_or_default();
     for replica in &mut replicas {
-        // A replica that lacks the last recovery serves nothing, so it is not shown as a voter.
+        // A replica from before the shard's last recovery serves nothing, so do not show it as a
+        // voter.
         replica.voter &= layout
             .shard(replica.shard)
             .is_none_or(|it| replica.numbers_from >= it.numbers_from);

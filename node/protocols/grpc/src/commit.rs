@@ -44,7 +44,8 @@ pub(super) fn responses(
         let api = api.clone();
         let caller = caller.clone();
         let ended = ended.clone();
-        // Spawned, so that a client that stops reading does not block the admission queue.
+        // Commit in a spawned task, so that a client that stops reading responses does not block
+        // the admission queue.
         let task = tokio::spawn(async move { api.commit_all(&caller, request?, &ended).await });
         let task = AbortOnDropHandle::new(task);
         async move { task.await.map_err(Failure::internal)? }

@@ -20,12 +20,13 @@ struct Decompressor {
     requests: Requests<PublishRequest>,
     memory: Share,
     threads: Share,
-    /// Covers the last batch until the next is read, by when admission control has charged it.
+    /// Memory permits for the last decompressed batch. They are held until the next is read, by
+    /// which time admission control has charged the batch.
     held: Vec<Permit>,
 }
 
-/// Whether a new stream of this owner may send compressed batches. Their memory can be held for
-/// long, by batches that wait for a rate limit. Plain ones then still get through.
+/// Whether the owner has enough memory left for a new stream to send compressed batches. Batches
+/// that wait for a rate limit can hold that memory for long; uncompressed ones do not need it.
 pub(super) fn has_memory(budgets: &RequestBudgets, owner: &str) -> bool {
     (budgets.read_ahead.share(owner)).fits(4 * compressed::PLAIN_BYTES_MAX)
 }
@@ -44,7 +45,8 @@ pub(super) fn decompressed(
     let owner = Arc::<str>::from(owner);
     let decompressor = Decompressor {
         requests,
-        // A batch may wait for a rate limit, which must not delay the owner's other requests.
+        // Use the read-ahead budget, because a batch that waits for a rate limit must not hold up
+        // the owner's other requests.
         memory: budgets.read_ahead.share(owner.clone()),
         threads: budgets.threads.share(owner),
         held: Vec::new(),
@@ -62,7 +64,7 @@ impl Decompressor {
         {
             let permit = self.memory.try_acquire(compressed::plain_bytes(bytes)?);
             self.held.push(permit.ok_or_else(overloaded)?);
-            // A few bytes can take long to decompress.
+            // Limit the owner's concurrent decompressions, since even a few bytes can take long.
             let _thread = self.threads.acquire(1).await;
             let batch = compressed::decompress(bytes)?;
             let list_bytes = batch.messages.capacity() * size_of::<Bytes>();

@@ -145,7 +145,8 @@ fn lost() -> v1::MqttSessionEvent {
     }
 }
 
-/// The stream stays open after an eviction, because the new connection waits for its end.
+/// The event stream of an opened MQTT session. It stays open after another connection takes over
+/// the session, because that connection waits for the client to close it.
 fn events(opened: Opened) -> Events {
     let subscriptions = opened.subscriptions.into_iter();
     let subscriptions = subscriptions.map(|it| v1::MqttSubscription {

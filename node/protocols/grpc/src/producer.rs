@@ -107,7 +107,7 @@ pub(super) fn open_in(open: v1::OpenProducer) -> OpenProducer {
         resume,
         ..
     } = open;
-    // Copy the holder, because a slice would keep the whole request in memory for as long as the
+    // Copy the holder id, because a slice would keep the whole request in memory for as long as the
     // stream is open.
     let holder = Bytes::copy_from_slice(&holder);
     OpenProducer {

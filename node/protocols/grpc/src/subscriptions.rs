@@ -277,7 +277,7 @@ impl Subscriptions for Api {
         let action = match v1::UnparkAction::try_from(request.action) {
             Ok(v1::UnparkAction::Redrive) => Action::Redrive,
             Ok(v1::UnparkAction::Discard) => Action::Discard,
-            // Rejected by the state machine.
+            // Pass an unknown action on, for the state machine to reject.
             Ok(v1::UnparkAction::Unspecified) | Err(_) => Action::Unspecified,
         };
         let v1::Selector {

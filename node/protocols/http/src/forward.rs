@@ -44,9 +44,8 @@ impl OriginalRequest {
                 credentials.append(&name, value.clone());
             }
         }
-        // The request may already have been forwarded once. The per-partition requests derived from
-        // it may be forwarded again. That cannot loop, because each names its partition and so
-        // never fans out.
+        // Clear `is_forwarded`, so that the per-partition requests derived from a forwarded request
+        // can be forwarded too. That cannot loop: each names its partition, and so never fans out.
         let connection = parts.extensions.get().cloned().map(|it| Connection {
             is_forwarded: false,
             ..it
@@ -65,7 +64,7 @@ impl OriginalRequest {
     }
 }
 
-/// A request for a shard's leader. It begins as the caller's request without its body.
+/// Builds an HTTP request to a shard's leader, starting from the caller's request without its body.
 pub struct LeaderRequest {
     node: Node,
     target: Target,

@@ -9,7 +9,7 @@ use crate::gate::Accepts;
 use crate::openapi::{DOCUMENT, operations};
 use crate::problem::{MEDIA_TYPE, ProblemBody};
 
-/// Schemas that no handler's body refers to.
+/// The root of the OpenAPI document, with the schemas that no handler's body refers to.
 #[derive(OpenApi)]
 #[openapi(components(schemas(ProblemBody)))]
 struct Base;

@@ -38,7 +38,7 @@ impl Fault {
         self.code == Code::NotLeaderOrFollower
     }
 
-    /// Whether a conditional write found another version.
+    /// Whether a conditional write failed because the stored version had changed.
     pub(crate) fn is_conflict(&self) -> bool {
         self.code == Code::InvalidUpdateVersion
     }
@@ -69,7 +69,8 @@ impl Fault {
         Self { code, ..self }
     }
 
-    /// Maps the code to one that clients retry on reads, where they retry only a few.
+    /// Maps the code to one that clients retry for a read request. They retry only a few codes
+    /// there.
     pub(crate) fn for_read(self) -> Self {
         match self.code {
             Code::RequestTimedOut | Code::NotEnoughReplicas => Self {
@@ -89,11 +90,12 @@ impl Fault {
             | Reason::AccessChanged
             | Reason::WrongShard
             | Reason::UnknownShard => Code::NotLeaderOrFollower,
-            // Clients retry an unknown outcome with the same sequence numbers only after this code.
+            // Report an unknown outcome as a timeout: only then do clients retry with the same
+            // sequence numbers.
             Reason::Unknown | Reason::InTransit | Reason::ShardsLagging | Reason::Internal => {
                 Code::RequestTimedOut
             }
-            // Clients retry these too, so a full queue applies backpressure.
+            // Clients retry these codes too, so a full queue applies backpressure.
             Reason::Overloaded | Reason::MemberUnfit => Code::NotEnoughReplicas,
             Reason::NoSpace | Reason::QueueFull | Reason::QuotaReached | Reason::LimitReached => {
                 Code::KafkaStorageError

@@ -1,5 +1,5 @@
-//! Reads and writes the state of groups and transactions, which may be larger than one value of the
-//! KV.
+//! Reads and writes the state of groups and transactions, which may be too large for one value of
+//! the key-value store.
 //!
 //! A state is split across consecutive keys, and each value starts with the number of parts. The
 //! first key's version is the state's version.
@@ -18,7 +18,8 @@ use crate::limits::STATE_BYTES_MAX;
 
 const PART_BYTES: usize = 60 << 10;
 
-/// A state's key prefix, with its version and number of parts when it was read.
+/// The location of a stored group or transaction state: its key prefix, and its version and number
+/// of parts when it was read.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StateLocation {
     prefix: String,
@@ -32,7 +33,7 @@ pub(crate) fn hash_name(name: &str) -> String {
     format!("{:032x}", XxHash3_128::oneshot(name.as_bytes()))
 }
 
-/// The prefix of all states of a kind.
+/// The key prefix of all stored states of one kind: groups or transactions.
 pub(crate) fn prefix(kind: &str) -> String {
     format!("{KAFKA_PREFIX}{kind}/")
 }
@@ -105,7 +106,8 @@ pub(crate) async fn for_each_state<T: prost::Message + Default>(
     .await
 }
 
-/// Returns the string field that a state starts with, if this entry is its first part.
+/// The first string field of a stored state, such as its id, if this KV entry is the state's first
+/// part.
 pub(crate) fn leading_string_field(entry: &KvEntry) -> Option<&str> {
     // Skip the number of parts and the field's tag.
     let mut rest = entry.value.get(2..).filter(|_| entry.key.ends_with("00"))?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub const PRODUCE_BYTES_MAX: usize = 32 << 20;
 /// Maximum size of any other request. Decoding one takes up to [`DECODED_FACTOR`] times its size.
 pub const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// See [`REQUEST_BYTES_MAX`].
+/// The memory that decoding a request may take, as a multiple of its encoded size.
 pub const DECODED_FACTOR: usize = 64;
 /// Maximum size of a request before authentication. Allocations up to this size need no budget.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
@@ -14,9 +14,9 @@ pub const SMALL_BYTES_MAX: usize = 64 << 10;
 pub const RESPONSE_BYTES_MAX: usize = 128 << 20;
 /// The memory charged for a partition, a setting or a similar item of a response.
 pub const ITEM_BYTES: usize = 256;
-/// Maximum work per request. A step costs about as much as looking up a partition.
+/// Maximum work per request, in steps. One step costs about as much as looking up a partition.
 pub const REQUEST_STEPS_MAX: usize = 65_536;
-/// A request starts no new step after this time.
+/// A request that has run for this long starts no further work.
 pub const REQUEST_TIME_MAX: Duration = Duration::from_secs(60);
 /// Maximum throttling pause, which is well within the clients' request timeouts.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(10);

@@ -249,8 +249,8 @@ pub(crate) fn resolve(mut given: Vec<LogConfig>, replicas: usize) -> Result<LogS
         return Err(Fault::new(Code::InvalidConfig, problem));
     }
     let natural = |name| configs.number(name).cast_unsigned();
-    // With compaction alone, retention does not apply. Stream processors set both on their
-    // changelogs.
+    // Retention limits apply only if `cleanup.policy` includes `delete`. Stream processors also set
+    // them on changelogs that are only compacted.
     let bound = |name| {
         u64::try_from(configs.number(name))
             .ok()

@@ -14,9 +14,10 @@ use crate::fault::{Fault, Result};
 use crate::limits::CLUSTER_TIMEOUT;
 use crate::packet::Code;
 
-/// Each user of a client needs up to three streams, of the 1,024 that its connection allows.
+/// Maximum MQTT connections that share one cluster client. Each needs up to three of the client's
+/// 1,024 streams.
 const USERS_MAX: usize = 300;
-/// How many clients are kept for devices that connect only briefly.
+/// How many unused cluster clients are kept, for devices that connect only briefly.
 const RECENT_MAX: usize = 64;
 
 /// A namespace, and how to log in to it.
@@ -49,7 +50,7 @@ pub(crate) struct Clients {
 #[derive(Default)]
 struct Pool {
     by_login: BTreeMap<Login, Vec<Weak<Pooled>>>,
-    /// Unused logins are removed when there are this many.
+    /// When the map has this many logins, the unused ones are removed.
     sweep_at: usize,
     recent: VecDeque<Arc<Pooled>>,
 }
@@ -63,7 +64,8 @@ impl Clients {
         }
     }
 
-    /// A client with streams to spare. Each `Arc` counts as one user.
+    /// A cluster client for this login that has streams to spare. Each clone of the `Arc` counts as
+    /// one user of it.
     pub(crate) fn get(&self, login: &Login) -> Result<Arc<Pooled>> {
         let mut pool = self.pool.lock();
         if pool.by_login.len() >= pool.sweep_at {
@@ -95,7 +97,8 @@ impl Clients {
         Ok(client)
     }
 
-    /// Keeps a client whose login has worked, so that its next connection finds a producer session.
+    /// Caches a client whose login succeeded, so that the next connection reuses its producer
+    /// session.
     pub(crate) fn keep(&self, client: &Arc<Pooled>) {
         let recent = &mut self.pool.lock().recent;
         recent.retain(|other| !Arc::ptr_eq(other, client));

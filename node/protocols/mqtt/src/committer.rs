@@ -24,31 +24,34 @@ use crate::packet::{Code, Version};
 use crate::reader::Charge;
 use crate::stored::StoredSession;
 
-/// How often a step is retried while a queue, a quota or the disk is full.
+/// How often a commit is retried while a queue, a quota or the disk is full.
 const BLOCKED_RETRY: Duration = Duration::from_millis(500);
-/// How long it is retried. Meanwhile the reader may be paused, and cannot notice a dead client.
+/// How long a blocked commit is retried. Meanwhile the reader may be paused, and cannot notice a
+/// dead client.
 const BLOCKED_MAX: Duration = Duration::from_secs(30);
 
 pub(crate) enum Step {
     Publish(Box<Publication>),
-    /// A message that fails without a request, which must still be answered in its turn.
+    /// A refused publish. It commits nothing, but its error must be sent in order with the other
+    /// acknowledgements.
     Refuse {
         qos: u8,
         id: u16,
         fault: Fault,
     },
-    /// `PUBREL`
+    /// The client's `PUBREL`, for a QoS 2 message that it published.
     Release(u16),
-    /// `PUBREC`
+    /// The client's `PUBREC`, for a QoS 2 message delivered to it.
     Received(u16, Box<Delivery<Bytes>>),
-    /// `PUBCOMP`
+    /// The client's `PUBCOMP`, for a QoS 2 message delivered to it.
     Complete(u16),
-    /// Replaces [`Exchanges::unreceived`], before more messages are sent.
+    /// Stores the positions of QoS 2 messages before they are sent, replacing
+    /// [`Exchanges::unreceived`].
     Sending(BTreeSet<u64>),
 }
 
 impl Step {
-    /// Whether it belongs to a message for the client.
+    /// Whether this step is part of a delivery to the client, rather than a publish from it.
     fn is_outbound(&self) -> bool {
         !matches!(
             self,
@@ -65,30 +68,32 @@ pub(crate) struct Publication {
     pub(crate) retained_for: Option<String>,
 }
 
-/// A step, and the code that answers it.
+/// One client action (a `Step`) with the reason code to acknowledge it with.
 pub(crate) struct Done {
     pub(crate) step: Step,
     pub(crate) code: Code,
     _charge: Option<Charge>,
 }
 
-/// A batch, the exchanges after it, and how its transaction ended.
+/// The result of a commit: its batch, the session's QoS 2 state after it, and the transaction's
+/// outcome.
 type Attempt = (Vec<Done>, Exchanges, std::result::Result<(), Error>);
 
 pub(crate) struct Committer {
     session: Arc<StoredSession>,
     memory: Arc<Memory>,
     protocol: Version,
-    /// The version of the session's key.
+    /// The version of the session's KV key. Commits require it, so they fail after a takeover.
     pub(crate) fence: u64,
-    /// Whether the session outlives its connection, so that its exchanges must be stored.
+    /// Whether the session outlives its connection, so that its QoS 2 state must be stored.
     is_persistent: bool,
     exchanges: Exchanges,
     waiting: VecDeque<Done>,
     in_flight: Option<BoxFuture<'static, Attempt>>,
-    /// Halved after a refused batch, which isolates a faulty message.
+    /// The maximum steps per commit. It is halved after a refused batch, which isolates a faulty
+    /// message.
     batch_max: usize,
-    /// The steps that belong to messages of the client.
+    /// The number of steps for the client's own publishes that are not acknowledged yet.
     unanswered: usize,
     pause: Duration,
     /// How long the first waiting message may still be retried.
@@ -136,12 +141,13 @@ impl Committer {
         self.in_flight.is_some() || !self.waiting.is_empty()
     }
 
-    /// Whether a message of the client has not been answered yet.
+    /// Whether a publish from the client has not been acknowledged yet.
     pub(crate) fn has_messages(&self) -> bool {
         self.unanswered > 0
     }
 
-    /// Returns the next steps that are done, or waits forever if there are none. Cancel safe.
+    /// Waits for the next commit, and returns its steps. Waits forever if none is pending. Cancel
+    /// safe.
     pub(crate) async fn next(&mut self) -> Result<Vec<Done>> {
         loop {
             if self.in_flight.is_none() && !self.waiting.is_empty() {
@@ -168,14 +174,16 @@ impl Committer {
         }
     }
 
-    /// Puts a refused batch back, in a form that gets further.
+    /// Requeues a refused batch so that the next attempt makes progress: halved, delayed, or with
+    /// its single publish turned into a refusal.
     fn recover(&mut self, mut batch: Vec<Done>, error: &Error) -> Result {
         let Error::Refused(refusal) = error else {
             return Err(error.into());
         };
         match refusal.unmet {
             Some(Unmet::Require { .. }) => return Err(Fault::taken_over()),
-            // The message returns with the same packet id on the next connection.
+            // Close the connection. The message is redelivered with the same packet id on the next
+            // one.
             Some(_) => return Err(Fault::new(Code::UNSPECIFIED_ERROR, &refusal.message)),
             None => {}
         }
@@ -194,7 +202,8 @@ impl Committer {
                         fault: error.into(),
                     };
                 }
-                // No packet can refuse this step, so the client has to wait.
+                // The client cannot be sent an error for this step, so retry it until there is
+                // space.
                 _ if is_full && may_wait => {
                     self.pause = BLOCKED_RETRY;
                     self.patience -= BLOCKED_RETRY;
@@ -206,7 +215,8 @@ impl Committer {
         for done in batch.into_iter().rev() {
             self.waiting.push_front(done);
         }
-        // These steps drain the client's own queue, so they may make the space that is missing.
+        // Commit the acknowledgements of deliveries first. They drain the client's queue, which may
+        // free the missing space.
         (self.waiting.make_contiguous()).sort_by_key(|done| !done.step.is_outbound());
         Ok(())
     }
@@ -223,7 +233,8 @@ impl Committer {
             if !pause.is_zero() {
                 tokio::time::sleep(pause).await;
             }
-            // Acknowledgements go in order, so one partition that is down would block all topics.
+            // Do not wait for a partition that is down: MQTT acknowledges in order, so it would
+            // block all topics.
             let transaction = transaction.wait_for_blocked_arrival(std::future::ready(()));
             let outcome = transaction.commit_skipping(Tolerance::Unroutable).await;
             let outcome = outcome.map(|(_, skipped)| {
@@ -238,7 +249,7 @@ impl Committer {
 
     fn next_batch(&mut self) -> Vec<Done> {
         let mut bytes = 0;
-        // Leaves a part for the key of the exchanges.
+        // Reserve one part of the transaction for the KV key that stores the QoS 2 state.
         let mut parts = 1;
         let fits = |done: &&Done| {
             match &done.step {
@@ -258,8 +269,8 @@ impl Committer {
         self.waiting.drain(..count).collect()
     }
 
-    /// Applies the steps to `exchanges`. Returns their transaction, unless they change nothing that
-    /// is stored, and the step of each of its messages.
+    /// Applies a batch to the QoS 2 state in `exchanges`. Returns the transaction to commit, if
+    /// anything must be stored, and for each of its messages the index of its step.
     fn transaction(
         &self,
         batch: &mut [Done],

@@ -20,8 +20,8 @@ use crate::output::Output;
 use crate::packet::{Code, Encoder, Version, decode_connect};
 use crate::reader::{End, Reader};
 
-/// How long a connection still reads after an eviction, or when the node stops. Its client may have
-/// sent messages and `DISCONNECT` just before.
+/// How long a connection keeps reading after another takes over its session, or when the node
+/// stops. Its client may have sent messages and `DISCONNECT` just before.
 const LAST_READ: Duration = Duration::from_millis(20);
 /// How long the writer keeps its buffers without output.
 const WRITER_IDLE: Duration = Duration::from_secs(30);
@@ -129,11 +129,12 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
             let text = "the client does not read, and others wait for memory";
             Fault::new(Code::QUOTA_EXCEEDED, text).into()
         }
-        // The reader may be waiting for the client to read.
+        // Watch for a failed write too, since the reader may be blocked until the client reads.
         () = wait_until_broken(&output.outbox) => End::Lost,
     };
     match timeout(CLUSTER_TIMEOUT, working).await {
-        // A message that found no space does not undo a normal disconnect.
+        // A message refused for lack of space does not turn a normal disconnect into an abnormal
+        // one.
         Ok(Err(fault)) if fault.code == Code::QUOTA_EXCEEDED => {
             tracing::info!(reason = ?fault.text, "an MQTT client has left before its messages fit");
             end
@@ -143,7 +144,7 @@ async fn exchange_packets(gateway: &GatewayState, reader: &mut Reader, opened: &
     }
 }
 
-/// Returns some time after a write has failed.
+/// Waits until a write to the socket has failed. The failure may be noticed with a delay.
 async fn wait_until_broken(outbox: &Outbox) {
     loop {
         sleep(WRITER_IDLE).await;

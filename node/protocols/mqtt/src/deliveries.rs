@@ -22,7 +22,8 @@ use crate::packet::{Ack, Code, Options, Outgoing, Properties, Property, Version}
 
 /// Maximum deliveries before the connection does something else.
 const DELIVERIES_PER_TURN: usize = 256;
-/// The key of the session's own queue among the sources. No topic filter is empty.
+/// The key in `sources` of the session's own queue. It cannot collide, since no topic filter is
+/// empty.
 const OWN: &str = "";
 
 pub(crate) struct Subscription {
@@ -36,11 +37,11 @@ pub(crate) struct Subscription {
 
 struct Source {
     consumer: Consumer<Bytes, Raw>,
-    /// Reserves the consumer's stream.
+    /// Keeps a pooled cluster client in use, which reserves a stream for this consumer.
     _client: Option<Arc<Pooled>>,
 }
 
-/// A packet id that is in use.
+/// The state of an unacknowledged delivery, which occupies a packet id.
 enum Flight {
     /// Waits for `PUBACK` or `PUBREC`, as its QoS says.
     Sent(u8, Box<Delivery<Bytes>>),
@@ -59,18 +60,19 @@ impl Flight {
     }
 }
 
-/// The position of a QoS 2 message is stored before the message is sent. If it leaves the queue
-/// after a crash of this node, the next connection can then release its packet id.
+/// Progress in storing the positions of QoS 2 messages before they are sent. If this node crashes
+/// and such a message leaves the queue, the next connection can then release its packet id.
 enum WriteAhead {
-    /// The first blocked message needs a commit.
+    /// The first blocked message cannot be sent until its position is stored.
     Needed,
     Committing(BTreeSet<u64>),
-    /// The positions that may be sent.
+    /// These positions are stored, so their messages may be sent.
     Done(BTreeSet<u64>),
 }
 
 impl WriteAhead {
-    /// Whether the message may be sent now. If not, a commit is requested.
+    /// Whether the message at `position` may be sent now. If not, requests that its position be
+    /// stored.
     fn take(&mut self, position: u64) -> bool {
         let Self::Done(stored) = self else {
             return false;
@@ -83,7 +85,7 @@ impl WriteAhead {
     }
 }
 
-/// How the subscriptions that match a message want it.
+/// The combined delivery options of the subscriptions that match a message.
 #[derive(Default)]
 struct Wanted {
     qos: u8,
@@ -97,27 +99,31 @@ pub(crate) struct Deliveries {
     client_id: Bytes,
     /// The client's Receive Maximum.
     window: usize,
-    /// By filter.
+    /// The session's subscriptions, by topic filter.
     pub(crate) subscriptions: BTreeMap<String, Subscription>,
-    /// By the filter of a shared subscription, or [`OWN`]. The next turn is the first's.
+    /// The consumers that supply messages, by shared subscription filter or [`OWN`]. They are
+    /// polled round-robin, starting with the first.
     sources: Vec<(String, Source)>,
     flights: BTreeMap<u16, Flight>,
-    /// Messages and their sources. The first waits for a packet id, or for that to be stored.
+    /// Messages that cannot be sent yet, with their sources. The first waits for a free packet id,
+    /// or for its position to be stored.
     blocked: VecDeque<(String, Delivery<Bytes>)>,
     last_shared_id: u16,
     /// Whether the session's queue has had messages since the last check.
     is_used: bool,
     /// The highest position of the session's queue that this connection has handled.
     last_position: u64,
-    /// Set if the session is new or was idle, so that no earlier connection has sent what follows.
+    /// Set if the session is new or was idle, so that no earlier connection can have sent the next
+    /// messages.
     pub(crate) is_caught_up: bool,
     /// The positions of the QoS 2 messages that earlier connections may have sent, until they are
     /// sent again or their ids are free.
     pub(crate) unreceived: BTreeSet<u64>,
-    /// Whether the session's exchanges are stored.
+    /// Whether the session's QoS 2 state is stored in the cluster.
     pub(crate) is_stored: bool,
     write_ahead: WriteAhead,
-    /// Whether this connection has begun with a withheld subscription.
+    /// Whether the connection began with a withheld subscription: one that may not deliver, for
+    /// example because its user lacks a grant.
     pub(crate) has_withheld: bool,
 }
 
@@ -211,7 +217,7 @@ impl Deliveries {
         Box::pin(consumer.buffer_limit(self.memory.clone()).attach())
     }
 
-    /// Stops consuming from a source, which takes its unacknowledged messages back.
+    /// Stops consuming from a source. Its unacknowledged messages return to their queue.
     pub(crate) async fn detach(&mut self, filter: &str) {
         let Some(at) = self.sources.iter().position(|(key, _)| key == filter) else {
             return;
@@ -294,7 +300,7 @@ impl Deliveries {
         Ok(all)
     }
 
-    /// Lets the messages be sent whose positions have been stored.
+    /// Allows the QoS 2 messages to be sent whose positions have now been stored.
     pub(crate) fn allow(&mut self) {
         if let WriteAhead::Committing(positions) = &mut self.write_ahead {
             self.write_ahead = WriteAhead::Done(std::mem::take(positions));
@@ -324,14 +330,16 @@ impl Deliveries {
     fn send(&mut self, source: &str, mut delivery: Delivery<Bytes>) -> Option<Delivery<Bytes>> {
         if source == OWN {
             self.is_used = true;
-            // A message that arrives during a detach is leased, but not sent.
+            // Clear the flag for a message that was leased during a detach, but never sent to the
+            // client.
             delivery.redelivered &= !self.is_caught_up || delivery.position <= self.last_position;
             self.last_position = self.last_position.max(delivery.position);
             self.release_missing(delivery.position);
         }
         let view = View(&delivery);
         let wanted = self.first_wanted(source, &view);
-        // A message that may have been sent at QoS 0 is repeated only if it was published at QoS 1.
+        // Do not resend at QoS 0 what the client may have received already, unless it was published
+        // at QoS 1.
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
         let (wanted, topic) = match wanted {
             Some(found) if may_send(&found.0) => found,
@@ -348,7 +356,8 @@ impl Deliveries {
                 return None;
             }
         };
-        // It has expired while it was prefetched. Its queue then removes and counts it.
+        // Release a message that expired while it was prefetched. Its queue then removes and counts
+        // it.
         if !delivery.redelivered && view.has_expired() {
             delivery.settle_later(Outcome::release());
             return None;
@@ -360,7 +369,8 @@ impl Deliveries {
         };
         let is_full = id != 0 && self.flights.len() >= self.window;
         match self.flights.get_mut(&id) {
-            // The lease was lost, but the client still has the packet.
+            // This redelivers a message whose lease was lost while in flight. The client still has
+            // the packet, so only replace the lease.
             Some(Flight::Sent(_, held)) if source == OWN && held.position == delivery.position => {
                 std::mem::replace(held, Box::new(delivery)).leave();
                 return None;
@@ -414,12 +424,12 @@ impl Deliveries {
         None
     }
 
-    /// The first of the message's topics that a subscription wants.
+    /// The first of the message's topics that matches a subscription, with the delivery options.
     fn first_wanted(&self, source: &str, view: &View<'_>) -> Option<(Wanted, String)> {
         (view.topics()).find_map(|topic| Some((self.wanted(source, view, &topic)?, topic)))
     }
 
-    /// `None` if no subscription wants the message.
+    /// The combined options of the subscriptions that match this topic; `None` if there are none.
     fn wanted(&self, source: &str, view: &View<'_>, topic: &str) -> Option<Wanted> {
         let retained_for = view.retained_for().filter(|_| source == OWN);
         let mut found: Option<Wanted> = None;
@@ -443,7 +453,7 @@ impl Deliveries {
                 retained_for.is_some() || options.retain_as_published() && view.was_retained();
             (wanted.identifiers).extend(Some(subscription.identifier).filter(|it| *it != 0));
         }
-        // An exchange that has begun is completed even after an unsubscribe.
+        // Complete a QoS 2 exchange that may have begun, even if the client has unsubscribed since.
         let may_have_begun = || {
             view.0.redelivered
                 && source == OWN
@@ -457,23 +467,24 @@ impl Deliveries {
                 ..Wanted::default()
             })
         })?;
-        // It also keeps its QoS after the subscription has changed.
+        // A message that may have been sent at QoS 2 keeps that QoS, even if the subscription has
+        // changed.
         if source == OWN && self.unreceived.contains(&view.0.position) {
             wanted.qos = 2;
         }
         Some(wanted)
     }
 
-    /// Whether a withheld subscription matches the message.
+    /// Whether the message matches a withheld subscription, which is stored but may not deliver.
     fn is_withheld(&self, view: &View<'_>) -> bool {
         let mut withheld =
             (self.subscriptions.values()).filter(|it| it.is_withheld && !it.is_shared);
         withheld.any(|it| (view.topics()).any(|topic| topics::matches(&it.topics, &topic)))
     }
 
-    /// Releases the ids of the QoS 2 messages before `position` that an earlier connection has
-    /// sent, and that have left the queue since. Otherwise the client would take a later message
-    /// with such an id for a duplicate.
+    /// Releases the packet ids of the QoS 2 messages before `position` that an earlier connection
+    /// has sent, and that have left the queue since. Otherwise the client would take a later
+    /// message with such an id for a duplicate.
     fn release_missing(&mut self, position: u64) {
         let missing = self.unreceived.range(..position).copied().map(packet_id);
         for id in Vec::from_iter(missing) {
@@ -491,11 +502,12 @@ impl Deliveries {
         Ok(())
     }
 
-    /// Handles `PUBREC`, and returns the message if that must be committed.
+    /// Handles `PUBREC`. Returns the delivery if its acknowledgement must be committed.
     pub(crate) fn receive(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
         match self.flights.get(&id) {
             Some(Flight::Released) => self.release(id),
-            // Otherwise the message may be about to be sent again, and must not be released first.
+            // Report an unknown id only once caught up. Before that, its message may be about to be
+            // resent, and must not be released first.
             None if self.is_caught_up => {
                 self.output
                     .ack(Ack::Released, id, Code::PACKET_ID_NOT_FOUND)
@@ -526,7 +538,7 @@ impl Deliveries {
         self.output.ack(Ack::Released, id, Code::SUCCESS);
     }
 
-    /// Handles `PUBCOMP`, and returns whether that must be committed.
+    /// Handles `PUBCOMP`. Returns whether the change to the QoS 2 state must be committed.
     pub(crate) fn complete(&mut self, id: u16) -> bool {
         let is_released = matches!(self.flights.get(&id), Some(Flight::Released));
         if is_released {

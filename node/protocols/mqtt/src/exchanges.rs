@@ -1,12 +1,12 @@
-//! The QoS 2 exchanges that a session has begun with its client.
+//! The state of a session's unfinished QoS 2 handshakes ("exchanges") with its client.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use prost::Message as _;
 
-/// A message of the session's queue gets its packet id from its position, so that a later
-/// connection repeats it. The ids above these are for shared subscriptions.
+/// The number of packet ids for the session's own queue. A message's id derives from its position,
+/// so a later connection uses the same one. Higher ids are for shared subscriptions.
 pub(crate) const OWN_IDS: u16 = 32_768;
 
 pub(crate) fn packet_id(position: u64) -> u16 {
@@ -15,16 +15,17 @@ pub(crate) fn packet_id(position: u64) -> u16 {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Exchanges {
-    /// The client's messages that are stored, and whose `PUBREL` is missing.
+    /// The packet ids of the client's publishes that are stored and await `PUBREL`.
     pub(crate) inbound: BTreeSet<u16>,
-    /// The messages that the client has, and whose `PUBCOMP` is missing.
+    /// The packet ids of deliveries that the client has received, and that await `PUBCOMP`.
     pub(crate) outbound: BTreeSet<u16>,
     /// The positions of messages that the client may have, and whose `PUBREC` is missing. They are
     /// stored before the messages are sent.
     pub(crate) unreceived: BTreeSet<u64>,
 }
 
-/// The stored form, with the first and last id of each run. The protobuf tags must never change.
+/// The stored form of the QoS 2 state, with consecutive ids as ranges of first and last. The
+/// protobuf tags must never change.
 #[derive(prost::Message)]
 struct Row {
     #[prost(uint32, repeated, tag = "1")]

@@ -38,7 +38,8 @@ impl Fault {
     }
 }
 
-/// The code is one that every acknowledgement may carry, unless the cluster gave no answer.
+/// Maps a cluster error to a reason code that is valid in every acknowledgement, unless the cluster
+/// did not answer.
 impl From<&Error> for Fault {
     fn from(error: &Error) -> Self {
         let Error::Refused(refusal) = error else {

@@ -71,7 +71,7 @@ pub(crate) async fn open(
     if connect.client_id.is_empty() {
         properties.set_bytes(Property::AssignedClientId, &id_bytes);
     }
-    // The client's Maximum Packet Size must not keep it from learning the outcome.
+    // Use an encoder without the client's Maximum Packet Size, so that `CONNACK` is always sent.
     let encoder = crate::packet::Encoder::new(version);
     output.write(|_, out| encoder.accept_connect(out, found.present, &properties));
 
@@ -81,7 +81,7 @@ pub(crate) async fn open(
     let exchanges = Exchanges::decode(found.packets);
     (exchanges.outbound.iter()).for_each(|id| deliveries.release(*id));
     deliveries.unreceived.clone_from(&exchanges.unreceived);
-    // What an earlier connection has stored must be kept up to date, until the session ends.
+    // If an earlier connection has stored QoS 2 state, keep it up to date until the session ends.
     let is_stored = is_persistent || exchanges != Exchanges::default();
     deliveries.is_stored = is_stored;
     let mut session = Session {
@@ -115,7 +115,7 @@ pub(crate) async fn open(
     })
 }
 
-/// Applies what the client can receive, and returns its Receive Maximum.
+/// Applies the client's limits from `CONNECT` to the output, and returns its Receive Maximum.
 fn apply_limits(properties: &Properties, output: &mut Output) -> Result<u16> {
     if properties.bytes(Property::AuthenticationMethod).is_some() {
         let text = "log in with a user name and a password, or with a token as the password";
@@ -158,7 +158,8 @@ fn will(will: &Publish, client_id: &Bytes) -> Result<Will> {
     })
 }
 
-/// As in RabbitMQ, the user name may start with a namespace and a colon.
+/// Extracts the namespace and credentials from `CONNECT`. As in RabbitMQ, the user name may start
+/// with a namespace and a colon.
 fn login(connect: &Connect) -> Result<Login> {
     let name = connect.user.as_deref().unwrap_or_default();
     let (namespace, user) = name.split_once(':').unwrap_or(("", name));
@@ -173,7 +174,7 @@ fn login(connect: &Connect) -> Result<Login> {
         user: user.into(),
         secret: secret.into(),
     };
-    // Devices with the same token share a client, whatever they call themselves.
+    // Ignore the user name, so that devices with the same token share a cluster client.
     if credentials.is_token() {
         credentials.user.clear();
     }

@@ -34,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 pub struct Config {
     /// Maximum open connections. Further ones are refused.
     pub connections_max: usize,
-    /// Maximum different logins at a time. Each needs a connection to the cluster.
+    /// Maximum distinct credentials in use at a time. Each needs a connection to the cluster.
     pub logins_max: usize,
     /// The node's memory budgets.
     pub budgets: SessionBudgets,

@@ -18,7 +18,8 @@ pub const TOPIC_ALIASES_MAX: u16 = 32;
 pub const SHARED_MAX: usize = 64;
 /// How many messages are prefetched from the session's queue.
 pub const OWN_CREDIT: u32 = 256;
-/// How many are prefetched from a shared queue, and so withheld from the group's other members.
+/// How many messages are prefetched from a shared queue, and so withheld from the group's other
+/// members.
 pub const SHARED_CREDIT: u32 = 64;
 /// How long a request waits for a leader before its connection is closed, so that the client tries
 /// another node.

@@ -17,15 +17,17 @@ const QOS: &str = "mqtt-qos";
 const RETAIN: &str = "mqtt-retain";
 const CLIENT: &str = "mqtt-client";
 const UTF8: &str = "mqtt-utf8";
-/// All user properties as on the wire, if some of them cannot be headers.
+/// The header that holds all user properties in wire format, if some of them cannot be ordinary
+/// headers.
 const USER_PROPERTIES: &str = "mqtt-user-properties";
-/// Only for a value that the message's own field cannot hold.
+/// The header for a content type that the message's own field cannot hold.
 const CONTENT_TYPE: &str = "mqtt-content-type";
 const RESPONSE_TOPIC: &str = "mqtt-response-topic";
 /// AMQP and STOMP read and write this header, which can hold only a short text.
 const CORRELATION_ID: &str = "amqp-correlation-id";
 const CORRELATION_DATA: &str = "mqtt-correlation-data";
-/// Leaves headers for the gateway and the cluster.
+/// Maximum user properties stored as headers. The remaining headers are reserved for the gateway
+/// and the cluster.
 const USER_HEADERS_MAX: usize = HEADERS_MAX - 12;
 
 /// A message to store.
@@ -95,23 +97,25 @@ impl Stored {
         }
     }
 
-    /// The form of a will or a retained message. The leader restores its topic.
+    /// Encodes the message for storage as a will or a retained message. The leader restores its
+    /// topic.
     pub(crate) fn encode(&self) -> Bytes {
         quorate_client::mqtt::encode(self.message.clone(), &self.content_type)
     }
 }
 
-/// Whether a user property and a header can have this name, without a meaning to the cluster.
+/// Whether a name can be used unchanged as both a user property and a header, with no special
+/// meaning to the cluster.
 fn is_plain(name: &str) -> bool {
     let reserved = ["mqtt-", "quorate-", "amqp-"];
     !name.is_empty() && !reserved.iter().any(|prefix| name.starts_with(prefix))
 }
 
-/// What a delivery is to MQTT, whichever protocol published it.
+/// Reads a delivery's MQTT fields, whichever protocol published it.
 pub(crate) struct View<'a>(pub(crate) &'a Delivery<Bytes>);
 
 impl View<'_> {
-    /// One for each routing key.
+    /// The message's MQTT topics, one for each routing key.
     pub(crate) fn topics(&self) -> impl Iterator<Item = String> {
         let meta = &self.0.meta;
         let keys = meta.headers.iter().filter(|it| it.0 == ROUTING_KEY_HEADER);
@@ -121,7 +125,8 @@ impl View<'_> {
             .map(|key| topics::from_key(&String::from_utf8_lossy(key)))
     }
 
-    /// Whether a subscription has brought it, and not a direct publish or another exchange.
+    /// Whether the message reached the queue through an MQTT subscription, rather than a direct
+    /// publish or another exchange.
     pub(crate) fn is_from_subscription(&self) -> bool {
         let exchange = self.0.meta.header(EXCHANGE_HEADER);
         exchange == Some(topics::EXCHANGE.as_bytes()) || self.retained_for().is_some()
@@ -149,15 +154,16 @@ impl View<'_> {
         self.0.meta.header(CLIENT) == Some(client_id)
     }
 
-    /// Whether it has expired a second ago, so that one with a tiny lifetime still gets through.
+    /// Whether the message expired at least a second ago. The grace period lets one with a tiny
+    /// lifetime get through.
     pub(crate) fn has_expired(&self) -> bool {
-        // A delay postpones the expiry too.
+        // A delay postpones the expiry, so a delayed message is not checked here.
         let is_delayed = self.0.meta.delay.is_some() || self.0.meta.deliver_at.is_some();
         let is_over = |ttl: Duration| self.time_left(ttl + Duration::from_secs(1)).is_zero();
         !is_delayed && self.0.meta.ttl.is_some_and(is_over)
     }
 
-    /// How long until it has this age.
+    /// The time left until the message is `age` old.
     fn time_left(&self, age: Duration) -> Duration {
         let published_at = UNIX_EPOCH + Duration::from_millis(self.0.published_at_ms);
         self.0.until(published_at + age).min(age)

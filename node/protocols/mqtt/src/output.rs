@@ -14,7 +14,7 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// Returns the offset at which the written bytes end.
+    /// Appends the packets that `put` encodes. Returns the outbox offset at which they end.
     pub(crate) fn write(&self, put: impl FnOnce(Encoder, &mut Vec<u8>)) -> u64 {
         self.outbox.add(|out| put(self.encoder, out))
     }

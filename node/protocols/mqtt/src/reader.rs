@@ -17,7 +17,7 @@ use crate::fault::Fault;
 use crate::output::Output;
 use crate::packet::{Code, Encoder, FixedHeader, Packet, decode};
 
-/// The buffer starts small, because every idle connection has one.
+/// The initial read buffer size. It is small because every idle connection has a buffer.
 const READ_BYTES_MIN: usize = 512;
 const READ_BYTES_MAX: usize = 32 << 10;
 
@@ -83,7 +83,7 @@ impl Reader {
         }
     }
 
-    /// Reads the rest of the first packet.
+    /// Reads the body of the first packet, `CONNECT`.
     pub(crate) async fn connect(&mut self) -> Result<Bytes, End> {
         let header = self.header().await?;
         if !header.is_connect() {
@@ -107,7 +107,8 @@ impl Reader {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
             let header = self.header().await?;
-            // Decoded filters and properties take many times their bytes.
+            // Charge more than the packet's size, since decoded filters and properties take many
+            // times their bytes.
             let bytes = REQUEST_OVERHEAD_BYTES
                 + match header.is_publish() {
                     true => header.remaining + header.remaining.min(READ_BYTES_MAX),
@@ -173,7 +174,8 @@ impl Reader {
     }
 
     fn take(&mut self, length: usize) -> Bytes {
-        // A small packet must not pin the buffer, and the connection must not keep a large buffer.
+        // Hand a large packet the whole buffer, so that the connection does not keep it. Copy a
+        // small one, so that it does not pin the buffer.
         if length > READ_BYTES_MAX {
             let rest = BytesMut::from(&self.buffer[length..]);
             let mut whole = std::mem::replace(&mut self.buffer, rest);

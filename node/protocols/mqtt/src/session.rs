@@ -24,12 +24,13 @@ use crate::packet::{Ack, Code, Packet, Property, Publish, Version};
 use crate::reader::Inbound;
 use crate::stored::StoredSession;
 
-/// A session gives up the consumer of its queue if that was unused for this long.
+/// A session detaches the consumer of its queue after this long without messages.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
 
-/// How soon more retained messages are copied, if the queue has drained.
+/// The delay before copying more retained messages to the session's queue, once it has drained.
 const COPY_INTERVAL: Duration = Duration::from_millis(10);
-/// How often a shared subscription asks for a consumer while that quota is reached.
+/// How often a shared subscription retries attaching its consumer while the consumer quota is
+/// reached.
 const ATTACH_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(crate) struct Session {
@@ -41,9 +42,11 @@ pub(crate) struct Session {
     pub(crate) committer: Committer,
     pub(crate) deliveries: Deliveries,
     pub(crate) aliases: BTreeMap<u32, String>,
-    /// A change of subscriptions that waits for the earlier messages, and the packets after it.
+    /// A `SUBSCRIBE` or `UNSUBSCRIBE` that waits for earlier publishes to commit, and the packets
+    /// behind it.
     pub(crate) deferred: VecDeque<Inbound>,
-    /// The filters whose retained messages are still being copied. The next turn is the first's.
+    /// The filters whose retained messages are still being copied to the session's queue, in
+    /// round-robin order.
     pub(crate) uncopied: VecDeque<String>,
     /// Whether a shared subscription may lack its consumer.
     pub(crate) has_unattached: bool,
@@ -70,7 +73,8 @@ impl Session {
                         return self.finish().await;
                     };
                     self.accept(*first).await?;
-                    // What has arrived together is committed together.
+                    // Take all packets that have already arrived, so that they are committed
+                    // together.
                     while let Ok(next) = inbox.try_recv() {
                         self.accept(*next).await?;
                     }
@@ -78,7 +82,8 @@ impl Session {
                 () = self.stored.needs_consumer.notified() => {
                     let queue = client_queue(self.stored.calls.client_id());
                     match Box::pin(self.deliveries.attach_own(&self.stored.client, &queue)).await {
-                        // The messages wait for a consumer's slot, and the leader asks again.
+                        // At the consumer quota, the messages stay queued, and the leader notifies
+                        // this session again.
                         Err(fault) if fault.code == Code::QUOTA_EXCEEDED => {}
                         attached => attached?,
                     }
@@ -114,7 +119,8 @@ impl Session {
         Ok(())
     }
 
-    /// Acknowledgements never wait, because they may make the space that earlier messages need.
+    /// Handles a packet, or defers it behind a waiting subscription change. Acknowledgements are
+    /// never deferred, because they may free the space that earlier publishes need.
     async fn accept(&mut self, inbound: Inbound) -> Result {
         let is_ack = matches!(inbound.packet, Packet::Ack(ack, ..) if ack != Ack::Released);
         if is_ack || self.deferred.is_empty() && !self.must_wait(&inbound) {
@@ -152,7 +158,7 @@ impl Session {
         let step = match packet {
             Packet::Publish(publish) => match self.publication(publish) {
                 Ok(step) => Some(step),
-                // The earlier messages still count.
+                // Commit the earlier publishes before closing the connection for this one.
                 Err(fault) => return self.flush().await.and(Err(fault)),
             },
             Packet::Ack(Ack::Accepted, id, _) => return self.deliveries.acknowledge(id, 1),

@@ -1,4 +1,4 @@
-//! Keeps and ends a connection's hold on the session that the leader stores.
+//! Maintains and releases a connection's ownership of its MQTT session, which the leader stores.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,16 +11,18 @@ use tokio::sync::Notify;
 use crate::clients::Pooled;
 use crate::fault::{Fault, Result};
 
-/// Keeps a leader that refuses at once from being asked in a tight loop.
+/// The pause before resuming the session again, so that a leader that refuses at once is not asked
+/// in a tight loop.
 const RESUME_PAUSE: Duration = Duration::from_millis(50);
 
-/// Each attempt waits [`crate::limits::CLUSTER_TIMEOUT`] for a leader.
+/// Maximum attempts to close the session. Each waits [`crate::limits::CLUSTER_TIMEOUT`] for a
+/// leader.
 const CLOSE_ATTEMPTS: u32 = 20;
 
 pub(crate) struct StoredSession {
     pub(crate) client: Arc<Pooled>,
     pub(crate) calls: mqtt::Session,
-    /// Notified while the session's queue has messages.
+    /// Notified when the session's queue has messages, so that a consumer must be attached.
     pub(crate) needs_consumer: Notify,
 }
 
@@ -30,7 +32,7 @@ impl StoredSession {
         format!("{SESSION_PREFIX}{}", self.calls.client_id())
     }
 
-    /// Keeps the session across changes of leader, and returns why that has ended.
+    /// Keeps ownership of the session across leader changes. Returns the reason once it is lost.
     pub(crate) async fn keep(&self, hold: &mut Hold) -> Fault {
         loop {
             match hold.next().await {
@@ -48,15 +50,17 @@ impl StoredSession {
         }
     }
 
-    /// The key's version, which a failed call may have changed.
+    /// Fetches the current version of the session's KV key, which a failed call may have changed.
     pub(crate) async fn version(&self) -> Result<u64> {
-        // This changes nothing, but fails unless the connection still holds the session.
+        // Unsubscribing from no filter changes nothing, but fails unless this connection still owns
+        // the session.
         Ok(self.calls.unsubscribe("").await?)
     }
 
-    /// If this fails, the leader treats the connection as lost.
+    /// Releases the session. If this fails, the leader treats the connection as lost.
     pub(crate) async fn close(&self, discard_will: bool, expiry_seconds: Option<u32>) {
-        // Outlasts an outage, after which a normal disconnect must not count as a failure.
+        // Retry a normal disconnect through an outage, so that the leader does not publish the
+        // will.
         for _ in 0..if discard_will { CLOSE_ATTEMPTS } else { 1 } {
             match self.calls.close(discard_will, expiry_seconds).await {
                 Ok(()) | Err(Error::Refused(_)) => return,

@@ -46,7 +46,7 @@ impl Session {
         Ok(())
     }
 
-    /// Returns the granted QoS.
+    /// Subscribes to one topic filter, and returns the granted QoS.
     async fn subscribe(
         &mut self,
         text: String,
@@ -62,14 +62,15 @@ impl Session {
             let text = format!("a session may have {SHARED_MAX} shared subscriptions");
             return Err(Fault::new(Code::QUOTA_EXCEEDED, text));
         }
-        // A shared message goes to another member if this one leaves, which QoS 2 forbids.
+        // Limit shared subscriptions to QoS 1: a message goes to another member if this one leaves,
+        // which QoS 2 forbids.
         let options = options.with_qos_at_most(if is_shared { 1 } else { 2 });
         let subscription = mqtt::Subscription {
             filter: text.clone(),
             options: options.0,
             identifier,
             is_withheld: false,
-            // A packet that repeats a filter gets one copy.
+            // If a `SUBSCRIBE` repeats a filter, copy its retained messages only once.
             needs_retained: options.wants_retained(is_new) && copied.insert(text.clone()),
         };
         let done = self.store_and_start(subscription).await;
@@ -82,7 +83,8 @@ impl Session {
     async fn store_and_start(&mut self, mut subscription: mqtt::Subscription) -> Result {
         self.committer.fence = self.stored.calls.subscribe(&mut subscription).await?;
         let filter = subscription.filter.clone();
-        // The first page precedes what is published after the `SUBACK`.
+        // Copy the first page of retained messages now, so that it precedes anything published
+        // after the `SUBACK`.
         if subscription.needs_retained {
             let copied = self.stored.calls.copy_retained(&filter).await?;
             subscription.needs_retained = copied != Copied::All;
@@ -91,7 +93,8 @@ impl Session {
         self.attach_shared(&filter).await
     }
 
-    /// Continues the unfinished copies in turn, and returns whether this one has advanced.
+    /// Copies more retained messages for the next unfinished filter, round-robin. Returns whether
+    /// any were copied.
     pub(crate) async fn copy_retained(&mut self) -> Result<bool> {
         let Some(filter) = self.uncopied.pop_front() else {
             return Ok(false);
@@ -178,7 +181,7 @@ fn parse_filter(text: &str) -> Result<Filter<'_>> {
     Filter::parse(text).map_err(|problem| Fault::new(Code::TOPIC_FILTER_INVALID, problem))
 }
 
-/// A filter that breaks MQTT's own rules ends the connection.
+/// Checks a filter's wildcards against MQTT's own rules. A violation ends the connection.
 fn check_wildcards(filter: &str) -> Result {
     check_filter(filter).map_err(Fault::malformed)
 }

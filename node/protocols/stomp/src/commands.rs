@@ -1,4 +1,4 @@
-//! Translates the frames of an open connection to the channel's requests.
+//! Translates the frames of an open connection to requests for its AMQP channel.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Commands {
     pub(crate) transactions: Transactions,
     /// The queues that a `SEND` need not declare again.
     declared: BTreeSet<ShortString>,
-    /// The number of the last publish outside a transaction.
+    /// The confirmation sequence number of the last publish outside a transaction.
     published: u64,
 }
 
@@ -34,7 +34,7 @@ pub(crate) struct Commands {
 pub(crate) struct Settlement {
     subscription: u64,
     tag: u64,
-    /// `None` for an `ACK`.
+    /// For a `NACK`, whether to requeue the message. `None` for an `ACK`.
     requeue: Option<bool>,
 }
 
@@ -101,7 +101,8 @@ impl Commands {
         }
     }
 
-    /// Takes the receipt if the message's confirmation stands for it.
+    /// Handles `SEND`. It takes `receipt` if the publish confirmation will trigger the `RECEIPT`
+    /// frame.
     async fn send(
         &mut self,
         head: &mut Head,
@@ -170,7 +171,8 @@ impl Commands {
         Ok(())
     }
 
-    /// AMQP's `multiple` would also settle the messages of other subscriptions.
+    /// Acks or nacks a message, and in cumulative mode its subscription's earlier ones. Each is
+    /// settled singly, since AMQP's `multiple` would also cover other subscriptions.
     pub(crate) async fn settle(&mut self, one: Settlement) {
         let mut earlier = Vec::new();
         {
@@ -205,7 +207,7 @@ impl Commands {
 }
 
 fn publish_method(destination: Destination) -> basic::Publish {
-    // A receipt must not confirm a message for a queue that does not exist.
+    // Publish to a queue as `mandatory`, so that no receipt confirms a message for a missing queue.
     let (exchange, routing_key, mandatory) = match destination {
         Destination::Queue(name) | Destination::Existing(name) => ("".into(), name, true),
         Destination::Reply(name) => ("".into(), name, false),

@@ -19,7 +19,7 @@ use crate::output::Output;
 use crate::reader::Reader;
 
 const DEFAULT_VHOST: &str = "/";
-/// As in RabbitMQ. It works only on a cluster without users.
+/// The default user name and password, as in RabbitMQ. It works only on a cluster without users.
 const DEFAULT_LOGIN: &str = "guest";
 
 pub(crate) async fn serve(host: Host, io: BoxedIo) {
@@ -80,7 +80,8 @@ async fn open(
     let mut opened = link
         .open("stomp", &login, vhost.unwrap_or(DEFAULT_VHOST))
         .await;
-    // Clients that are given no vhost send the server's name. A namespace may have dots too.
+    // Fall back to the default vhost if an unknown one looks like a host name, which clients send
+    // when given none. The name is tried first, since a namespace may have dots too.
     if vhost.is_some_and(|it| it.contains('.'))
         && opened.as_ref().is_err_and(Exception::is_unknown_vhost)
     {

@@ -1,4 +1,4 @@
-//! RabbitMQ's destinations.
+//! Parses and formats STOMP destinations, in RabbitMQ's syntax.
 
 use quorate_amqp::wire::types::ShortString;
 

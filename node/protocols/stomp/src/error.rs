@@ -10,7 +10,7 @@ pub(crate) type Result<T = ()> = std::result::Result<T, End>;
 /// Why a frame is refused.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Error {
-    /// The `message` header. Where RabbitMQ has one for the case, it is the same.
+    /// The `message` header. It matches RabbitMQ's text where RabbitMQ has the same error.
     summary: String,
     detail: String,
     /// The `receipt` header of the frame at fault.

@@ -41,7 +41,7 @@ impl Version {
 pub struct Head {
     /// Such as `SEND`.
     pub command: String,
-    /// Of a repeated header, only the first value counts.
+    /// The headers. If one is repeated, only its first value is kept.
     pub headers: BTreeMap<String, String>,
     /// The size on the wire.
     pub bytes: usize,
@@ -138,7 +138,7 @@ impl Head {
         self.get(name).ok_or_else(|| Error::missing(name))
     }
 
-    /// A header that the connection keeps in memory.
+    /// Reads an id header, with a length limit because the connection keeps it in memory.
     pub(crate) fn id(&self, name: &str) -> Result<Option<&str>, Error> {
         match self.get(name) {
             Some(id) if id.len() > ID_BYTES_MAX => Err(Error::invalid(
@@ -156,7 +156,7 @@ impl Head {
             .map_err(|_| Error::invalid(name, "a whole number in range"))
     }
 
-    /// Python's clients write `True`.
+    /// Reads a boolean header, ignoring case because Python's clients write `True`.
     pub(crate) fn flag(&self, name: &str) -> Result<Option<bool>, Error> {
         let parsed = self
             .get(name)
@@ -193,7 +193,8 @@ impl<'a> Writer<'a> {
         self.out.push(b'\n');
     }
 
-    /// Version 1.0 has no escapes, but gets those without which a text would end its header.
+    /// Writes a header name or value with escapes. Version 1.0 defines none, but a newline, or a
+    /// colon in a name, is still escaped because it would break the header.
     fn escaped(&mut self, text: &[u8], is_name: bool) {
         let has_escapes = self.version > Version::V10;
         for byte in text {

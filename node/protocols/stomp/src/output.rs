@@ -1,4 +1,5 @@
-//! Turns the channel's output into frames, and keeps what that needs from the client's frames.
+//! Translates the AMQP channel's output to STOMP frames, and tracks the subscriptions and receipts
+//! needed for that.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
@@ -18,16 +19,16 @@ pub(crate) struct State {
     pub(crate) version: Version,
     /// The connection's name, which makes its message ids unique.
     pub(crate) session: String,
-    /// By number, which is also the consumer tag.
+    /// The subscriptions by number, which is also their AMQP consumer tag.
     pub(crate) subscribers: BTreeMap<u64, Subscriber>,
     /// The subscription and delivery tag of each unacknowledged message in [`AckMode::Cumulative`].
     pub(crate) cumulative: BTreeSet<(u64, u64)>,
-    /// In the order of their frames, which is that of the channel's responses.
+    /// The client's frames that await a response from the channel, which answers in the same order.
     pub(crate) pending: VecDeque<Pending>,
 }
 
 pub(crate) struct Subscriber {
-    /// Optional in version 1.0.
+    /// The subscription's `id` header, which is optional in STOMP 1.0.
     pub(crate) id: Option<String>,
     pub(crate) mode: AckMode,
 }
@@ -39,14 +40,15 @@ pub(crate) enum AckMode {
     Individual,
 }
 
-/// What a response of the channel completes.
+/// A client frame that is waiting for a response from the AMQP channel.
 pub(crate) enum Pending {
-    /// The confirmation of the publish with this number.
+    /// A `SEND` that awaits the confirmation with this number, and its receipt id.
     Publish(u64, String),
-    /// A `channel.flow`, which follows the requests of a frame and is answered after them.
+    /// Any other frame. It is complete when the channel answers the `channel.flow` that was sent
+    /// after its requests.
     Frame {
         receipt: Option<String>,
-        /// A subscription that has got its last message.
+        /// The subscription that this frame ends, once its last message has been sent.
         ends: Option<u64>,
     },
 }
@@ -64,7 +66,8 @@ impl State {
         frame.end();
     }
 
-    /// Names the oldest frame that lacks its receipt, which is the one at fault or follows it.
+    /// Writes an `ERROR` frame, and ends the connection. It names the oldest outstanding receipt,
+    /// whose frame is the one at fault or follows it.
     fn fail(&mut self, out: &mut Vec<u8>, mut error: Error) -> ControlFlow<()> {
         error.receipt = self.pending.drain(..).find_map(|it| match it {
             Pending::Publish(_, receipt) => Some(receipt),

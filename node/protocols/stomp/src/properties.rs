@@ -20,7 +20,7 @@ const TEXTS: [(&str, Property); 9] = [
     ("app-id", Property::AppId),
 ];
 const OTHER_PROPERTIES: [&str; 3] = ["persistent", "priority", "timestamp"];
-/// These describe a frame. A publisher must not be able to set them in a `MESSAGE`.
+/// Headers that describe the frame itself. A publisher must not be able to set them in a `MESSAGE`.
 const OF_THE_FRAME: [&str; 8] = [
     "ack",
     "content-length",

@@ -16,7 +16,7 @@ use crate::error::{End, Result};
 use crate::frame::{Head, HeadParser, Version, malformed, too_large};
 use crate::limits::UNSIZED_BODY_BYTES_MAX;
 
-/// Small, because every idle connection has a buffer of this size.
+/// The read buffer size. It is small because every idle connection has one.
 const READ_BYTES: usize = 8 << 10;
 
 pub(crate) struct Reader {
@@ -96,7 +96,7 @@ impl Reader {
             }
             None => self.read_to_nul(&mut upload).await?,
         }
-        // Only the NUL is left.
+        // Consume the frame's terminating NUL, which is all that is left.
         upload.unless_overdue(self.take(0)).await??;
         let permit = session.reserve(overhead + upload.received()).await;
         Ok((upload.finish().await?.into(), permit))
@@ -126,7 +126,8 @@ impl Reader {
         Ok(())
     }
 
-    /// The length of a body that ends at its first NUL; `None` if it is not small.
+    /// The length of a body that ends at its first NUL; `None` if it exceeds the limit for small
+    /// bodies.
     async fn find_end(&mut self) -> Result<Option<usize>> {
         let mut scanned = 0;
         loop {
@@ -149,7 +150,8 @@ impl Reader {
         if self.buffer[length] != 0 {
             return Err(malformed("no NUL follows the body; check its content-length").into());
         }
-        // A small body must not pin the buffer, and the connection must not keep a large buffer.
+        // Hand a large body the whole buffer, so that the connection does not keep it. Copy a small
+        // one, so that it does not pin the buffer.
         let body = match length > READ_BYTES {
             true => {
                 let rest = BytesMut::from(&self.buffer[length + 1..]);

@@ -33,7 +33,7 @@ const QUEUE_ARGUMENTS: [&str; 11] = [
 
 #[derive(Default)]
 pub(crate) struct Subscriptions {
-    /// By id, or by destination if there is none.
+    /// The open subscriptions, by id, or by destination if they have none.
     open: BTreeMap<String, Subscription>,
     /// The queue for each `/temp-queue/NAME`.
     temporary: BTreeMap<String, String>,
@@ -159,7 +159,7 @@ impl Commands {
         Ok(number)
     }
 
-    /// Returns the subscription's number.
+    /// Handles `UNSUBSCRIBE`, and returns the subscription's number.
     pub(crate) async fn unsubscribe(&mut self, head: &Head) -> Result<u64, Error> {
         let key = key_of(head)?;
         let found = self.subscriptions.open.remove(key).ok_or_else(|| {
@@ -241,7 +241,8 @@ pub(crate) fn declaration(
         false => is_durable(head)?.unwrap_or(false),
     };
     let auto_delete = head.flag("auto-delete")?.unwrap_or(!is_shared && !durable);
-    // Nothing else deletes it if the binding is refused, or the node dies before it has a consumer.
+    // Give a temporary queue an expiry. Nothing else deletes it if the binding is refused, or if
+    // the node dies before it has a consumer.
     let expiry = TEMPORARY_EXPIRY.as_millis().to_string();
     let is_unnamed = !is_shared && !durable && head.get("x-queue-name").is_none();
     let expiry = is_unnamed.then_some(("x-expires", &expiry));

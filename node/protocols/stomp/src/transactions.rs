@@ -87,7 +87,8 @@ impl Transactions {
 impl Commands {
     pub(crate) async fn commit(&mut self, head: &Head) -> Result<(), Error> {
         let transaction = self.transactions.end(head)?;
-        // The channel would commit the rest, and only then return a message for a missing queue.
+        // Check first that the target queues exist. Otherwise the channel would commit the other
+        // messages, and only then report the missing queue.
         let methods = transaction.messages.iter().map(|it| &it.method);
         let queues = methods
             .filter(|it| it.mandatory)

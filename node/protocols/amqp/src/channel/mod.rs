@@ -38,7 +38,7 @@ pub(crate) struct Channel {
     publisher: Publisher,
     consumers: Consumers,
     transaction: Option<Transaction>,
-    /// A method that waits for earlier publishes. Later requests wait for it.
+    /// A method that is waiting for earlier publishes to be stored. It blocks later requests.
     next: Option<BoxFuture<'static, AMQPClass>>,
     is_close_requested: bool,
 }
@@ -60,7 +60,7 @@ impl Channel {
         }
     }
 
-    /// Runs until the sender is dropped.
+    /// The channel's task: processes requests until the sender of `inbox` is dropped.
     pub(crate) async fn run(mut self, mut inbox: UnboundedReceiver<Command>) {
         let served = self.serve(&mut inbox).await;
         let flushed = self.publisher.flush().await;
@@ -190,7 +190,7 @@ impl Channel {
                 self.publisher.confirmed.get_or_insert(0);
                 Ok((!select.nowait).then_some(method!(Confirm, confirm::SelectOk {})))
             }
-            // As RabbitMQ does.
+            // Like RabbitMQ, reject a request to pause the flow.
             AMQPClass::Channel(channel::AMQPMethod::Flow(flow)) if !flow.active => {
                 Err(NOT_IMPLEMENTED.with("active=false"))
             }

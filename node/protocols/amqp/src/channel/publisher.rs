@@ -47,8 +47,8 @@ pub(super) struct Publisher {
     pub(super) confirmed: Option<u64>,
     waiting: VecDeque<Outgoing>,
     in_flight: Option<BoxFuture<'static, (Vec<Outgoing>, Stored)>>,
-    /// Halved after a rejected batch, which isolates a faulty message and adapts the batch size to
-    /// the routing cost.
+    /// The maximum messages per batch. It is halved after a rejected batch, which isolates a faulty
+    /// message and adapts to the routing cost.
     batch_max: usize,
 }
 
@@ -132,7 +132,8 @@ impl Publisher {
     }
 
     fn confirm_batch(&mut self, batch: &[Outgoing], skipped: &Skipped) {
-        // To an encoder a return is an error, which must follow the earlier confirmations.
+        // Other protocols, such as STOMP, turn a returned message into a fatal error, so confirm
+        // the messages before it first.
         let is_returned = |at: &usize| batch[*at].message.method.mandatory;
         let returned = (skipped.unroutable.iter().map(|at| *at as usize)).find(is_returned);
         if let Some(at) = returned.filter(|_| self.shared.outbox.has_encoder()) {

@@ -12,7 +12,7 @@ use crate::shared::{Barrier, Ticket};
 
 pub(crate) struct Command {
     pub(crate) request: Request,
-    /// The request's share of the connection's inbox budget.
+    /// The request's permit from the connection's memory budget for unprocessed requests.
     pub(crate) share: OwnedSemaphorePermit,
 }
 

@@ -288,7 +288,7 @@ impl Topology {
 
     /// Creates a queue for direct reply-to, which is deleted with its consumer.
     pub(super) async fn declare_replies(&self) -> Result<String> {
-        // The cluster lets only the user at the end of the name consume from it.
+        // End the name with the user's: the cluster lets only that user consume from the queue.
         let name = format!(
             "{}.{}",
             self.shared.unique_name(&format!("{REPLY_TO}.")),

@@ -30,8 +30,8 @@ impl Transaction {
                 PUBLISH_BYTES_MAX >> 20
             )));
         }
-        // Move the message out of the inbox budget, or buffered messages could keep the commit from
-        // being read.
+        // Charge the message to the transaction budget instead of the inbox. Otherwise buffered
+        // messages could fill the inbox and keep `tx.commit` from being read.
         let share = Arc::clone(&shared.transaction_bytes).try_acquire_many_owned(bytes as u32);
         outgoing.share = share.map_err(|_| {
             refused(format!(

@@ -1,5 +1,5 @@
-//! A connection with one channel, which another protocol drives with AMQP's methods instead of its
-//! frames. The protocol gets the channel's behaviour and budgets, and only translates.
+//! Lets another protocol, such as STOMP, drive a single AMQP channel with methods instead of
+//! frames. That protocol only translates, and gets the channel's behaviour and memory budgets.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::wire::table;
 
 const CHANNEL: u16 = 1;
 
-/// A gateway, as a new connection sees it.
+/// A new connection's handle to the gateway's shared state.
 pub struct Host(pub(crate) Arc<GatewayState>);
 
 /// The writing half of a connection.
@@ -42,7 +42,7 @@ pub struct Link {
 }
 
 impl Host {
-    /// Starts to write a connection's output.
+    /// Spawns the task that writes a connection's output, and returns the handle to it.
     pub fn link(
         self,
         mut io: impl AsyncWrite + Send + Unpin + 'static,
@@ -73,7 +73,7 @@ impl Link {
         self.outbox.add(put);
     }
 
-    /// From now on, something is written at least this often.
+    /// Sets the interval after which an idle connection sends a heartbeat.
     pub fn set_heartbeat(&self, interval: Duration) {
         self.outbox.tune(FRAME_BYTES_MAX, interval);
     }
@@ -91,8 +91,8 @@ impl Link {
         self.host.log_in(Credentials { user, secret }).await
     }
 
-    /// Opens the channel. The future returns once the connection must end, with the reason unless
-    /// the encoder has had that.
+    /// Opens the channel. The returned future completes when the connection must end. It yields the
+    /// reason, unless that was already sent through the encoder.
     ///
     /// # Errors
     /// The vhost does not exist, or does not admit the user.
@@ -135,11 +135,11 @@ impl Link {
 pub struct Message {
     /// Its exchange and routing key.
     pub method: basic::Publish,
-    /// See [`crate::wire::properties::Properties::encode`].
+    /// The AMQP properties, encoded by [`crate::wire::properties::Properties::encode`].
     pub properties: Bytes,
     /// Its body.
     pub body: Bytes,
-    /// From [`Session::reserve`] or [`Session::reserve_for_transaction`].
+    /// Its memory permit, from [`Session::reserve`] or [`Session::reserve_for_transaction`].
     pub memory: Permit,
 }
 
@@ -187,7 +187,8 @@ impl Session {
             })
     }
 
-    /// Sends a method other than `basic.publish`. `bytes` is the size of its texts.
+    /// Sends a method other than `basic.publish`. `bytes` is the size of its strings, for the
+    /// memory budget.
     pub async fn call(&mut self, method: AMQPClass, bytes: usize) {
         let request = Request::of(method, &mut self.dispatcher.barrier);
         self.send(request, 2 * bytes + REQUEST_OVERHEAD_BYTES).await;
@@ -207,7 +208,7 @@ impl Session {
     }
 
     /// Makes the publishes and settlements up to [`Self::commit`] one transaction. In confirm mode,
-    /// those publishes get no number.
+    /// those publishes get no confirmation sequence number.
     pub async fn begin(&mut self) {
         self.send(Request::Begin, REQUEST_OVERHEAD_BYTES).await;
     }
@@ -226,7 +227,7 @@ impl Session {
     }
 
     /// Completes the pending requests, and requeues what is unacknowledged. Returns the error of a
-    /// request that has ended the connection, unless the encoder has had that.
+    /// request that has ended the connection, unless it was already sent through the encoder.
     pub async fn finish(self) -> Option<Exception> {
         self.shared.closing.cancel();
         self.dispatcher.finish().await;

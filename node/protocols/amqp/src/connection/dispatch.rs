@@ -143,7 +143,7 @@ impl Dispatcher {
         )))
     }
 
-    /// Returns when a partly sent message is late, and its space is needed.
+    /// Returns when a partly received message has missed its deadline and others need its memory.
     async fn wait_until_overdue(&self) -> End {
         if self.partial_bytes == 0 {
             return std::future::pending().await;
@@ -197,7 +197,8 @@ impl Dispatcher {
 
     pub(super) fn open_channel(&mut self, id: u16) -> Result {
         while self.tasks.try_join_next().is_some() {}
-        // Channels that are still closing have tasks too.
+        // Allow twice as many tasks as channels, since channels that are still closing have tasks
+        // too.
         if id > self.channel_max || self.tasks.len() > 2 * usize::from(CHANNELS_MAX) {
             return Err(NOT_ALLOWED.with(format!(
                 "channel {id} exceeds the negotiated channel_max ({})",
@@ -240,7 +241,7 @@ impl Dispatcher {
                 Expects::Header(publish)
             }
             (Expects::Method | Expects::Skipped, Frame::Method(method, bytes)) => {
-                // A parsed table is much larger than its encoding.
+                // Charge 16 times the encoded size, because a parsed field table is much larger.
                 return Ok(Some((
                     Request::of(method, &mut self.barrier),
                     16 * bytes + REQUEST_OVERHEAD_BYTES,
@@ -296,7 +297,8 @@ impl Dispatcher {
             Ok(share) => share,
             // While reading is paused, only the writer can notice that the client has disconnected.
             Err(_) => {
-                // Acknowledgements and the other channels' requests would wait too.
+                // A full inbox also blocks acknowledgements and other channels' requests. If there
+                // may be any, tell publishes to stop waiting for unavailable partitions.
                 let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
                 let has_more = has_consumers || self.channels.len() > 1;
                 let _hurry = has_more.then(|| self.shared.hurry());
@@ -321,7 +323,7 @@ impl Dispatcher {
 fn on_closed_channel(frame: Frame) -> Result {
     let why = CHANNEL_ERROR.with("expected 'channel.open'");
     match frame {
-        // Both sides closed it at the same time.
+        // Ignore a `close-ok` for a closed channel: both sides closed it at the same time.
         Frame::Method(AMQPClass::Channel(channel::AMQPMethod::CloseOk(_)), _) => Ok(()),
         Frame::Method(method, _) => Err(why.caused_by(method_ids(&method))),
         _ => Err(why),

@@ -35,7 +35,7 @@ pub(super) async fn renew(shared: &ConnectionState) {
 pub(super) async fn delete(shared: &ConnectionState) {
     let all = std::mem::take(&mut *shared.exclusive.lock());
     let each = |name: String| async move {
-        // The name may belong to another queue by now.
+        // Check the owner first, since another queue may have taken the name by now.
         if shared
             .queue(&name)
             .await

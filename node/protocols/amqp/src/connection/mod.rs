@@ -69,7 +69,7 @@ async fn run(host: &GatewayState, reader: &mut Reader, opened: handshake::Opened
         }
         Err(end) = dispatcher.run(reader, &host.logins) => end,
     };
-    // Nothing more is delivered, but publishes and acknowledgements that have arrived still count.
+    // Stop delivering, but still process the publishes and acknowledgements already received.
     shared.closing.cancel();
     dispatcher.finish().await;
     exclusive::delete(&shared).await;

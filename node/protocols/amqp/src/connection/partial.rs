@@ -8,14 +8,14 @@ use quorate_gateway::Memory;
 use crate::limits::REQUEST_OVERHEAD_BYTES;
 use crate::message::Published;
 
-/// Its bytes are copied, so that they do not pin the read buffer.
+/// A partly received message. Its bytes are copied, so that they do not pin the read buffer.
 pub(super) struct Partial {
     method: basic::Publish,
-    /// The properties, until they have moved to the upload.
+    /// The encoded properties, until they are moved to `upload`.
     properties: Bytes,
-    /// The last frame of the body, until it has moved to the upload.
+    /// The latest body frame, until it is moved to `upload`.
     part: Bytes,
-    /// The properties and the body. A message with one body frame needs none.
+    /// Accumulates the properties and the body. `None` for a message with a single body frame.
     upload: Option<Box<Upload>>,
     property_bytes: usize,
     /// The announced size of the body.
@@ -45,21 +45,22 @@ impl Partial {
         part.len() <= self.missing_bytes
     }
 
-    /// [`Self::store`] must follow.
+    /// Accepts a body frame. Call [`Self::store`] before the next one, which would replace it.
     pub(super) fn push(&mut self, part: Bytes) {
         self.missing_bytes -= part.len();
         self.part = part;
     }
 
-    /// Stores what has arrived, and returns the message if that is all. `has_others` says whether
-    /// the connection has more partly received messages.
+    /// Stores the frames received so far, and returns the message if it is complete. `has_others`
+    /// says whether the connection has more partly received messages.
     pub(super) async fn store(
         &mut self,
         memory: &Memory,
         has_others: bool,
     ) -> Result<Option<Published>, UploadError> {
         let is_complete = self.missing_bytes == 0;
-        // A connection's only header counts as part of its read buffer.
+        // An incomplete message must be charged to the upload budget, unless it is the connection's
+        // only one and has no body yet. Then its header counts as part of the read buffer.
         let must_keep = !is_complete && (has_others || !self.part.is_empty());
         if must_keep || self.upload.is_some() {
             Box::pin(self.move_to_upload(memory)).await?;

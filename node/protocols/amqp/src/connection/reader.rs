@@ -69,7 +69,7 @@ impl Reader {
                     return Err(End::Closed);
                 }
                 Some(frame) => return Ok(frame),
-                // RabbitMQ notices silence after two to three intervals.
+                // Allow three heartbeat intervals of silence. RabbitMQ allows two to three.
                 None => self.fill(self.outbox.heartbeat().saturating_mul(3)).await?,
             }
         }

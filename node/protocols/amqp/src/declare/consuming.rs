@@ -1,4 +1,4 @@
-//! The arguments that the gateway applies itself, to each consumer.
+//! The queue and consumer arguments that the gateway enforces itself, rather than the cluster.
 
 use std::time::Duration;
 
@@ -53,7 +53,7 @@ impl Consuming {
             own: own.clone(),
             ..Self::default()
         };
-        // A policy's labels sort first.
+        // A policy's labels sort first, so the queue's own arguments override them.
         for (name, value) in &queue.options.labels {
             let name = name.strip_prefix(POLICY_PREFIX).unwrap_or(name);
             all.is_quorum |= name == "x-queue-type" && value == "quorum";

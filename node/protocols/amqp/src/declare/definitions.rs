@@ -72,8 +72,10 @@ impl BindingSpec {
 }
 
 impl Definitions {
+    /// Parses the JSON of a definitions file.
+    ///
     /// # Errors
-    /// What is wrong with the text, and where.
+    /// The text is invalid; the error says what is wrong, and where.
     pub fn parse(text: &str) -> Result<Self, String> {
         let value: serde_json::Value = serde_json::from_str(text).map_err(|why| why.to_string())?;
         if !["vhosts", "queues", "exchanges", "bindings", "policies"]
@@ -87,6 +89,8 @@ impl Definitions {
         serde_json::from_str(text).map_err(|why| why.to_string())
     }
 
+    /// Validates the file's policies, and returns them.
+    ///
     /// # Errors
     /// The first policy that cannot be applied, and why.
     pub fn policies(&self) -> Result<Policies, String> {

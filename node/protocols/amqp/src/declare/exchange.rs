@@ -129,8 +129,9 @@ impl ExchangeSpec {
             current.labels.get(ALTERNATE)
         };
         check_equivalent(of, ALTERNATE, received, alternate.map(String::as_str))?;
-        // This applies a new policy, and makes the user an owner of the alternate exchange. A user
-        // who lacks the grants for that may still use the exchange.
+        // Apply any new policy, and redeclare so that the user becomes an owner of the alternate
+        // exchange. Errors are ignored: a user without the grants for that may still use the
+        // exchange.
         let has_changed = reconcile::exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);

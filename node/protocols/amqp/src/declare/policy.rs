@@ -177,6 +177,8 @@ impl Policies {
             .map(Self)
     }
 
+    /// Validates the policies, and orders them by priority.
+    ///
     /// # Errors
     /// The first policy that cannot be applied, and why.
     pub fn checked(all: &[Policy]) -> Result<Self, String> {
@@ -184,7 +186,8 @@ impl Policies {
             let invalid = |why: &dyn std::fmt::Display| format!("policy {:?}: {why}", policy.name);
             Arguments::try_from(policy.definition.clone()).map_err(|why| invalid(&why))?;
             let mut arguments = policy.arguments(false);
-            // The queue may supply the exchange for a policy's dead-letter routing key.
+            // Validate without the dead-letter routing key, whose exchange may come from the
+            // queue's own arguments.
             arguments.0.remove("x-dead-letter-routing-key");
             settings(&arguments, true).map_err(|why| invalid(&why))?;
         }

@@ -144,15 +144,16 @@ impl QueueSpec {
                 .transpose();
         };
         self.check_redeclaration(vhost, &queue.options)?;
-        // This renews the queue, and makes the user an owner of its dead-letter exchange. A
-        // consumer may still start if it lacks the grants for the latter, or if the disk is full.
+        // Redeclare, which renews the queue's expiry and makes the user an owner of its dead-letter
+        // exchange. Without an expiry, errors are ignored, so that a consumer can start despite
+        // missing grants or a full disk.
         if queue.options.expires.is_some() {
             vhost.check(topology.declare_queue(&self.name, new, options).await)?;
         } else if queue.options.dead_letter.is_some() {
             drop(topology.declare_queue(&self.name, new, options).await);
         }
-        // Failing to apply a new policy is also tolerated, unless the client asks for a stronger
-        // guarantee.
+        // Tolerate a failure to apply a new policy, unless the client asks for a stronger
+        // dead-letter strategy than the queue has.
         let stronger = self.arguments.labels("").filter(|(name, value)| {
             name == STRATEGY_LABEL
                 && value != "at-most-once"

@@ -28,7 +28,8 @@ const FIXED: [&str; 5] = [
     "x-single-active-consumer",
 ];
 
-/// The labels after `policy` has replaced the last one.
+/// The labels of a queue or exchange, with the arguments of `policy` replacing those of the
+/// previous policy.
 fn relabelled(labels: &Labels, policy: Option<Applied>) -> Labels {
     // The labels may come from a policy in another node's file, which this node lacks.
     if policy.is_none() && !labels.contains_key(STORED_POLICY_LABEL) {
@@ -112,14 +113,14 @@ pub(super) async fn queue(
         old_options.id_header,
         new_options.id_header,
     );
-    // Set unconditionally, so that a queue from before format version 6 gets it too.
+    // Always set `ready_limit`, so that a queue created before format version 6 gets it too.
     options.ready_limit = new_options.ready_limit;
     if labels == current.labels && options == *current {
         return Ok(false);
     }
-    // While the limits change, the queue keeps the dead-letter exchange and strategy from either
-    // policy. The other labels are written last, so that the next attempt repairs a failure in
-    // between.
+    // Update in three steps. First keep the dead-letter exchange and strategy of both policies, so
+    // that they apply while the limits change. Write the other labels last, so that the next
+    // attempt repairs a failure in between.
     let mut both = options.clone();
     both.dead_letter = both.dead_letter.or_else(|| current.dead_letter.clone());
     let keeps = |(name, value): &(String, String)| {

@@ -17,8 +17,8 @@ pub(super) const DURABLE_LABEL: &str = AMQP_DURABLE_LABEL;
 pub(super) const POLICY_PREFIX: &str = AMQP_POLICY_PREFIX;
 /// The label that names the replicated policy in effect.
 pub(super) const STORED_POLICY_LABEL: &str = "amqp.policy";
-/// The first format version that supports RabbitMQ's length limits, single active consumers and the
-/// like.
+/// The first data format version that supports RabbitMQ features such as its length limits and
+/// single active consumers.
 const CURRENT_FORMAT: u32 = 6;
 
 pub(crate) struct Vhost {
@@ -84,7 +84,8 @@ impl Vhost {
         result.map_err(|error| Exception::of(&error, &self.name))
     }
 
-    /// Like `check`, but returns `None` if the queue or exchange does not exist.
+    /// Converts a cluster result like `check`, but returns `None` if the queue or exchange does not
+    /// exist.
     pub(crate) fn if_exists<T>(&self, result: std::result::Result<T, Error>) -> Result<Option<T>> {
         match result {
             Err(error)

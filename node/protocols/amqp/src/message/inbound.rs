@@ -52,8 +52,8 @@ impl Published {
         hidden().map_or(Cow::Borrowed(&self.properties), Cow::Owned)
     }
 
-    /// The message to store, and its content type. `replies` is the channel's queue for direct
-    /// reply-to. `has_current_format`: the cluster has format version 6.
+    /// Converts a publish to the message to store and its content type. `replies` is the channel's
+    /// direct reply-to queue. `has_current_format` means that the cluster has format version 6.
     pub(crate) fn convert(
         &self,
         user: &str,
@@ -178,7 +178,7 @@ fn mirror_headers(
         .iter()
         .filter(|(name, _)| has_current_format && name == ROUTING_KEY_HEADER)
         .count();
-    // Reserve one header for the exchange.
+    // Leave room for the header that names the exchange. Routing key headers do not count.
     let limit = HEADERS_MAX - 1 + keys;
     let mut packed = Vec::new();
     for (name, value) in own {

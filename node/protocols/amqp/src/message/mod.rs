@@ -11,7 +11,7 @@ pub(crate) use outbound::{Outbound, outbound};
 
 use crate::wire::properties::Property;
 
-/// Holds the encoded properties.
+/// The message header that stores the encoded AMQP properties.
 const PROPERTIES_HEADER: &str = quorate_terms::routing::AMQP_PROPERTIES_HEADER;
 /// Properties that are mirrored as headers.
 const MIRRORED: [(Property, &str); 4] = [

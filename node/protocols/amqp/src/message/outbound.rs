@@ -27,7 +27,8 @@ pub(crate) struct Outbound<'a> {
     pub(crate) properties: Cow<'a, [u8]>,
 }
 
-/// `with_lease` adds the position, the fencing token, the attempt and any partition as headers.
+/// Converts a delivery to its AMQP form. `with_lease` adds the position, fencing token, attempt and
+/// any partition as headers.
 pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
     let meta = &delivery.meta;
     let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();

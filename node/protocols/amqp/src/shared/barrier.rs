@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 #[derive(Default)]
 pub(crate) struct Barrier {
-    /// The numbers of the outstanding tickets.
+    /// The numbers of the tickets whose publishes are not stored yet.
     open: watch::Sender<BTreeSet<u64>>,
     current: Option<Arc<Ticket>>,
     last: u64,

@@ -33,7 +33,7 @@ pub(crate) struct ConnectionState {
     pub(crate) id: String,
     pub(crate) user: String,
     pub(crate) vhost: Vhost,
-    /// See [`crate::login::Logins::publisher`].
+    /// The cluster client that commits publishes; see [`crate::login::Logins::publisher`].
     pub(crate) publisher: Mutex<Client>,
     /// The client's properties.
     pub(crate) peer: FieldTable,
@@ -44,7 +44,7 @@ pub(crate) struct ConnectionState {
     pub(crate) transaction_bytes: Arc<Semaphore>,
     /// Cancelled once the connection stops reading requests.
     pub(crate) closing: CancellationToken,
-    /// Has a clone for each request that waits for earlier publishes.
+    /// A counter of the requests that are blocked behind earlier publishes: each holds a clone.
     hurried: Arc<()>,
     /// Why a channel closed the connection.
     pub(crate) failure: OnceLock<Exception>,
@@ -87,15 +87,16 @@ impl ConnectionState {
         }
     }
 
-    /// Ends the waits of [`Self::wait_until_hurried`], for as long as the result is kept.
+    /// Signals that a request is blocked behind publishes. [`Self::wait_until_hurried`] returns at
+    /// once until the result is dropped.
     pub(crate) fn hurry(&self) -> Arc<()> {
         Arc::clone(&self.hurried)
     }
 
-    /// Returns when a committed publish must stop waiting for a partition that is down or full.
-    /// That wait slows down a publisher, but must hold up nothing else.
+    /// Returns when a committed publish must stop waiting for a partition that is down or full. The
+    /// wait is backpressure on the publisher, and must not block other requests.
     pub(crate) async fn wait_until_hurried(self: Arc<Self>) {
-        // STOMP has only one channel for all destinations.
+        // Never wait for STOMP, which has an encoder: its single channel serves all destinations.
         while !self.outbox.has_encoder()
             && Arc::strong_count(&self.hurried) == 1
             && !self.closing.is_cancelled()

@@ -21,7 +21,7 @@ struct Tuning {
 /// Writes a channel's output in another protocol. [`ControlFlow::Break`] ends the connection after
 /// the bytes so far.
 pub trait Encoder: Send + Sync {
-    /// Appends what a method means to the client, if anything.
+    /// Appends the other protocol's translation of an AMQP method, if it has one.
     fn put_method(&self, out: &mut Vec<u8>, method: &AMQPClass) -> ControlFlow<()>;
 
     /// Appends a delivery or a returned message.
@@ -39,7 +39,7 @@ pub trait Encoder: Send + Sync {
 
 #[derive(Default)]
 pub(crate) struct Outbox {
-    /// `None` for AMQP's frames.
+    /// Translates the output to another protocol. `None` for an AMQP client.
     encoder: Option<Arc<dyn Encoder>>,
     bytes: quorate_gateway::Outbox,
     tuning: OnceLock<Tuning>,
@@ -53,7 +53,8 @@ impl Outbox {
         }
     }
 
-    /// `heartbeat` is [`Duration::MAX`] if heartbeats are disabled.
+    /// Applies the negotiated frame size and heartbeat interval, which is [`Duration::MAX`] if
+    /// heartbeats are disabled.
     pub(crate) fn tune(&self, frame_max: u32, heartbeat: Duration) {
         let _ = self.tuning.set(Tuning {
             frame_max,

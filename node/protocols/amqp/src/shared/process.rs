@@ -8,8 +8,8 @@ use crate::declare::{OWNER_LABEL, Vhost};
 pub(crate) struct Process {
     node: String,
     id: String,
-    /// Keeps a connection from deleting the queue that another has just declared in place of a
-    /// stale one.
+    /// Serializes the deletion of stale exclusive queues, so that a connection cannot delete the
+    /// queue that another has just declared in place of one.
     releasing: tokio::sync::Mutex<()>,
 }
 
@@ -34,7 +34,8 @@ impl Process {
             && parts.next().is_some_and(|id| id != self.id)
     }
 
-    /// Deletes the queue if its owner is stale. If that fails, the queue expires.
+    /// Deletes an exclusive queue left by this node's previous process. If that fails, the queue
+    /// expires.
     pub(crate) async fn release(&self, vhost: &Vhost, name: &str) {
         let _alone = self.releasing.lock().await;
         let topology = vhost.client.topology();

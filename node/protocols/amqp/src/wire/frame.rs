@@ -68,7 +68,8 @@ pub fn decode(buffer: &mut BytesMut, bytes_max: u32) -> Result<Option<(u16, Fram
 }
 
 fn parse_method(payload: &[u8]) -> Result<AMQPClass, Exception> {
-    // The library drops this field of `basic.qos`.
+    // Check the `prefetch-size` of `basic.qos` in the raw bytes, because the library drops that
+    // field.
     if payload
         .strip_prefix(&[0, 60, 0, 10])
         .is_some_and(|fields| !fields.starts_with(&[0; 4]))

@@ -117,7 +117,8 @@ async fn receive(
         }
         let began = Instant::now();
         upload.append(&chunk).await.map_err(overloaded)?;
-        // Only received bytes extend the deadline.
+        // Do not count the wait for memory against the client, and extend the deadline for each
+        // byte received.
         deadline += began.elapsed();
         deadline += Duration::from_secs(chunk.len() as u64) / BYTES_PER_SECOND_MIN as u32;
     }

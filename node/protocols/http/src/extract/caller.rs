@@ -29,7 +29,7 @@ pub struct Caller {
     pub context: Context,
     pub credentials: Credentials,
     pub origin: OriginalRequest,
-    /// Whether it runs in a partition that it has not named.
+    /// Whether the request runs in its message key's partition, although it names no partition.
     pub is_entered_by_key: bool,
     connection: Option<ConnectionId>,
 }

@@ -141,7 +141,7 @@ pub fn replayed_header(is_replayed: bool) -> Option<[(&'static str, &'static str
     is_replayed.then_some([("idempotency-replayed", "true")])
 }
 
-/// Describes the header.
+/// Describes the `Idempotency-Key` header for OpenAPI.
 #[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
@@ -157,7 +157,7 @@ pub struct IdempotencyKey {
     key: Option<String>,
 }
 
-/// Describes the header.
+/// Describes the `If-Match` header for OpenAPI.
 #[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]

@@ -23,7 +23,7 @@ const FIELDS: [&str; 9] = [
     "partition",
 ];
 
-/// For a raw body. `Quorate-Header-NAME` adds a message header.
+/// The headers of a publish with a raw body. `Quorate-Header-NAME` adds a message header.
 #[cfg(test)]
 #[derive(utoipa::IntoParams)]
 #[into_params(parameter_in = Header)]
@@ -41,19 +41,19 @@ pub struct MessageHeaders {
     /// The message's subject.
     #[param(rename = "Quorate-Subject", nullable = false)]
     subject: Option<String>,
-    /// Deliver it this much later.
+    /// Delays delivery by this long.
     #[param(rename = "Quorate-Delay-Ms", nullable = false)]
     delay_ms: Option<u64>,
-    /// Deliver it at this time (RFC 3339).
+    /// Delays delivery until this time (RFC 3339).
     #[param(rename = "Quorate-Deliver-At", nullable = false)]
     deliver_at: Option<String>,
-    /// It expires this long after it was due.
+    /// Time to live, counted from when it is due.
     #[param(rename = "Quorate-Ttl-Ms", nullable = false)]
     ttl_ms: Option<u64>,
-    /// 9 goes first.
+    /// Higher priorities are delivered first.
     #[param(rename = "Quorate-Priority", nullable = false, maximum = 127)]
     priority: Option<u32>,
-    /// In a partitioned queue. Default: the key decides, or else the id.
+    /// The target partition. Default: chosen by the key, or else the id.
     #[param(rename = "Quorate-Partition", nullable = false, maximum = 1023)]
     partition: Option<u32>,
 }
@@ -81,7 +81,8 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
             value: value.to_owned().into(),
         });
     }
-    // A proxy may reorder headers, which must not change the request's idempotency fingerprint.
+    // Sort the headers: a proxy may reorder them, which must not change the idempotency
+    // fingerprint.
     own.sort_by(|one, other| one.name.cmp(&other.name));
     let key = match (
         single_header(headers, "Quorate-Key")?,
@@ -114,8 +115,8 @@ pub fn read(headers: &HeaderMap, body: Bytes) -> Result<Message> {
     })
 }
 
-/// Python and Node.js send headers as Latin-1. Accepting that would give one key or tenant two
-/// encodings.
+/// The error for a header that is not UTF-8. Python and Node.js send Latin-1, but accepting it
+/// would give one key or tenant two encodings.
 fn not_utf8_error(header: &str) -> Problem {
     let action = "send UTF-8 bytes, a key as Quorate-Key-Base64, or the message in a JSON batch";
     Problem::field(header, "is not valid UTF-8").action(action)

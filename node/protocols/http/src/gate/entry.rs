@@ -1,4 +1,4 @@
-//! Lets a publish with a key enter at the key's partition, so that it need not be relayed.
+//! Sends a keyed publish straight to its key's partition, so that partition 0 need not relay it.
 
 use axum::extract::Request;
 use axum::http::Method;
@@ -13,18 +13,18 @@ use crate::route::Node;
 
 const PUBLISH_ROUTE: &str = "/v1/queues/{queue}/messages";
 
-/// Marks a request that runs in a partition which its caller has not named.
+/// Marks a request that was sent to its message key's partition, although the caller named none.
 #[derive(Clone, Copy)]
 pub struct EnteredByKey;
 
-/// The partition at which the request should enter, unless that is its `target`.
+/// The partition of a keyed publish. `None` if the request should go to its `target` as usual.
 pub fn of(node: &Node, route: &str, request: &Request, target: &Target) -> Option<Target> {
     let Target::Namespace(namespace) = target else {
         return None;
     };
     let headers = request.headers();
     let has_key = ["quorate-key", "quorate-key-base64"].map(|name| headers.contains_key(name));
-    // The record of an idempotency key must stay in one place.
+    // A request with an idempotency key stays at partition 0, so that a retry finds the stored key.
     if !has_key.contains(&true)
         || (route, request.method()) != (PUBLISH_ROUTE, &Method::POST)
         || headers.contains_key("idempotency-key")
@@ -41,7 +41,8 @@ pub fn of(node: &Node, route: &str, request: &Request, target: &Target) -> Optio
         .service
         .partition_of_key(namespace, &queue, &message.key)?;
     let entry = Target::Namespace(bind(namespace, partition));
-    // A node that does not know the queue forwards to partition 0, and nothing is forwarded twice.
+    // A request is forwarded at most once. If a node that did not know the queue has already
+    // forwarded it to partition 0, use the key's partition only if this node leads that too.
     let connection = request.extensions().get::<Connection>();
     let is_unreachable = connection.is_some_and(|it| it.is_forwarded)
         && node.is_follower(node.service.shard_for(&entry));

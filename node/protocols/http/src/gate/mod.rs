@@ -122,7 +122,8 @@ impl Gate {
                 .clone()
                 .run(Request::from_parts(head.clone(), Body::empty()))
                 .await;
-            // Only the leader can reject credentials as invalid.
+            // Use the local response unless it is `NotLeader`. That includes credentials that this
+            // node does not know, since only the leader can reject them as invalid.
             if response.extensions().get() != Some(&Reason::NotLeader) {
                 return Ok(response);
             }
@@ -137,8 +138,8 @@ impl Gate {
         }
     }
 
-    /// The access checks are skipped for a forwarded request, which the follower has checked
-    /// against the client's own connection.
+    /// Checks the request's host and origin. A forwarded request is skipped, because the follower
+    /// has checked it against the client's own connection.
     fn check_access(&self, request: &Request) -> Result<()> {
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|connection| connection.is_forwarded) {

@@ -65,7 +65,8 @@ impl<'de> Deserialize<'de> for Headers {
                 if headers.len() == HEADERS_PARSED_MAX {
                     return Err(D::Error::custom("has too many values"));
                 }
-                // Each value gets a copy of the name. The exact limit is checked on publish.
+                // Count the name once per value, since each gets a copy. The exact limit is checked
+                // on publish.
                 name_bytes += name.len();
                 if name_bytes > HEADER_BYTES_MAX + OWN_HEADER_BYTES_MAX {
                     return Err(D::Error::custom(format!(
@@ -82,7 +83,8 @@ impl<'de> Deserialize<'de> for Headers {
     }
 }
 
-/// Parses [`HeaderValues`] directly, because an untagged enum would buffer the input.
+/// The values of one header. It parses [`HeaderValues`] by hand, because an untagged enum would
+/// buffer the input.
 struct Values(Vec<String>);
 
 impl<'de> Deserialize<'de> for Values {

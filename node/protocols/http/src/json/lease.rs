@@ -108,7 +108,7 @@ pub enum Outcome {
     Park,
 }
 
-/// What becomes of one lease.
+/// The outcome to apply to one lease.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]

@@ -37,16 +37,16 @@ pub struct NewMessage {
     subject: Option<String>,
     headers: Option<Headers>,
     content_type: Option<String>,
-    /// Deliver it this much later.
+    /// Delays delivery by this long.
     delay_ms: Option<u64>,
-    /// Deliver it at this time.
+    /// Delays delivery until this time.
     deliver_at: Option<Time>,
-    /// It expires this long after it was due.
+    /// Time to live, counted from when it is due.
     ttl_ms: Option<u64>,
-    /// 9 goes first, in a queue with priorities.
+    /// Higher goes first, in a queue with priorities.
     #[cfg_attr(test, schema(maximum = 127))]
     priority: Option<u32>,
-    /// In a partitioned queue. Default: the key decides, or else the id.
+    /// The target partition. Default: chosen by the key, or else the id.
     #[cfg_attr(test, schema(maximum = 1023))]
     partition: Option<u32>,
 }
@@ -131,7 +131,7 @@ pub fn decode(stored: Bytes) -> Result<message::Message> {
     message::Message::decode(stored).map_err(failed)
 }
 
-/// What a publisher gave to a message. It has one of `body` and `body_base64`.
+/// A message's content as published. It has one of `body` and `body_base64`.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Content {

@@ -35,11 +35,11 @@ struct Failure {
 pub struct Progress {
     subscription: String,
     state: State,
-    /// Its failures so far, plus one. 0 if it is done, except in a status.
+    /// Its failures so far, plus one. 0 for a done message, except in a status lookup.
     attempt: u32,
-    /// It is parked only because an earlier message of its key is.
+    /// It is parked only because an earlier message with its key is.
     with_key: bool,
-    /// Who holds it.
+    /// The consumer that holds its lease.
     #[serde(skip_serializing_if = "Option::is_none")]
     consumer: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -41,7 +41,8 @@ pub fn reserve(service: &Service, context: &Context, bytes: usize) -> Result<Opt
     Ok((bytes > SHORT_BYTES_MAX).then(acquire).transpose()?)
 }
 
-/// Holds the permit until the buffer is freed. Even the last chunk keeps the whole buffer alive.
+/// A response buffer that holds its send budget permit until it is freed. Even the last chunk keeps
+/// the whole buffer alive.
 struct Reserved {
     bytes: Bytes,
     _permit: Option<Permit>,

@@ -47,7 +47,7 @@ impl RunState {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Run {
-    /// A run that was started without an id has `@PARTITION.POSITION`.
+    /// The run's id; `@PARTITION.POSITION` if it was started without one.
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -60,10 +60,10 @@ pub struct Run {
     started_at: Time,
     #[serde(skip_serializing_if = "Option::is_none")]
     ended_at: Option<Time>,
-    /// In the state `waiting`: what for.
+    /// What a `waiting` run waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     waiting_for: Option<String>,
-    /// In the state `waiting`: when it continues at the latest.
+    /// The latest time at which a `waiting` run continues.
     #[serde(skip_serializing_if = "Option::is_none")]
     wakes_at: Option<Time>,
     /// Why it failed, is parked or is retried.
@@ -75,7 +75,7 @@ pub struct Run {
     /// How many of its signals it has not consumed.
     unread: u64,
     cancel_requested: bool,
-    /// In a list: the `after` that continues behind this run.
+    /// In a list: pass it as `after` to continue after this run.
     #[serde(skip_serializing_if = "Option::is_none")]
     cursor: Option<String>,
 }
@@ -108,7 +108,7 @@ impl Run {
 pub struct RunTimeline {
     #[serde(flatten)]
     run: Run,
-    /// In the state `completed`.
+    /// The result of a `completed` run.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schema(value_type = Value, required = false))]
     result: Option<Box<RawValue>>,
@@ -117,7 +117,7 @@ pub struct RunTimeline {
     /// The stack trace of its error.
     #[serde(skip_serializing_if = "Option::is_none")]
     stack: Option<String>,
-    /// In the state `queued`: the earlier run that holds its key.
+    /// For a `queued` run: the earlier run with its key that it waits for.
     #[serde(skip_serializing_if = "Option::is_none")]
     behind: Option<String>,
     /// How many workers the workflow has in the run's partition.
@@ -146,7 +146,7 @@ struct TimelineEntry {
     value: Option<Box<RawValue>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     value_base64: Option<String>,
-    /// The start of a step's argument.
+    /// The first characters of a step's argument.
     #[serde(skip_serializing_if = "Option::is_none")]
     argument: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -158,10 +158,10 @@ struct TimelineEntry {
     /// The length of a wait or a backoff.
     #[serde(skip_serializing_if = "Option::is_none")]
     duration_ms: Option<u64>,
-    /// The queue of a step's message, or the workflow of a child.
+    /// The queue of a step's message, or the workflow of a child run.
     #[serde(skip_serializing_if = "Option::is_none")]
     queue: Option<String>,
-    /// The id of that message or child, or of a signal.
+    /// The id of the step's message, the child run or the signal.
     #[serde(skip_serializing_if = "Option::is_none")]
     id: Option<String>,
     /// Set for a signal that the run has not consumed.
@@ -212,7 +212,8 @@ impl TimelineEntry {
     }
 }
 
-/// Unfinished runs from the oldest, and then failed, cancelled and completed ones from the latest.
+/// A page of runs: unfinished ones oldest first, then failed, cancelled and completed ones newest
+/// first.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Runs {

@@ -58,7 +58,7 @@ choice! {
 }
 // end generated
 
-/// Messages that match everything that is given.
+/// Selects the messages that match all given conditions.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -69,7 +69,7 @@ pub struct Filter {
     headers: Headers,
 }
 
-/// For each event, the queue that gets a copy.
+/// Dead-letter queues: for each reason to give up on a message, the queue that receives a copy.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -84,7 +84,7 @@ pub struct Forward {
     dropped: String,
 }
 
-/// When messages are removed from disk. 0 means no such bound.
+/// Retention: when messages are removed from disk. 0 means no such bound.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -154,7 +154,8 @@ macro_rules! with_delivery {
             /// Which messages the subscription takes. Default: all.
             #[serde(skip_serializing_if = "Option::is_none")]
             filter: Option<Filter>,
-            /// Queues that get a copy of what the subscription gives up on.
+            /// Dead-letter queues, which receive copies of the messages that the subscription gives
+            /// up on.
             #[serde(skip_serializing_if = "Option::is_none")]
             forward: Option<Forward>,
         }
@@ -248,12 +249,11 @@ with_delivery! {
         #[serde(skip_serializing_if = "Option::is_none")]
         schema_prefix: Option<bool>,
         // end generated
-        /// Creates it with so many partitions; 1 means none. An update keeps the number.
+        /// The partition count of a new queue; 1 means unpartitioned. An update keeps it.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 1024))]
         pub partitions: Option<u32>,
-        /// If the namespace has to gain partitions for it: how many shards they use at most.
-        /// Default: 64.
+        /// The maximum number of shards to use if the namespace needs more partitions. Default: 64.
         #[serde(skip_serializing_if = "Option::is_none")]
         #[cfg_attr(test, schema(maximum = 64))]
         pub shards: Option<u32>,
@@ -270,7 +270,7 @@ with_delivery! {
 }
 
 impl QueueSettings {
-    /// The same settings for a workflow.
+    /// Marks these queue settings as a workflow's. Fails if `workflow` is explicitly false.
     pub fn of_workflow(self) -> Result<Self> {
         match self.workflow {
             Some(false) => Err(Problem::field("workflow", "must be true, or left out")),

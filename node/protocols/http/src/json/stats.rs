@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Stats {
-    /// Messages that are not done: the sum of the next five.
+    /// Messages that are not done: ready, leased, delayed, retrying or parked.
     pub length: u64,
     pub ready: u64,
     pub leased: u64,
@@ -17,10 +17,11 @@ pub struct Stats {
     pub parked: u64,
     /// The size of the messages that are not done.
     pub bytes: u64,
-    /// Their size after compression. An estimate if messages finish out of order.
+    /// The compressed size of the messages that are not done. An estimate if they finish out of
+    /// order.
     #[serde(default)]
     pub stored_bytes: u64,
-    /// The age of the oldest of them.
+    /// The age of the oldest message that is not done.
     pub oldest_age_ms: u64,
     /// Attached consumers. An HTTP receive counts while it waits or holds leases.
     pub consumers: u64,
@@ -30,7 +31,7 @@ pub struct Stats {
     pub acknowledged: u64,
     /// Attempts that ever failed.
     pub failed: u64,
-    /// A moving average over the last few seconds, like the other two rates.
+    /// A moving average over the last few seconds, as are the other rates.
     pub published_per_second: f64,
     pub acknowledged_per_second: f64,
     pub failed_per_second: f64,

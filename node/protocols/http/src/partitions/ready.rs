@@ -12,7 +12,8 @@ use crate::extract::{Caller, Path, Query};
 use crate::forward::{LeaderRequest, escape};
 use crate::problem::Result;
 
-/// A leader of an older release polls at this interval, or at 1 ms per partition if that is more.
+/// The minimum interval for polling a leader whose older release cannot wait for a message. With
+/// many partitions it is 1 ms per partition.
 const INTERVAL_MS_MIN: u32 = 25;
 
 pub fn question(

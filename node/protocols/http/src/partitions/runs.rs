@@ -11,12 +11,12 @@ use crate::extract::{Caller, Path};
 use crate::forward::{LeaderRequest, escape};
 use crate::problem::Result;
 
-/// A run, as a request names it.
+/// Identifies a workflow run in a request.
 #[derive(Clone)]
 pub struct RunName {
     pub workflow: String,
     pub id: String,
-    /// Empty if it is not given.
+    /// The run's key; empty if the request gives none.
     pub key: Bytes,
 }
 
@@ -45,7 +45,8 @@ pub async fn partitions(caller: &Caller, workflow: &str) -> Result<u32> {
     })
 }
 
-/// The partition that has the run, if the request must go there.
+/// Finds the partition that has the run. `None` if the request names a partition, or the workflow
+/// is not partitioned.
 pub async fn find_partition(caller: &Caller, run: &RunName) -> Result<Option<u32>> {
     let count @ 1.. = partitions(caller, &run.workflow).await? else {
         return Ok(None);

@@ -62,7 +62,8 @@ pub(super) async fn delete_mode(caller: Caller, params: Params) -> Result<Json<V
     Ok(Json(json!({ "mode": mode.name() })))
 }
 
-/// A field's text. Other settings, such as aliases and default rules, must not be dropped silently.
+/// Returns the text of the field `name`, and rejects any other field that is set. Unsupported
+/// settings, such as aliases and default rules, must not be dropped silently.
 fn only_field<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<Option<&'a str>> {
     let is_set = |value: &Value| !value.is_null() && *value != false;
     match fields
@@ -93,7 +94,7 @@ async fn read(caller: &Caller, params: &Params) -> Result<Config> {
     })
 }
 
-/// Returns the earlier settings.
+/// Edits the registry settings of a subject or the namespace, and returns the previous ones.
 async fn change(
     caller: &Caller,
     params: &Params,

@@ -15,7 +15,7 @@ pub(super) struct NewSchema {
     references: Option<Vec<NewReference>>,
     rule_set: Option<Value>,
     metadata: Option<Value>,
-    /// Clients send 0 or -1 for none.
+    /// The requested schema id. Clients send 0 or -1 for none.
     id: Option<i32>,
     version: Option<i32>,
 }
@@ -24,7 +24,7 @@ pub(super) struct NewSchema {
 struct NewReference {
     name: String,
     subject: String,
-    /// -1 for the latest.
+    /// The referenced version; -1 means the latest.
     version: i32,
 }
 
@@ -98,7 +98,8 @@ pub(super) async fn text(
     Ok(descriptor.unwrap_or_else(|| source.text.clone()))
 }
 
-/// A schema as a JSON object. Old clients know only Avro, and no further fields.
+/// Converts a schema to a JSON object. It omits the Avro type and empty references, since old
+/// clients do not know those fields.
 pub(super) async fn object(
     caller: &Caller,
     params: &Params,

@@ -19,7 +19,7 @@ use crate::route::Node;
 pub use error::to_confluent_response;
 use error::{Error, Result};
 
-/// The start of every route.
+/// The path prefix of every registry route.
 pub const PREFIX: &str = "/registry/{namespace}";
 
 pub fn routes() -> Router<Node> {
@@ -134,7 +134,7 @@ impl Params {
             .map(|(_, value)| value.into())
     }
 
-    /// Python writes `True`.
+    /// Reads a boolean query parameter, ignoring case because Python writes `True`.
     fn flag(&self, name: &str) -> bool {
         self.option(name)
             .is_some_and(|it| it.eq_ignore_ascii_case("true"))

@@ -57,7 +57,7 @@ pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response>
 
 #[derive(Deserialize)]
 pub(super) struct Encoded {
-    /// In Base64.
+    /// The message body, in Base64.
     body: String,
     /// The body's queue, whose `schema_id` applies if it has one.
     #[serde(default)]

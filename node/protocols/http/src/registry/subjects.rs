@@ -14,7 +14,7 @@ use crate::extract::{Caller, JsonBody};
 
 pub(super) async fn list(caller: Caller, params: Params) -> Result<Response> {
     let prefix = params.option("subjectPrefix").unwrap_or_default();
-    // This stands for all contexts.
+    // The prefix `:*:` selects all of Confluent's schema contexts, so ignore it.
     let prefix = prefix.strip_prefix(":*:").unwrap_or(&prefix);
     let deleted = params.deleted();
     let is_only_deleted = params.flag("deletedOnly");

@@ -38,7 +38,7 @@ struct MemberReport {
     disk: String,
     disk_free_bytes: u64,
     state_bytes: u64,
-    /// It avoids leading.
+    /// Whether it is drained, and so avoids becoming leader.
     drained: bool,
     /// How far its clock is ahead of the cluster's time.
     clock_ahead_ms: i64,
@@ -180,7 +180,7 @@ struct NewLeader {
     leader: String,
 }
 
-/// The gate reads this parameter.
+/// The `shard` query parameter. The `gate` middleware reads it, and the handler does not.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::IntoParams))]
 #[cfg_attr(test, into_params(parameter_in = Query))]
@@ -215,7 +215,7 @@ struct Drain {
     drained: bool,
 }
 
-/// Drain a member, or end that
+/// Drain or undrain a member
 #[cfg_attr(test, utoipa::path(patch, path = "/v1/cluster/members/{member}", tag = "cluster", request_body = Drain,
     responses((status = NO_CONTENT, description = "Done."))))]
 async fn drain(
@@ -272,7 +272,7 @@ struct AuditRecord {
     /// Such as `create-queue`.
     action: String,
     namespace: String,
-    /// What it was applied to.
+    /// The name of the object acted on.
     subject: String,
     /// False if it was rejected.
     done: bool,

@@ -18,7 +18,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![list_consumers, subscription_consumers, list_producers];
 
-/// A page ends with the queue that reaches this many consumers.
+/// A page of consumers ends after the queue that brings it to this many.
 const CONSUMERS_PER_PAGE: u64 = 500;
 
 #[derive(Serialize, Deserialize)]
@@ -36,7 +36,7 @@ struct Consumer {
     /// How many messages it holds.
     leased: u64,
     leased_bytes: u64,
-    /// How many it may hold. An HTTP receive has 0 once it has been answered.
+    /// How many messages it may hold. An HTTP receive has 0 once it is answered.
     credit: u32,
 }
 
@@ -116,7 +116,7 @@ async fn list_consumers(caller: Caller, Query(After { after }): Query<After>) ->
     .await
     {
         match found {
-            // It was deleted meanwhile.
+            // The queue or subscription was deleted since it was listed.
             Err(problem)
                 if matches!(
                     problem.reason(),

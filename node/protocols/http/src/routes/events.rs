@@ -17,11 +17,11 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![signal];
 
-/// - `delivered`: the waiter's message is published, with the event.
+/// - `delivered`: the message that waited for the event is published, with the event.
 /// - `kept`: nobody waits yet. The event is kept for seven days.
-/// - `late`: the waiter had timed out or was cancelled, so nobody gets the event.
+/// - `late`: the wait had timed out or was cancelled, so nobody gets the event.
 /// - `duplicate`: the event was signalled before, and only the first signal counts.
-/// - `relayed`: another partition has the event's record, and applies the signal exactly once.
+/// - `relayed`: the event's state is in another partition, which applies the signal exactly once.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]

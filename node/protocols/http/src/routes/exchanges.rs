@@ -51,7 +51,7 @@ struct Binding {
     headers: BTreeMap<String, Option<String>>,
     /// Whether one matching header is enough.
     match_any: bool,
-    /// They distinguish bindings that route alike.
+    /// Labels, which distinguish bindings that route alike.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     labels: BTreeMap<String, String>,
 }
@@ -73,7 +73,7 @@ struct QueueOptions {
     /// The queue is deleted after this long without use.
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
-    /// If empty, the routing key names a queue.
+    /// The exchange for dead letters. If empty, the routing key names a queue.
     #[serde(skip_serializing_if = "Option::is_none")]
     dead_letter_exchange: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -39,8 +39,8 @@ pub const ROUTES: &[Route] = routes![explain];
 ///   likewise.
 /// - `fan_in`: the fan-in `name` has `count` `of` its children, and lacks `missing`. It times out
 ///   at `until`.
-/// - `step_rejected`: `count` relayed steps did not fit their records; the last at `name`, for
-///   `reason`.
+/// - `step_rejected`: `count` relayed changes conflicted with their fan-in or event; the last at
+///   `name`, for `reason`.
 /// - `partitioning`: new partitions wait for the older messages, first for the one at `position`.
 /// - `unavailable`: `partition` did not answer.
 /// - `in_transit`: `count` messages wait in `partition` to be relayed to their own.
@@ -102,7 +102,7 @@ struct Obstacle {
     name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     of: Option<u32>,
-    /// At most the first ten.
+    /// The fan-in's missing children, at most ten.
     #[serde(skip_serializing_if = "Option::is_none")]
     missing: Option<Vec<u32>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -112,7 +112,7 @@ struct Obstacle {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Explanation {
-    /// The most serious first. None: messages are being delivered.
+    /// The most serious first. Empty if messages are being delivered.
     obstacles: Vec<Obstacle>,
 }
 

@@ -47,10 +47,10 @@ struct SubscriptionMatches {
     /// Set in a partitioned queue, which has an entry for each partition with matches.
     #[serde(skip_serializing_if = "Option::is_none")]
     partition: Option<u32>,
-    /// Of the message that has the text as its id, even if the message itself is no longer stored.
+    /// The status of the message whose id is the search text, even if it is no longer stored.
     #[serde(skip_serializing_if = "Option::is_none")]
     status: Option<MessageStatus>,
-    /// By position.
+    /// The matches, ordered by position.
     messages: Vec<Match>,
     /// False if the scan stopped before the oldest message. Search the subscription to go on.
     complete: bool,

@@ -22,7 +22,7 @@ struct GroupQuery {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct KafkaOffsets {
     offsets: Vec<KafkaOffset>,
-    /// There are more than 20,000; ask for one group at a time.
+    /// Whether the list was cut at 20,000 offsets. If so, ask for one group at a time.
     more: bool,
 }
 
@@ -37,7 +37,7 @@ struct KafkaOffset {
     offset: i64,
     /// The offset of the partition's next record. Null while its shard is unavailable.
     end: Option<u64>,
-    /// Null likewise.
+    /// Records not yet consumed. Null while the partition's shard is unavailable.
     lag: Option<u64>,
 }
 

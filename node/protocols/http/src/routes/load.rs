@@ -14,12 +14,12 @@ pub const ROUTES: &[Route] = routes![show_load];
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct NodeLoad {
     name: String,
-    /// A shard that it leads counts three times.
+    /// Bytes per second. A shard that the node leads counts three times.
     traffic: u64,
     bytes: u64,
-    /// It has much more traffic than the others.
+    /// Whether it has much more traffic than other nodes.
     busy: bool,
-    /// Its disk is much fuller than the others.
+    /// Whether its disk is much fuller than other nodes'.
     full: bool,
 }
 
@@ -39,7 +39,7 @@ struct NamespaceLoad {
     shard: u32,
     traffic: u64,
     bytes: u64,
-    /// It alone overloads any node that leads it.
+    /// Whether this alone overloads any node that leads it.
     hot: bool,
 }
 
@@ -57,9 +57,9 @@ struct ProposedSplit {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Load {
-    /// Those that are reachable and not leaving.
+    /// The nodes that are reachable and not leaving.
     nodes: Vec<NodeLoad>,
-    /// Those that have a leader.
+    /// The shards that have a leader.
     shards: Vec<ShardLoad>,
     /// The 64 busiest namespaces and partitions, then the 64 largest others.
     namespaces: Vec<NamespaceLoad>,

@@ -101,7 +101,7 @@ struct SearchQuery {
     from: Option<u64>,
     /// Scans backwards from the newest message.
     newest_first: Option<bool>,
-    /// The most messages. Default: 20.
+    /// The maximum number of messages. Default: 20.
     #[cfg_attr(test, param(minimum = 1, maximum = 1000))]
     count: Option<u32>,
     /// Only messages of this key.
@@ -141,7 +141,7 @@ struct FoundMessage {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct FoundMessages {
-    /// In the order of the scan.
+    /// The matches, in scan order.
     messages: Vec<FoundMessage>,
     /// Absent at the end of the queue. Otherwise pass it as `from`, even if this page is empty: one
     /// request scans a bounded number of messages.
@@ -317,7 +317,8 @@ async fn show_message(
             )
         }));
     }
-    // Read last, so that the request never waits while holding a message outside the send budget.
+    // Read the message last, so that the request never waits while holding memory that the send
+    // budget does not cover.
     let stored = read_stored(&caller, &queue, position).await?;
     let mut message = decode(stored.message)?;
     let body_bytes = message.body.len();
@@ -340,7 +341,7 @@ async fn download_body(
     Path((queue, position)): Place,
 ) -> Result<impl IntoResponse> {
     let body = decode(read_stored(&caller, &queue, position).await?.message)?.body;
-    // Never the publisher's content type, which could make a browser run the body.
+    // Do not use the publisher's content type, which could make a browser execute the body.
     Ok((
         [(CONTENT_DISPOSITION, "attachment")],
         respond::large_response(

@@ -17,7 +17,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![list_namespaces, put_namespace, delete_namespace];
 
-/// 0 means no quota.
+/// A namespace's quotas. 0 means no quota.
 #[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -65,7 +65,7 @@ struct Namespace {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Namespaces {
     namespaces: Vec<Namespace>,
-    /// Whether there are more after the last one.
+    /// Whether more namespaces follow this page.
     more: bool,
 }
 

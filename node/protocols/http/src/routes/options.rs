@@ -11,7 +11,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![put_options];
 
-/// Zero or empty means none.
+/// A subscription's limits and status retention. Zero or empty means none.
 #[derive(Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -22,8 +22,8 @@ pub struct SubscriptionOptions {
     rate: u32,
     /// Requires `rate`. Default: 1 second.
     rate_period_ms: u64,
-    /// The most deliveries at once after an idle time. Requires `rate`. Default: those of 100 ms,
-    /// at least 1.
+    /// The most deliveries at once after an idle time. Requires `rate`. Default: 100 ms worth, at
+    /// least 1.
     burst: u32,
     /// The most messages that are leased at the same time.
     max_concurrency: u32,

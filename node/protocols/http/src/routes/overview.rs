@@ -240,9 +240,9 @@ struct Attention {
 struct Overview {
     /// How many queues the user may see.
     queues: u64,
-    /// The sums over them.
+    /// The statistics summed over those queues.
     totals: Stats,
-    /// The 50 most serious cases.
+    /// The 50 subscriptions that most need attention.
     attention: Vec<Attention>,
     /// How many subscriptions need attention in all.
     attention_total: u64,
@@ -333,7 +333,7 @@ struct RatePoint {
     partial: bool,
 }
 
-/// The leader keeps the history in memory, so it starts again when the leader changes.
+/// Message rates over time. The leader keeps them in memory, so a leader change resets them.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct RateHistory {

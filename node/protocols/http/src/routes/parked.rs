@@ -139,7 +139,7 @@ struct UnparkRequest {
     )]
     #[cfg_attr(test, schema(nullable = false, minimum = 1))]
     from_position: Option<u64>,
-    /// Inclusive.
+    /// The last position to select, inclusive.
     #[serde(
         default,
         deserialize_with = "reject_null",
@@ -155,7 +155,7 @@ struct UnparkRequest {
     )]
     #[cfg_attr(test, schema(nullable = false))]
     reason: Option<String>,
-    /// The kind of that reason, as `by_kind` lists it.
+    /// The kind of the last failure's reason, as `by_kind` lists it.
     #[serde(
         default,
         deserialize_with = "reject_null",
@@ -171,7 +171,7 @@ struct UnparkRequest {
     )]
     #[cfg_attr(test, schema(nullable = false, min_items = 1, max_items = 1000))]
     positions: Option<Vec<u64>>,
-    /// Spreads the work over time. Not together with `reason`, `kind` or `positions`.
+    /// Rate limit in messages per second. Not with `reason`, `kind` or `positions`.
     #[serde(default)]
     per_second: u32,
     /// Only counts the messages.

@@ -17,7 +17,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![repartition_queue, add_partitions];
 
-/// New shards take a few seconds each to form.
+/// The time allowed for adding partitions. New shards take a few seconds each to form.
 const ADDING_TIME_MAX: Duration = Duration::from_secs(50);
 /// How long to wait for a data shard to learn of its namespace's new partitions.
 const PROPAGATION_TIME_MAX: Duration = Duration::from_secs(10);
@@ -27,10 +27,10 @@ const ADDING_PAUSE: Duration = Duration::from_millis(100);
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Repartition {
-    /// The new number. It cannot be lowered.
+    /// The new partition count. It cannot be lowered.
     #[cfg_attr(test, schema(minimum = 2, maximum = 1024))]
     partitions: u32,
-    /// As when adding partitions to the namespace, if it has too few.
+    /// The most shards to use if the namespace needs more partitions.
     #[serde(default)]
     shards: u32,
     /// Keys move to other partitions at once, while their stored messages, ids and KV keys stay, so
@@ -38,7 +38,7 @@ struct Repartition {
     /// Without it, the new partitions wait until the stored messages are finished.
     #[serde(default)]
     remap_keys: bool,
-    /// With the current number: the partitions stop waiting for those messages.
+    /// With an unchanged count: new partitions stop waiting for older messages to finish.
     #[serde(default)]
     release: bool,
 }
@@ -47,7 +47,7 @@ struct Repartition {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewPartitions {
-    /// The number that the namespace is to have at least.
+    /// The minimum partition count for the namespace.
     #[cfg_attr(test, schema(minimum = 1, maximum = 1024))]
     partitions: u32,
     /// Partitions from this number on share the shards of the earlier ones. 1 keeps all in the
@@ -60,7 +60,7 @@ struct NewPartitions {
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct PartitionCount {
-    /// The number that it has now.
+    /// The current partition count.
     partitions: u32,
 }
 
@@ -123,7 +123,8 @@ where
     }
 }
 
-/// Returns `refusal` if the caller may not add partitions.
+/// Adds partitions to the caller's namespace through the leader of shard 0. Fails with `refusal` if
+/// the caller lacks the permission.
 async fn extend_namespace(
     caller: &Caller,
     refusal: Problem,

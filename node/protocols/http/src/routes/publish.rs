@@ -25,7 +25,8 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![publish, publish_routed];
 
-/// Batches have their own media type, because a raw JSON body may have any keys.
+/// The media type of a batch publish. A batch cannot be recognized by its JSON keys, because a raw
+/// body may have any.
 const BATCH: &str = "application/vnd.quorate.batch+json";
 
 /// Up to 1024 messages that are stored together or not at all.
@@ -45,12 +46,12 @@ struct Batch {
 #[expect(dead_code, reason = "only its description is used")]
 pub struct Raw(Vec<u8>);
 
-/// A message is on disk on a majority of the nodes.
+/// Confirms that a majority of the nodes has a message on disk.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct Receipt {
-    /// In a partitioned queue it is of the request's partition, and absent if the message went to
-    /// another.
+    /// Its position. In a partitioned queue, absent if it went to a partition other than the
+    /// request's.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     /// The queue already had a message with this id, at `position`.
@@ -73,8 +74,8 @@ pub struct Placement {
     /// Which message of the request it is, counted from 0.
     index: usize,
     queue: String,
-    /// In a partitioned queue it is of the request's partition, and absent if the message went to
-    /// another.
+    /// Its position. In a partitioned queue, absent if it went to a partition other than the
+    /// request's.
     #[serde(skip_serializing_if = "Option::is_none")]
     position: Option<u64>,
     /// The queue already had a message with this id, at `position`.
@@ -139,7 +140,8 @@ async fn store(
         .into_iter()
         .chain(encoded.iter().map(AsRef::as_ref));
     let once = idempotency(caller, headers, parts)?;
-    // Added after fingerprinting, because a retry has a different trace context.
+    // Add the trace context only after computing the idempotency fingerprint, because a retry has a
+    // different one.
     for (mut message, encoded) in messages.into_iter().zip(&mut encoded) {
         if raw_message::add_trace_context(headers, &mut message) {
             *encoded = encode(&message);

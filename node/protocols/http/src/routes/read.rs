@@ -139,7 +139,8 @@ async fn read_page(
 
 async fn follow(caller: &Caller, queue: String, start: Start, count: u64) -> Result<Response> {
     let counted = caller.count_connection()?;
-    // Resolved here, so that a client that reconnects before the first message misses nothing.
+    // Resolve the start to a position now, so that a client that reconnects before the first
+    // message misses nothing.
     let first = caller
         .service()
         .read_page(&caller.context, &queue, &start.0, 0)

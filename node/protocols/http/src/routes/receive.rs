@@ -240,12 +240,12 @@ struct Settlements(
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only its description is used")]
 struct NeedlessKey {
-    /// Not needed: a lease ends only once, and a repeat reports `STALE_LEASE`.
+    /// Unnecessary here: a lease is settled only once, and a repeat reports `STALE_LEASE`.
     #[param(rename = "Idempotency-Key", nullable = false)]
     key: Option<String>,
 }
 
-/// What became of a message that was to be retried or released.
+/// What happened to a message instead of the requested retry or release.
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(rename_all = "snake_case")]

@@ -25,7 +25,7 @@ pub const ROUTES: &[Route] = routes![
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewSchedule {
-    /// Five fields, or six with the second first.
+    /// A cron expression: five fields, or six with seconds first.
     #[cfg_attr(test, schema(examples("0 9 * * MON-FRI")))]
     cron: String,
     /// Such as `Europe/Berlin`. Default: UTC.
@@ -53,7 +53,7 @@ struct Schedule {
     next_at: Option<Time>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last_at: Option<Time>,
-    /// Why it cannot publish.
+    /// Why the schedule cannot publish, if so.
     #[serde(skip_serializing_if = "Option::is_none")]
     problem: Option<String>,
     paused: bool,

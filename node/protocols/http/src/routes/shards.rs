@@ -19,7 +19,7 @@ struct ShardNode {
     name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     zone: Option<String>,
-    /// It has no replica of shard 0.
+    /// Whether the node has no replica of shard 0.
     data_node: bool,
     /// Its replicas are being moved away.
     leaving: bool,
@@ -30,18 +30,18 @@ struct ShardNode {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct Shard {
     id: u32,
-    /// False while it forms.
+    /// False while the shard is being formed.
     active: bool,
     /// The nodes that are to hold a replica.
     nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader: Option<String>,
-    /// Those in which the user has a permission. Empty for shard 0.
+    /// Its namespaces in which the user has a permission. Empty for shard 0.
     namespaces: Vec<String>,
     /// The node that loses its replica in the move under way.
     #[serde(skip_serializing_if = "Option::is_none")]
     from: Option<String>,
-    /// The node that gains one.
+    /// The node that gains a replica in that move.
     #[serde(skip_serializing_if = "Option::is_none")]
     to: Option<String>,
     /// Log entries that the new replica still lacks.
@@ -49,7 +49,7 @@ struct Shard {
     state_bytes: u64,
     /// How many more voters can fail; negative without a quorum.
     tolerance: i32,
-    /// Why a replica that has to move cannot.
+    /// Why a required replica move cannot proceed.
     #[serde(skip_serializing_if = "Option::is_none")]
     blocked: Option<String>,
     /// Balancing leaves its replicas alone, because one was moved by hand.
@@ -78,7 +78,7 @@ struct Shards {
     shards: Vec<Shard>,
     /// Whether balancing is paused.
     paused: bool,
-    /// The number of voters that shard 0 keeps, if it has such a number.
+    /// The target number of voters in shard 0, if one is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     voters: Option<u32>,
     /// The moves that would follow those under way.
@@ -93,7 +93,7 @@ struct Shards {
 struct RunningSplit {
     source: u32,
     target: u32,
-    /// Those in which the user has a permission.
+    /// The moving namespaces in which the user has a permission.
     namespaces: Vec<String>,
     /// Their size when the split began.
     bytes: u64,
@@ -238,7 +238,7 @@ async fn unpin_shard(caller: Caller, Path(shard): Path<u32>) -> Result<StatusCod
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct Balancing {
-    /// Lost and leaving nodes are replaced either way.
+    /// Pauses balancing. Lost and leaving nodes are still replaced.
     paused: bool,
 }
 

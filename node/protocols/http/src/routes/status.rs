@@ -26,7 +26,7 @@ pub const ROUTES: &[Route] = routes![message_status, cancel_by_id];
 #[cfg_attr(test, derive(utoipa::IntoParams))]
 #[cfg_attr(test, into_params(parameter_in = Query))]
 struct StatusQuery {
-    /// Default: `default`.
+    /// The subscription. Default: `default`.
     subscription: Option<String>,
     /// Waits up to this long for the state `done` or `parked`. Requires the option
     /// `keep_status_ms`.
@@ -34,7 +34,7 @@ struct StatusQuery {
     wait_ms: Option<u64>,
 }
 
-/// The latest message with an id. Progress and results that are not JSON appear in Base64.
+/// The status of the latest message with an id. Non-JSON progress and results appear in Base64.
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 pub struct MessageStatus {

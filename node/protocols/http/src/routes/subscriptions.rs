@@ -50,7 +50,7 @@ pub struct Subscription {
     /// The first position that is not done. Absent in a sum over partitions.
     #[serde(skip_serializing_if = "Option::is_none")]
     first_position: Option<u64>,
-    /// The position of the last message that was published; 0 if there was none, and in such a sum.
+    /// The position of the last published message; 0 if there is none, or in a sum over partitions.
     last_position: u64,
     /// Messages that ever expired.
     expired: u64,
@@ -58,7 +58,7 @@ pub struct Subscription {
     discarded: u64,
     /// Messages that a limit or retention ever removed.
     dropped: u64,
-    /// For a partitioned queue: the parts of the sums.
+    /// For a partitioned queue: each partition's statistics.
     #[serde(skip_serializing_if = "Option::is_none")]
     by_partition: Option<Vec<PartitionStats>>,
     /// With `partial`: partitions that did not answer, and that the sums leave out.

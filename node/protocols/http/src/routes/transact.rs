@@ -30,7 +30,7 @@ use crate::route::{Route, routes};
 
 pub const ROUTES: &[Route] = routes![transact];
 
-/// The parts are applied in this order. If one fails, nothing happens.
+/// A transaction. Its parts are applied in this order; if one fails, nothing happens.
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
@@ -89,7 +89,7 @@ struct Cancel {
     position: u64,
     #[serde(default)]
     id: String,
-    /// Goes on if there is no such delayed message.
+    /// Do not fail if there is no such delayed message.
     #[serde(default)]
     if_delayed: bool,
     /// Also cancels a message that is ready, leased, retrying or parked.
@@ -112,7 +112,7 @@ struct TakeParked {
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct PublishTo {
-    /// Without it, the message goes to every queue with a route for its subject.
+    /// The target queue. Without it, the message is routed by its subject.
     queue: Option<String>,
     message: NewMessage,
 }
@@ -156,7 +156,8 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         None => {
             let is_portable = given.is_portable();
             match commit(&caller, given, &body.headers, &body.bytes).await {
-                // Its leases are from before their queue was partitioned.
+                // The leases name no partition, so they predate the queue's partitioning and belong
+                // to partition 0.
                 Err(problem) if is_portable && problem.partitions().is_some() => 0,
                 done => return done,
             }
@@ -179,7 +180,7 @@ async fn transact(caller: Caller, body: MessagesBody) -> Result<Response> {
         .await
 }
 
-/// `bytes` is the JSON of `given`.
+/// Commits the transaction on this node. `bytes` is the JSON that `given` was parsed from.
 async fn commit(
     caller: &Caller,
     given: TransactRequest,
@@ -278,9 +279,9 @@ impl TransactRequest {
             .action("add ?partition= with the leases' partition if that is intended"))
     }
 
-    /// Whether it means the same in any partition. A KV key that all workers share would silently
-    /// become a separate key in each. Reply keys are safe, because a reply is awaited in the
-    /// partition of its request.
+    /// Whether the transaction means the same in any partition. A KV key that all workers share
+    /// would silently become a separate key in each. Reply keys are safe, because a reply is
+    /// awaited in the partition of its request.
     fn is_portable(&self) -> bool {
         self.require.iter().all(|one| one.lease.is_some())
             && self.put.iter().all(|put| put.key.starts_with(REPLY_PREFIX))

@@ -297,9 +297,9 @@ async fn delete_user(caller: Caller, Path(name): Path<String>) -> Result<StatusC
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 #[serde(deny_unknown_fields)]
 struct NewToken {
-    /// Unique among the user's tokens.
+    /// The token's name, unique for its user.
     name: String,
-    /// Default: it never expires.
+    /// The token's lifetime. Default: it never expires.
     #[serde(default)]
     ttl_ms: u64,
 }
@@ -307,7 +307,7 @@ struct NewToken {
 #[derive(Serialize)]
 #[cfg_attr(test, derive(utoipa::ToSchema))]
 struct TokenSecret {
-    /// It is shown only this once.
+    /// The secret, which is shown only this once.
     token: String,
 }
 

@@ -224,7 +224,8 @@ async fn start_run(
     .await
 }
 
-/// Publishes a run's start or, with an address, a message for that run.
+/// Publishes the message that starts a run or, given an `address`, a signal, cancel or resume for
+/// it.
 async fn send(
     caller: Caller,
     run: RunName,
@@ -439,7 +440,7 @@ async fn cancel_run(
 struct ResumeQuery {
     /// The run's key, which saves a search of the partitions.
     key: Option<String>,
-    /// Accepts that recorded steps now get other arguments.
+    /// Allows recorded steps to replay with different arguments.
     ignore_arguments: Option<bool>,
     /// Publishes the messages of its open steps again, after a restore has lost them.
     republish: Option<bool>,

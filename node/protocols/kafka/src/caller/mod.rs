@@ -1,4 +1,4 @@
-//! The sender of a request, and its admission to the node's service.
+//! The context of a Kafka request: who sent it, and its authentication and admission by this node.
 
 pub(crate) mod usage;
 
@@ -37,8 +37,8 @@ pub(crate) struct Caller {
     pub(crate) usage: Mutex<Usage>,
     /// Budget permits, held until the response is written.
     pub(crate) permits: Mutex<Vec<Permit>>,
-    /// The transaction offsets that this request announced. The connection takes over waiting for
-    /// them.
+    /// Set if this request (AddOffsetsToTxn) announced offsets for a transaction. The connection
+    /// then waits for them to arrive.
     pub(crate) announcement: Mutex<Option<Announcement>>,
     closes: AtomicBool,
 }
@@ -83,7 +83,8 @@ impl Caller {
             .await?)
     }
 
-    /// Admits a request to the namespace's home shard, which may not have applied all entries yet.
+    /// Admits a request to the namespace's home shard (that of partition 0), whose state may still
+    /// lag.
     pub(crate) async fn admit(&self) -> Result<Context, Fault> {
         self.charge_steps(ADMISSION_STEPS).await?;
         Ok(self
@@ -99,7 +100,7 @@ impl Caller {
         Ok(context)
     }
 
-    /// Waits for the home shard to catch up, at most once per request.
+    /// Waits until the home shard has applied all committed entries, at most once per request.
     pub(crate) async fn catch_up(&self, home: &Context) -> Result<(), Fault> {
         if self.usage.lock().current_shard != Some(home.shard()) {
             self.service().catch_up(home).await?;
@@ -125,7 +126,8 @@ impl Caller {
             .shard_for(&Target::Namespace(self.login.namespace.clone()))
     }
 
-    /// Admits the partitions of a request. With `catches_up`, reads in them are linearizable.
+    /// Creates the lookup for a request's partitions. With `catches_up`, reads in them are
+    /// linearizable.
     pub(crate) fn partitions(&self, catches_up: bool) -> Partitions<'_> {
         Partitions {
             caller: self,
@@ -137,12 +139,12 @@ impl Caller {
     }
 }
 
-/// Admits a request once for each shard.
+/// Looks up the partitions of one request, and admits the request only once per shard.
 pub(crate) struct Partitions<'a> {
     caller: &'a Caller,
     catches_up: bool,
     shards: BTreeMap<u32, Result<Context, Fault>>,
-    /// The shards that have caught up because a topic was missing.
+    /// The shards that were brought up to date because a topic seemed to be missing.
     current: BTreeSet<u32>,
     /// The partitions already found, by queue id and partition number.
     found: BTreeSet<(u64, i32)>,

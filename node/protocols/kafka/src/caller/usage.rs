@@ -1,6 +1,7 @@
 //! Bounds the work and memory of one request, however many items it repeats.
 //!
-//! Handlers spend steps and reserve memory before each item. Only the items beyond a limit fail.
+//! Handlers charge steps (units of work) and reserve memory before each item. Only the items beyond
+//! a limit fail.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,9 +20,9 @@ use crate::limits::{
     THROTTLE_MAX,
 };
 
-/// The steps charged for changing one object. With its admission, a change costs 16 steps.
+/// The work units (steps) charged for changing one object. With its admission, a change costs 16.
 const CHANGE_STEPS: usize = 11;
-/// Work of at least this many steps yields to other tasks first.
+/// Before work of at least this many steps (work units), a handler yields to other tasks.
 const LONG_STEPS: usize = 64;
 /// The combined size of a request and its response above which encoding is slow.
 const LARGE_BYTES: usize = 4 << 20;
@@ -32,7 +33,7 @@ pub(crate) struct Usage {
     steps: usize,
     /// Hashes of the objects that the request has changed.
     changed: BTreeSet<u128>,
-    /// The home shard that has caught up since the request arrived.
+    /// The home shard, once it has applied all entries committed before the request arrived.
     pub(crate) current_shard: Option<u32>,
     began: Option<Instant>,
     response_bytes: usize,

@@ -1,5 +1,5 @@
-//! The messages that gateways exchange. Tags are frozen, because nodes of different releases use
-//! them.
+//! The messages that gateways exchange. Their protobuf tags must never change, because nodes of
+//! different releases use them.
 
 use bytes::Bytes;
 use kafka_protocol::ResponseError as Code;
@@ -56,10 +56,10 @@ pub(crate) enum Kind {
     Widen(Widen),
     #[prost(message, tag = "16")]
     Marks(Marks),
-    /// Returns the same partitions with their offsets filled in.
+    /// Asks for the start and end offsets of these partitions. Returns them filled in.
     #[prost(message, tag = "17")]
     Ends(Ends),
-    /// Transactions that are open in a partition.
+    /// Reports transactions that are open in a partition, for their coordinator to resolve.
     #[prost(message, tag = "18")]
     Resolve(Marks),
 }

@@ -1,4 +1,4 @@
-//! The request table: the advertised versions of each request, and its handler.
+//! The table of supported Kafka requests: the advertised versions of each, and its handler.
 
 use bytes::Bytes;
 use futures::future::BoxFuture;

@@ -11,8 +11,8 @@ use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader, ReadBuf};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum blocks read ahead while looking for the end of the stream. Together they exceed the
-/// client's and the server's socket buffers.
+/// Maximum blocks read ahead to detect a disconnect. Their total must exceed both socket buffers,
+/// because EOF arrives only after the data in them.
 const BLOCKS_MAX: usize = 512;
 
 pub(super) struct Input<R> {
@@ -29,8 +29,8 @@ impl<R: AsyncRead + Unpin> Input<R> {
         }
     }
 
-    /// Waits for `duration`, and returns whether the client has closed the connection. Its data can
-    /// still be read.
+    /// Waits for `duration`, and returns whether the client has closed the connection. Data that it
+    /// sent before closing can still be read.
     pub(super) async fn pause(&mut self, duration: Duration, budget: &Share) -> bool {
         let deadline = Instant::now() + duration;
         let is_closed = timeout_at(deadline, self.read_ahead_to_eof(budget))

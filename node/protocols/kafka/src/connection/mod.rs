@@ -90,8 +90,8 @@ pub(crate) async fn serve(gateway: Arc<GatewayState>, accepted: KafkaConnection,
 async fn write_all(mut to: impl AsyncWrite + Unpin, mut pending: mpsc::Receiver<Pending>) {
     let mut is_open = true;
     while let Some((response, _busy)) = pending.recv().await {
-        // Await even after a close: a command is proposed only if awaited, and a producer without
-        // acks may have disconnected.
+        // Await the response even after a close. The write is proposed to Raft only if awaited, and
+        // an `acks=0` producer may have disconnected already.
         let Some(response) = response.await.filter(|_| is_open) else {
             is_open = false;
             pending.close();
@@ -179,7 +179,8 @@ impl Connection {
         if head.key == ApiKey::Produce {
             return produce::start(caller, &self.unconfirmed, head, &body).await;
         }
-        // Writing the response would fail, and lose the `acks=0` records that follow.
+        // Skip Metadata requests of a client that has disconnected. Writing the response would
+        // fail, and lose the `acks=0` records that follow.
         if head.key == ApiKey::Metadata && self.peer.is_gone.load(Ordering::Relaxed) {
             return Some(std::future::ready(Some(Response::default())).boxed());
         }
@@ -234,7 +235,7 @@ impl Connection {
             let mut frame = BytesMut::with_capacity(length);
             frame.extend_from_slice(key);
             fill(from, &mut frame, length).await?;
-            // Heartbeats and other tiny requests never wait.
+            // Heartbeats and other tiny requests need no memory permit, so they never wait.
             let permit = match length * factor > SMALL_BYTES_MAX {
                 true => Some(reserve().await),
                 false => None,

@@ -1,5 +1,4 @@
-//! Notices that a connection's credentials are no longer valid, even while it is idle (guarantee
-//! P13).
+//! Notices that a connection's credentials were revoked, even while it is idle (guarantee P13).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -38,7 +37,7 @@ async fn until_invalid(caller: Option<Caller>) -> Option<()> {
                 caller.service().await_access_change(&context).await;
                 continue;
             }
-            // Only the leader of shard 0 can confirm that credentials are invalid.
+            // Only the leader of shard 0 can confirm that credentials are invalid, so ask it.
             Err(fault) if fault.is_not_leader() => Box::pin(cluster::check_login(&caller)).await,
             Err(fault) => Err(fault),
         };

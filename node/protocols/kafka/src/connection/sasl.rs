@@ -35,7 +35,7 @@ const LAG_ATTEMPTS: u32 = 20;
 
 enum Step {
     None,
-    /// The handshake has chosen this mechanism.
+    /// The handshake has chosen this mechanism, and the client's first SASL message is expected.
     First(&'static str),
     Scram(Box<Exchange>),
     Failed,
@@ -137,7 +137,8 @@ impl Authentication {
             .ok()?
             .auth_bytes;
         let done = self.process_token(caller, seat, &token).await;
-        // Clients give up after a failed login, but reconnect after a closed connection.
+        // Close the connection on a transient error: clients give up after a failed login, but
+        // reconnect after a close.
         if done.as_ref().is_err_and(|it| {
             ![Code::SaslAuthenticationFailed, Code::IllegalSaslState].contains(&it.code)
         }) {
@@ -260,7 +261,8 @@ impl Authentication {
     }
 }
 
-/// The namespace if the client named one, the credentials, and the final server message.
+/// A parsed SASL login: the namespace if the client named one, the credentials, and the server's
+/// final message.
 pub(super) type Claim = (Option<String>, Credentials, String);
 
 /// Parses a PLAIN message (RFC 4616). The password may be a token.

@@ -76,7 +76,8 @@ impl Exchange {
             .strip_prefix(['n', 'y'])?
             .strip_prefix(',')?
             .split_once(',')?;
-        // This also refuses a mandatory extension, which would come first.
+        // Requiring the name first also rejects a mandatory SCRAM extension, which would precede
+        // it.
         let (name, _) = bare.strip_prefix("n=")?.split_once(',')?;
         (acting_as.is_empty() || acting_as.strip_prefix("a=") == Some(name)).then_some(())?;
         let binding = STANDARD.encode(first.strip_suffix(bare)?);
@@ -134,7 +135,8 @@ impl Exchange {
         let signature = sign(bits, &stored_key, transcript.as_bytes());
         let client_key =
             Vec::from_iter(proof.iter().zip(&signature).map(|(one, other)| one ^ other));
-        // librdkafka before 2.6.1 prepends its own nonce again.
+        // Compare only the end of the nonce, because librdkafka before 2.6.1 prepends its own nonce
+        // again.
         let has_nonce =
             find_attribute(unproven, "r").is_some_and(|nonce| nonce.ends_with(&self.nonce));
         let is_bound = find_attribute(unproven, "c") == Some(&self.binding)

@@ -62,7 +62,7 @@ impl Head {
             return None;
         }
         if let Some(old) = old {
-            // The length and the correlation id.
+            // The first 8 bytes, the length and the correlation id, are the same in every version.
             let (head, body) = frame.split_at(8);
             let mut downgraded = head.to_vec();
             old.downgrade(self.version, body, &mut downgraded)?;

@@ -28,14 +28,14 @@ use crate::state::group::{Group, Kind, LiveGroup, Member, Partition};
 use crate::wire::{text, topic_name};
 use crate::{ledger, share};
 
-/// The description of a group takes up to this many times its stored size.
+/// A group's description takes up to this many times its stored size in memory.
 const DESCRIBED_FACTOR: usize = 8;
 const CHANGE_PERMISSIONS: &[Permission] = &[Permission::Consume, Permission::Manage];
 
 pub(crate) async fn list(caller: &Caller, request: ListGroupsRequest) -> ListGroupsResponse {
     let service = caller.service();
     let mut groups = Vec::new();
-    // Clients query every node and merge the responses.
+    // Only the coordinator lists groups. Clients query every node and merge the responses.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListGroupsResponse::default();
     }

@@ -59,11 +59,12 @@ async fn expire_group(
 ) -> Result<(), Fault> {
     let service = &gateway.service;
     let prefix = offsets::committed_prefix(name);
-    // A group may have been active in history that was lost, so retention counts from the loss at
-    // the earliest.
+    // Count retention from the last data loss at the earliest, since the group may have been active
+    // in the history that was lost.
     let lost_at_ms = service.loss_time_ms(context, 0)?.unwrap_or(0);
     let is_old = |at_ms: u64| at_ms.max(lost_at_ms) + RETENTION_MS <= service.time_ms(context);
-    // A share group's progress is in its subscriptions, which only its deletion removes.
+    // Never expire a share group: its progress is in its subscriptions, which are removed only when
+    // the group is deleted.
     let is_idle = |live: &LiveGroup| {
         live.state_name() == "Empty"
             && live.group.kind() != Kind::Share

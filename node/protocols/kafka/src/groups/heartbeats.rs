@@ -25,8 +25,8 @@ use crate::wire::text;
 const LEAVE_EPOCH: i32 = -1;
 /// The epoch that a static member sends when it leaves temporarily.
 const STATIC_LEAVE_EPOCH: i32 = -2;
-/// How many new subscriptions one write of a share group records. Each write stores the whole
-/// group.
+/// The most new subscriptions that one write of a share group's state records. They are batched
+/// because each write stores the whole group.
 const SUBSCRIPTIONS_PER_WRITE: usize = 64;
 
 /// A heartbeat. Absent fields are unchanged.
@@ -185,7 +185,8 @@ async fn heartbeat(
             "the group is in use with another protocol",
         )
     };
-    // Matching may take long, so the group is not locked meanwhile.
+    // Lock the group only to find the member. Matching topics to a pattern may take long, so it
+    // runs without the lock.
     let find = |live: &mut LiveGroup| {
         if live.try_set_kind(kind) {
             live.find_member(&beat)
@@ -352,7 +353,8 @@ impl LiveGroup {
         if beat.epoch != 0 {
             let member = self.touch(&beat.id, beat.instance.as_deref())?;
             let is_assigned = |it: &Partition| member.assigned.binary_search(it).is_ok();
-            // The member may have missed the response that raised its epoch.
+            // Accept the previous epoch too, since the member may have missed the response that
+            // raised it.
             let is_behind =
                 beat.epoch == member.previous_epoch && beat.owned.iter().flatten().all(is_assigned);
             let is_current = beat.epoch < 0 || beat.epoch == member.epoch || is_behind;

@@ -15,8 +15,8 @@ use crate::state::connection::Matches;
 use crate::state::topics::{Topic, is_name};
 use crate::topics;
 
-/// Size limits to try in turn, since the library does not report a pattern's compiled size. Each
-/// comes with its cost in steps per [`NAME_BYTES_PER_STEP`] of a name.
+/// Regex size limits to try in turn, since the library does not report a pattern's compiled size.
+/// Each has its matching cost, in steps per [`NAME_BYTES_PER_STEP`] of a topic name.
 const SIZES: [(usize, usize); 3] = [(4 << 10, 1), (64 << 10, 16), (1 << 20, 256)];
 const NAME_BYTES_PER_STEP: usize = 16;
 /// A pattern up to this length that fits the smallest size limit needs no separate thread.
@@ -103,7 +103,8 @@ impl Matches {
             let is_match = if steps == 1 {
                 regex.is_match(name)
             } else {
-                // A clone has its own cache, which is large and is freed with the thread.
+                // Match with a clone of the regex, so that its large cache is freed when the thread
+                // ends.
                 let regex = regex.clone();
                 let name = name.clone();
                 run_blocking(caller, move || regex.is_match(&name)).await?
@@ -145,12 +146,14 @@ fn compile(pattern: &str, sizes: &[(usize, usize)]) -> Result<(Regex, usize), Fa
         .filter(|_| pattern.len() <= PATTERN_BYTES_MAX)
     {
         let build = |text: &str| RegexBuilder::new(text).size_limit(bytes).build();
-        // librdkafka puts each of its patterns in a group, and captures take memory.
+        // Make librdkafka's groups non-capturing: it wraps each pattern in one, and captures take
+        // memory.
         let plain = escape_quoted(pattern).replace("|(^", "|(?:^");
         // Compile it unanchored first, since the anchors' group would balance the parentheses of
         // `a)|(b`.
         match build(&plain).and_then(|_| build(&format!("^(?:{plain})$"))) {
-            // Matching stores the positions of all capture groups for each state.
+            // Limit the capture groups, because matching stores all their positions for each regex
+            // state.
             Ok(regex) if regex.captures_len() * bytes > CAPTURE_BYTES_MAX => {
                 return Err(Fault::new(
                     Code::InvalidRegularExpression,

@@ -78,8 +78,8 @@ async fn with_group<T>(
 ) -> Result<(T, Fence), Fault> {
     let slot = group_slot(gateway, context, name)?;
     let mut guard = slot.held.lock().await;
-    // The group is taken out, so that the next request reloads it if this one is cancelled or the
-    // write fails.
+    // Take the group out of its slot, so that the next request reloads it if this one is cancelled
+    // or the write fails.
     let mut held = load(gateway, context, name, guard.take()).await?;
     let done = work(&mut held.live);
     save(gateway, context, &mut held).await?;
@@ -154,8 +154,8 @@ async fn save(gateway: &GatewayState, context: &Context, held: &mut Held) -> Res
             .charge(OVERHEAD_BYTES + live.group.encoded_len());
     }
     if std::mem::take(&mut live.is_dirty) {
-        // Use the quota reserve: members must be able to rejoin when the namespace is at its quota,
-        // and a share group frees space by consuming.
+        // Let existing groups and share groups use the quota's reserve. Members must be able to
+        // rejoin when the namespace is at its quota, and a share group frees space by consuming.
         let drains = held.place.version != 0 || live.group.kind() == Kind::Share;
         let quota_use = if drains {
             QuotaUse::Reserve

@@ -1,4 +1,4 @@
-//! Committed offsets. Each is a key of the ledger, with a JSON value.
+//! Committed consumer offsets. Each is a KV key with a JSON value, accessed through `ledger`.
 //!
 //! A transaction keeps its offsets under separate keys until it is decided.
 
@@ -38,8 +38,8 @@ use crate::state::group::{Committer, Kind, LiveGroup};
 use crate::state::topics::is_name;
 use crate::wire::{text, topic_name};
 
-/// Maximum offsets per write. Each may also delete a pending key, and the conditions count towards
-/// the limit too.
+/// Maximum offsets per KV transaction. Each may take two of its parts, a put and a delete, and the
+/// conditions count towards the limit too.
 const KEYS_PER_WRITE: usize = TRANSACTION_PARTS_MAX / 2 - 2;
 /// Maximum attempts at a commit that conflicts with changes to its group.
 const ATTEMPTS_MAX: u32 = 5;
@@ -54,10 +54,11 @@ pub(crate) struct Offset {
     pub(super) offset: i64,
     leader_epoch: i32,
     metadata: String,
-    /// See [`quorate_machine::read::LogInfo::origin`].
+    /// The id that distinguishes the topic from others that had its name; see
+    /// [`quorate_machine::read::LogInfo::origin`].
     origin: u64,
     pub(super) committed_at_ms: u64,
-    /// When the group first committed in this partition, if that was an earlier commit.
+    /// When the group first committed an offset in this partition; `None` if this is that commit.
     #[serde(skip_serializing_if = "Option::is_none")]
     since_ms: Option<u64>,
     /// The KV version with which the offset was first written; 0 means the version of its current
@@ -127,7 +128,7 @@ pub(super) fn committed_prefix(group: &str) -> String {
     format!("{KAFKA_OFFSET_PREFIX}{}/", hash_name(group))
 }
 
-/// The prefix of a group's offsets in the transactions of one producer, or of all.
+/// The key prefix of a group's uncommitted offsets, in the transactions of one producer or of all.
 fn pending_prefix(group: &str, producer: Option<i64>) -> String {
     format!(
         "{}{}/{}",
@@ -150,8 +151,8 @@ pub(super) async fn read(
     Ok(all)
 }
 
-/// Puts offsets under one prefix and deletes them under another, unless the state behind a `Fence`
-/// has changed.
+/// Writes offsets under the key prefix `to`, and deletes them under `from`. Fails if the group or
+/// transaction state in `fences` has changed.
 pub(super) async fn write(
     service: &Service,
     context: &Context,
@@ -268,14 +269,14 @@ pub(crate) async fn store(
     }
 }
 
-/// Carries over the time of the group's first commit. After data loss, it shows whether the group
-/// was already reading the topic.
+/// Copies the time of the group's first commit from the stored offsets to the new ones. After data
+/// loss, it shows whether the group was already reading the topic.
 async fn keep_first_commits(
     service: &Service,
     context: &Context,
     all: &mut [Offset],
 ) -> Result<(), Fault> {
-    // In format version 6, a value cannot grow once the quota is reached.
+    // Skip this in format version 6, where a value cannot grow once the quota is reached.
     if service.active_version(context)? < JOINS {
         return Ok(());
     }
@@ -291,7 +292,7 @@ async fn keep_first_commits(
     Ok(())
 }
 
-/// Commits or discards the pending offsets of a transaction that is decided.
+/// Commits or discards a transaction's pending offsets, once it has committed or aborted.
 pub(crate) async fn resolve(
     service: &Service,
     context: &Context,
@@ -466,7 +467,7 @@ macro_rules! fetch_group {
         .await
         .map_err(Fault::for_coordinator);
         let code = found.code();
-        // Version 1 can report errors only per partition.
+        // OffsetFetch version 1 can report errors only per partition, so repeat the error for each.
         let failed = wanted
             .iter()
             .flatten()

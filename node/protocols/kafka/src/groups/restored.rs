@@ -37,7 +37,8 @@ pub(super) async fn correct_all(
             && let Ok(first) = service.log(context, &commit.topic)
             && partition < first.partitions
         {
-            // A partition can survive the loss of its topic's definition and commits.
+            // Without a commit, start a topic that may replace a lost one at 0: a partition's
+            // records can survive the loss of its topic's definition and commits.
             if commit.offset < 0 && may_replace_lost_topic(service, context, &commit.topic)? {
                 commit.offset = 0;
             }
@@ -64,31 +65,32 @@ pub(super) async fn correct_all(
             origin,
         };
         match known.update(key, ends.remove(&place)) {
-            // The group read the topic before the loss, or before this partition existed.
+            // The group has no commit here, but read the topic before the loss or before this
+            // partition existed. Start at the oldest record.
             Some(end) if commit.offset < 0 && was_reading(end) => {
                 commit.offset = end.start.cast_signed()
             }
             Some(end) => commit.offset = corrected_offset(commit, end, lost_at_ms),
-            // Do not delay a group that is new to the topic: a late start would skip records of
-            // healthy partitions.
+            // The partition's bounds are unknown. Do not delay a group that is new to the topic,
+            // because a late start would skip records of healthy partitions.
             None if commit.offset < 0 && !oldest.contains_key(&place.0) => {}
             None if is_recent(service, context, lost_at_ms) => {
                 return Err(Code::CoordinatorLoadInProgress.into());
             }
-            // An idle partition keeps its old commit, which must not block the other partitions
-            // whenever its shard is down.
+            // Long after the loss, return the commit unchecked. An idle partition keeps its old
+            // commit, which must not block the other partitions whenever its shard is down.
             None => {}
         }
     }
     Ok(())
 }
 
-/// Returns the offset at which a group should continue.
+/// The offset at which a group should continue in a partition, given its commit and a data loss.
 pub(super) fn corrected_offset(commit: &Offset, partition: &End, lost_at_ms: u64) -> i64 {
     let start = partition.start.cast_signed();
     let is_outdated = match commit.offset {
         _ if !may_predate_loss(commit, lost_at_ms) => false,
-        // The commit may have been lost together with the partition.
+        // The group has no commit, but one may have been lost together with the partition.
         ..0 => is_new_since_loss(
             partition.created_at_ms,
             partition.skipped.first() == Some(&0),
@@ -145,7 +147,8 @@ fn may_predate_loss(commit: &Offset, lost_at_ms: u64) -> bool {
     commit.version / NUMBERS_PER_MS < lost_at_ms && commit.committed_at_ms < lost_at_ms + SKEW_MS
 }
 
-/// Whether all records of a partition are from after this loss, or after one shortly before it.
+/// Whether all of a partition's records were written after this data loss, or after another shortly
+/// before it.
 fn is_new_since_loss(created_at_ms: u64, has_jumped: bool, lost_at_ms: u64) -> bool {
     created_at_ms >= lost_at_ms || has_jumped && created_at_ms + LOST_OFFSETS_MS >= lost_at_ms
 }

@@ -26,7 +26,7 @@ use crate::wire::{message_sets, topic_name};
 /// [`POLL_INTERVAL`].
 const REREAD_AFTER: Duration = Duration::from_millis(10);
 
-/// The delay is also at least this multiple of the last read's duration.
+/// The delay before a fetch reads again is at least this multiple of the last read's duration.
 const REREAD_FACTOR: u32 = 10;
 
 /// How often a fetch polls if it could not register a watch, or reserve memory for waiting.
@@ -35,9 +35,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const GAP_READS_MAX: usize = 32;
 /// Maximum gaps for which a connection remembers its progress.
 const GAPS_MAX: usize = 64;
-/// The first version with topic ids.
+/// The first Fetch version that names topics by id.
 const BY_ID: i16 = 13;
-/// Clients that send an older version may mistake a commit marker for a record.
+/// The first Fetch version whose clients reliably skip commit markers. Older ones may mistake a
+/// marker for a record.
 const SKIPS_MARKERS: i16 = 11;
 
 type Source = Result<(Context, Option<Watch>), Fault>;
@@ -113,7 +114,7 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
             let began = Instant::now();
             let (response, bytes, has_failed) = read_all(caller, &request, &sources);
             read_time = began.elapsed();
-            // The response is copied once more when it is encoded.
+            // Count the bytes twice, because the response is copied once more when it is encoded.
             (
                 (response, bytes, has_failed),
                 2 * bytes + ITEM_BYTES * (sources.len() + request.topics.len()),
@@ -145,7 +146,8 @@ pub(crate) async fn fetch(caller: &Caller, mut request: FetchRequest) -> FetchRe
                 .values()
                 .map(|context| Box::pin(service.deposed(context))),
         ));
-        // A stopping node may still count as the leader, so respond now: waiting again would spin.
+        // Respond at once if this node is deposed or stopping. A stopping node may still count as
+        // the leader, so waiting again would spin.
         if let Ok(Either::Right(_)) =
             timeout_at(deadline, select(select_all(changes), deposed)).await
         {

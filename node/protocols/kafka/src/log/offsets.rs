@@ -85,8 +85,8 @@ pub(crate) async fn list(caller: &Caller, request: ListOffsetsRequest) -> ListOf
     build!(ListOffsetsResponse { topics })
 }
 
-/// The search for ListOffsets version 0, whose clients treat -1 as the end and may write records
-/// without timestamps. Kafka also rounds down.
+/// Finds an offset by time for ListOffsets version 0, whose clients treat -1 as the end and may
+/// write records without timestamps. Like Kafka, it rounds down.
 async fn search_in_version_0(
     caller: &Caller,
     context: &Context,
@@ -156,7 +156,8 @@ async fn search(
     let service = caller.service();
     let mut from_time_ms = time.max(0).cast_unsigned();
     let mut found = (-1, -1);
-    // The records of an ordinary queue may have event times that its index lacks.
+    // Only a Kafka topic can use the time index. The records of an ordinary queue may have
+    // timestamps that its index lacks, so scan it from the start.
     let mut offset = if log.settings.is_some() {
         service.offset_at(context, &log.name, from_time_ms)?
     } else {
@@ -176,7 +177,7 @@ async fn search(
             .records(context, &log.name, wanted)
             .map_err(Fault::from)
         {
-            // Retention has overtaken the search. Clients retry this code.
+            // Retention deleted the records during the search. Return a code that clients retry.
             Err(fault) if fault.code == Code::OffsetOutOfRange => Err(Code::KafkaStorageError)?,
             records => records?,
         };
@@ -192,7 +193,7 @@ async fn search(
                         return Ok(found);
                     }
                 } else if time == LATEST_TIME && found.1 < 0 {
-                    // As in Kafka, for a log without timestamps.
+                    // If no record has a timestamp, return the first offset, as Kafka does.
                     found.1 = offset.cast_signed();
                 }
             }

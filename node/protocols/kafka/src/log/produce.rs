@@ -28,8 +28,8 @@ use crate::transactions;
 use crate::wire::decode::Batch;
 use crate::wire::{self, message_sets, topic_name};
 
-/// Clients that send an older version, such as kafka-python 2.0, may not retry
-/// `KAFKA_STORAGE_ERROR`.
+/// The first Produce version whose clients retry `KAFKA_STORAGE_ERROR`. Older ones, such as
+/// kafka-python 2.0, may not.
 const RETRIES_STORAGE_ERRORS: i16 = 8;
 /// Larger batches are decompressed on a separate thread, since decompression cannot yield and its
 /// time also grows with its input.
@@ -62,7 +62,7 @@ pub(crate) async fn start(
             .map(|(name, _)| 2 * name.len())
             .sum::<usize>();
     if response_bytes > SMALL_BYTES_MAX {
-        // Waiting cannot deadlock, since responses need no further memory to be sent.
+        // Waiting for memory here cannot deadlock, since responses need no more of it to be sent.
         let permit = caller
             .gateway
             .budgets()

@@ -9,14 +9,14 @@ use parking_lot::Mutex;
 use crate::fault::Fault;
 use crate::limits::REQUEST_PARTITIONS_MAX;
 
-/// How many consecutive out-of-order batches get a retriable error: twice the four that can follow
-/// a failed one.
+/// How many consecutive out-of-order batches get a retriable error. It is twice the four that a
+/// producer can have in flight behind a failed one.
 const GAPS_MAX: u8 = 8;
 
 /// Identifies a sequence of batches: topic, partition, producer and epoch.
 type Lane = (String, i32, u64, u32);
 
-/// The lanes of one connection that have a batch without a final result.
+/// Tracks, for one connection, each producer and partition that has a batch without a final result.
 #[derive(Default)]
 pub(crate) struct Unconfirmed(Mutex<BTreeMap<Lane, Batches>>);
 
@@ -28,7 +28,7 @@ struct Batches {
 }
 
 impl Unconfirmed {
-    /// Returns whether the batch follows an unconfirmed one.
+    /// Registers a batch, and returns whether it follows an unconfirmed one.
     ///
     /// A partition lets an unknown producer start at any sequence number. If the first of several
     /// pipelined batches fails, the next must not be mistaken for that start.
@@ -59,7 +59,8 @@ impl Unconfirmed {
         let is_gap = |fault: &Fault| fault.code == Code::OutOfOrderSequenceNumber;
         let fault = match result {
             Err(fault) if fault.code.is_retriable() || is_gap(&fault) => fault,
-            // The client does not resend this batch, so no retry can close its gap.
+            // The client does not resend an invalid batch, so no retry can close the gap in its
+            // sequence numbers.
             Err(fault) if fault.code == Code::InvalidRecord => {
                 let gaps = GAPS_MAX;
                 all.insert(lane, Batches { oldest: None, gaps });

@@ -37,12 +37,12 @@ const CONCURRENCY: usize = 64;
 const BACKOFF_MS: u64 = 1;
 const OPEN_EPOCH: i32 = 0;
 const CLOSE_EPOCH: i32 = -1;
-/// A fetch polls while it cannot acquire messages that are ready, since its empty receives would
-/// wake it. The interval doubles within this range.
+/// The polling interval of a fetch that cannot acquire the ready messages, doubling within this
+/// range. It cannot wait for changes, since its own empty receives would wake it.
 const POLL_INTERVAL: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
 /// How often an idle fetch checks that the node has its quorum, and the caller its grant.
 const IDLE_CHECK: Duration = Duration::from_secs(10);
-/// The pause of a client whose fetch cannot wait.
+/// How long to throttle a client whose share fetch found no records and cannot wait for any.
 const THROTTLE: Duration = Duration::from_millis(200);
 
 /// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
@@ -131,7 +131,7 @@ pub(crate) async fn unsubscribe(
     Ok(())
 }
 
-/// Takes the session out of its connection for one request.
+/// Takes the share session out of its connection's state for the duration of one request.
 async fn take_session(
     caller: &Caller,
     group: Option<&GroupId>,
@@ -275,7 +275,8 @@ impl Session {
                 let needs_one = count == request.max_records as u32;
                 let acquired = async {
                     let source = source.as_ref().map_err(Clone::clone)?;
-                    // Even an empty receive costs log entries.
+                    // Check for ready messages first, because even an empty receive costs Raft log
+                    // entries.
                     if !source.has_ready(caller.service())? {
                         return Ok(None);
                     }
@@ -310,7 +311,8 @@ impl Session {
             let deposed = led.map(|it| Box::pin(caller.service().deposed(&it.context)));
             let woken = select(select_all(changes), select_all(deposed));
             let woken = timeout_at(deadline.min(Instant::now() + IDLE_CHECK), woken).await;
-            // A stopping node may still count as the leader, so waiting again would spin.
+            // Stop waiting if this node is deposed or stopping. A stopping node may still count as
+            // the leader, so waiting again would spin.
             if let Ok(Either::Right(_)) = woken {
                 deadline = Instant::now();
             }

@@ -82,7 +82,8 @@ impl Source {
         found
     }
 
-    /// Whether messages are ready. The next heartbeat creates a missing subscription.
+    /// Whether messages are ready. False for a missing subscription, which the next heartbeat
+    /// creates.
     pub(super) fn has_ready(&self, service: &Service) -> Result<bool, Fault> {
         service.term(&self.context)?;
         match service.ready(&self.context, &self.log.name, &self.subscription) {
@@ -91,8 +92,8 @@ impl Source {
         }
     }
 
-    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first may
-    /// be larger.
+    /// Leases up to `count` records and `bytes`, if any are ready. With `needs_one`, the first
+    /// record may exceed `bytes`.
     pub(super) async fn acquire(
         &self,
         caller: &Caller,
@@ -176,9 +177,9 @@ impl Source {
         Ok((acquired.count > 0).then_some(acquired))
     }
 
-    /// Releases leases, given by position and token, without counting an attempt. A receive
-    /// includes the message that crosses its byte limit, but a client rejects an oversized
-    /// response.
+    /// Releases leases, given by position and token, without counting an attempt. This returns the
+    /// surplus of a receive, which may exceed its byte limit by one message; a client would reject
+    /// that response.
     async fn release(&self, service: &Service, leases: impl Iterator<Item = (u64, u64)>) {
         let range = |(first_position, first_token)| Range {
             first_position,

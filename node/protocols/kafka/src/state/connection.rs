@@ -28,15 +28,16 @@ pub(crate) struct Peer {
     pub(crate) is_gone: AtomicBool,
 }
 
-/// Cached results of a connection's last pattern. The pattern and the names are stored as hashes.
+/// Caches which topics match a connection's last subscription pattern. The pattern and the topic
+/// names are stored as hashes.
 #[derive(Default)]
 pub(crate) struct Matches {
     pub(crate) pattern: u128,
     pub(crate) by_name: BTreeMap<u128, bool>,
 }
 
-/// Offset ranges without records, by shard and queue. The oldest formats cannot tell a client to
-/// skip them.
+/// Known offset ranges without records, by shard and queue. They are remembered because the oldest
+/// record formats cannot tell a client to skip them.
 type Gaps = BTreeMap<(u32, u64), std::ops::Range<u64>>;
 
 /// A topic id and a partition.
@@ -51,7 +52,7 @@ pub(crate) struct Session {
     pub(crate) epoch: i32,
     pub(crate) wanted: BTreeSet<Key>,
     pub(crate) leases: BTreeMap<Key, Leases>,
-    /// Rotates the partition that is read first.
+    /// A counter that rotates which partition is read first, so that none starves.
     pub(crate) turn: usize,
 }
 

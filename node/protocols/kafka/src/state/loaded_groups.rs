@@ -9,7 +9,8 @@ use tokio::sync::Notify;
 use super::group::LiveGroup;
 use crate::ledger::StateLocation;
 
-/// Namespace, name and shard. A namespace that is created again may be in another shard.
+/// Identifies a loaded group: namespace, group name and shard. The shard is included because a
+/// recreated namespace may be in another.
 pub(crate) type SlotKey = (String, String, u32);
 
 /// The groups in memory.
@@ -23,7 +24,7 @@ pub(crate) struct Slot {
 }
 
 pub(crate) struct Held {
-    /// The shard and the term in which it was loaded.
+    /// The shard and the Raft term in which the group was loaded.
     pub(crate) term: (u32, u64),
     pub(crate) place: StateLocation,
     pub(crate) live: LiveGroup,

@@ -1,4 +1,4 @@
-//! The bounds of partitions' offsets.
+//! The start and end offsets of partitions, and a cache of the last known ones.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,8 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// Counts the offsets in use from `offset` on, excluding those that retention has deleted.
+    /// The consumer lag at `offset`: the offsets in use from there on, excluding those that
+    /// retention has deleted.
     pub(crate) fn lag(&self, offset: u64) -> u64 {
         let from = offset.max(self.start);
         let (ranges, _) = self.skipped.as_chunks();

@@ -10,8 +10,8 @@ use tokio::time::Instant;
 use twox_hash::XxHash3_64;
 use uuid::Uuid;
 
-/// The last topic metadata from the home shards, by namespace and by the hash in a topic's id. It
-/// lets clients find the leaders of other shards while a home shard is down.
+/// A cache of topic metadata, by namespace and by the hash in the topic id. It lets clients find
+/// partition leaders in other shards while the namespace's home shard is down.
 #[derive(Default)]
 pub(crate) struct TopicCache(pub(crate) Mutex<BTreeMap<(String, u64), Topic>>);
 
@@ -31,7 +31,8 @@ pub(crate) fn hash(name: &str) -> u64 {
 pub(crate) struct Topic {
     #[prost(string, tag = "1")]
     pub(crate) name: String,
-    /// See [`quorate_machine::read::LogInfo::origin`].
+    /// The id that distinguishes the topic from others that had its name; see
+    /// [`quorate_machine::read::LogInfo::origin`].
     #[prost(uint64, tag = "2")]
     pub(crate) origin: u64,
     #[prost(uint32, tag = "3")]
@@ -81,7 +82,7 @@ impl WithholdReason {
 /// Expiry time and reason, by the hash of the topic's name.
 type Topics = BTreeMap<u64, (Instant, WithholdReason)>;
 
-/// The withheld topics in memory, by namespace.
+/// The topics that must not be auto-created for now, by namespace. Kept in memory only.
 #[derive(Default)]
 pub(crate) struct Withheld(Mutex<BTreeMap<String, Topics>>);
 

@@ -13,15 +13,15 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A namespace and a transactional id.
 type Key = (String, String);
 
-/// When to check each transactional id. A deadline may be early, but
-/// never late.
+/// When the coordinator must next check each transactional id. A check may come early, but never
+/// late.
 #[derive(Default)]
 pub(crate) struct Deadlines(Mutex<BTreeMap<Key, Instant>>);
 
 impl Deadlines {
     pub(crate) fn add(&self, key: Key, in_ms: u64) {
-        // Wait at least one interval, since the deciding request usually completes the
-        // transaction by then.
+        // Wait at least one interval, since the request that commits or aborts the transaction
+        // usually completes it by then.
         let at = Instant::now() + Duration::from_millis(in_ms).max(CHECK_INTERVAL);
         self.0
             .lock()
@@ -44,7 +44,8 @@ impl Deadlines {
 #[derive(Clone, Default)]
 pub(crate) struct Announced(Arc<Mutex<BTreeMap<Key, Instant>>>);
 
-/// An entry of [`Announced`]. Each connection holds only its latest, which bounds the map.
+/// A connection's handle to an entry in [`Announced`]. Each connection holds only its latest, which
+/// bounds the map.
 pub(crate) struct Announcement {
     all: Announced,
     key: Key,

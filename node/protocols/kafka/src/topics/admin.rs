@@ -214,7 +214,7 @@ async fn grow_namespace(caller: &Caller, context: &Context, partitions: u32) -> 
         );
         if fault.code == Code::TopicAuthorizationFailed { Fault::new(Code::PolicyViolation, advice) } else { fault }
     })?;
-    // Shard 0 has added the partitions, but a home in another shard learns of them a little later.
+    // Wait until the namespace's home shard learns of the partitions that shard 0 has added.
     let deadline = Instant::now() + CALL_TIMEOUT;
     while caller.service().partition_shards(context).await?.len() < partitions as usize {
         if Instant::now() >= deadline {

@@ -179,7 +179,8 @@ pub(crate) async fn describe(
         });
         configs.shrink_to_fit();
         if caller.version == 0 {
-            // In version 0, this field instead says whether the value is the default.
+            // In DescribeConfigs version 0, `config_source` is a flag that says whether the value
+            // is the default.
             configs.iter_mut().for_each(|it| {
                 it.config_source = (it.config_source == settings::config_source_code(false)).into()
             });

@@ -1,4 +1,5 @@
-//! Topics: every queue whose name Kafka allows. Those that Kafka clients create are log queues.
+//! Kafka's view of queues: each queue whose name Kafka allows is a topic. Topics that Kafka clients
+//! create are log queues.
 
 pub(crate) mod acls;
 pub(crate) mod admin;
@@ -42,8 +43,8 @@ pub(crate) async fn list(
         .collect())
 }
 
-/// A queue, unless it is missing or hidden. A namespace that is moving gives an error instead,
-/// because clients drop what they have queued for a missing topic.
+/// Looks up a topic's queue; `None` if it is missing or hidden. While its namespace is moving, this
+/// fails instead, because clients drop their buffered records for a missing topic.
 pub(crate) fn find_log(
     service: &Service,
     context: &Context,
@@ -70,7 +71,7 @@ pub(crate) async fn find(caller: &Caller, names: Option<Vec<String>>) -> (Vec<To
     };
     let (topics, is_current) = listed.unwrap_or_default();
     if !is_current {
-        // A follower may lack a new topic that this node has cached.
+        // Add the cached topics, since the follower that answered may lack a new one.
         let remembered = keys.iter().filter_map(|key| known.get(key).cloned());
         let all = BTreeMap::from_iter(
             topics
@@ -127,7 +128,7 @@ pub(crate) async fn names_in_replicas(
         let topics = list(caller.service(), &context, None)
             .await
             .unwrap_or_default();
-        // If this exceeds the request's budget, the next step fails.
+        // Ignore an exhausted work budget here; the request's next charge fails instead.
         drop(caller.charge_steps(topics.len() / 4).await);
         let mut known = caller.gateway.topics.0.lock();
         for topic in topics {

@@ -91,7 +91,7 @@ pub(crate) async fn list(
 ) -> ListTransactionsResponse {
     let service = caller.service();
     let mut transaction_states = Vec::new();
-    // Clients query every node and merge the responses.
+    // Only the coordinator lists transactions. Clients query every node and merge the responses.
     if service.other_leader(caller.home_shard()).await.is_some() {
         return ListTransactionsResponse::default();
     }
@@ -178,7 +178,8 @@ pub(crate) async fn describe_producers(
         for partition_index in topic.partition_indexes {
             let find = async {
                 let context = match led.find(&topic.name, partition_index).await {
-                    // `kafka-transactions find-hanging` asks followers too.
+                    // Answer from a follower's replica too, because
+                    // `kafka-transactions find-hanging` asks followers.
                     Err(fault) if fault.is_not_leader() => {
                         permit_any(&admitted.clone()?, &topic.name)?;
                         caller.replica(partition_index)?

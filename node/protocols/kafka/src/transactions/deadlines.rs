@@ -1,4 +1,4 @@
-//! Aborts transactions that have timed out, and completes decided ones that no request completed.
+//! Aborts transactions that have timed out, and finishes commits and aborts that were interrupted.
 
 use std::sync::Arc;
 

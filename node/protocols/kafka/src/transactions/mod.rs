@@ -34,15 +34,16 @@ pub(crate) use deadlines::deadline_loop;
 /// The name under which transaction states are stored in the `ledger`.
 const KIND: &str = "transaction";
 
-/// See [`quorate_machine::command::Sequence::owner`]. A transactional id owns its producer, so that
-/// any user with a grant on the id can take over. Any other producer belongs to its user.
+/// Computes the owner of a producer id ([`quorate_machine::command::Sequence::owner`]). It is the
+/// transactional id if there is one, so that any user with a grant on that id can take over, and
+/// otherwise the user.
 pub(crate) fn owner(context: &Context, transactional_id: Option<&str>) -> u64 {
     let name = match (transactional_id, context.principal()) {
         (Some(id), _) => [KIND, "/", id].concat(),
         (None, Principal::User(user)) => ["user/", &user.name].concat(),
         (None, _) => return 0,
     };
-    // Users choose their ids, so they must not be able to find a collision.
+    // Use a cryptographic hash: users choose their ids, and must not be able to find a collision.
     let digest = ring::digest::digest(&ring::digest::SHA256, name.as_bytes());
     digest
         .as_ref()
@@ -63,7 +64,7 @@ enum Phase {
     CompleteAbort = 5,
 }
 
-/// The stored state of a transactional id. Tags are frozen.
+/// The stored state of a transactional id. The protobuf tags must never change.
 #[derive(Clone, prost::Message)]
 struct State {
     #[prost(string, tag = "1")]
@@ -80,7 +81,7 @@ struct State {
     timeout_ms: i32,
     #[prost(enumeration = "Phase", tag = "6")]
     phase: i32,
-    /// See [`Mark::serial`].
+    /// The transaction's serial number, which grows with each transaction; see [`Mark::serial`].
     #[prost(uint64, tag = "7")]
     serial: u64,
     #[prost(uint64, tag = "8")]
@@ -93,7 +94,8 @@ struct State {
     /// The home shard's data loss epoch when this state was stored.
     #[prost(uint64, tag = "11")]
     data_loss_epoch: u64,
-    /// The last recovery of each shard of `partitions`, when the transaction first used it.
+    /// For each shard in `partitions`, its last recovery when the transaction first used it. A
+    /// later recovery may have lost records.
     #[prost(btree_map = "uint32, uint64", tag = "12")]
     recoveries: BTreeMap<u32, u64>,
 }
@@ -136,12 +138,12 @@ impl Transaction {
             .state
             .due_ms(own.data_loss_epoch)
             .is_some_and(|due| due <= own.now_ms());
-        // After a data loss, the producer may be in a transaction that is missing records or
-        // partitions.
+        // If the shard has lost data since this state was stored, the producer's transaction may be
+        // missing records or partitions.
         let is_lost = own.exists() && own.state.data_loss_epoch != own.data_loss_epoch;
         if is_lost {
-            // Later epochs may already have been issued, so jump to the last one, after which the
-            // id gets a new producer.
+            // Later epochs may have been issued and lost, so jump to the highest. The transactional
+            // id then gets a new producer id.
             own.fence_with(i16::MAX.into(), false).await?;
         } else if own.state.phase() == Phase::Ongoing && (is_late || own.may_lack_records()) {
             own.fence(true).await?;
@@ -212,7 +214,8 @@ impl Transaction {
             .await
     }
 
-    /// Raises the epoch, which aborts an open transaction.
+    /// Raises the producer epoch, which aborts an open transaction. With `may_return`, the fenced
+    /// producer may ask for the new epoch.
     async fn fence(&mut self, may_return: bool) -> Result<(), Fault> {
         self.fence_with((self.state.epoch + 1).min(i16::MAX.into()), may_return)
             .await
@@ -251,7 +254,7 @@ impl Transaction {
         .await
     }
 
-    /// Applies the decision, if there is one, to the partitions and groups.
+    /// Applies a decided commit or abort to the transaction's partitions and consumer groups.
     async fn complete(&mut self) -> Result<(), Fault> {
         let (marker, phase) = match self.state.phase() {
             Phase::PrepareCommit => (Marker::Commit, Phase::CompleteCommit),

@@ -69,7 +69,8 @@ pub(crate) async fn abort(
         return Ok(false);
     }
     own.fence(true).await.or(Err(CommandError::Unknown))?;
-    // The decision is durable. If a partition is down, the deadline task completes it.
+    // The abort is already durable, so ignore errors. If a partition is down, the deadline task
+    // completes it.
     drop(own.complete().await);
     Ok(true)
 }

@@ -21,8 +21,7 @@ use crate::state::GatewayState;
 use crate::{cluster, ledger};
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// A shard is scanned again after this multiple of the last scan's duration, within the bounds
-/// below.
+/// The pause before a shard is scanned again, as a multiple of the last scan's duration.
 const PAUSE_FACTOR: u32 = 100;
 const PAUSE_MIN: Duration = Duration::from_secs(10);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
@@ -53,7 +52,8 @@ pub(crate) async fn resolve_loop(gateway: Arc<GatewayState>) {
     loop {
         sleep(INTERVAL).await;
         searched.retain(|_, until| *until > Instant::now());
-        // The recovery or restore of a data shard changes the catalogue.
+        // Scan again whenever the catalogue changes, as it does when a data shard is recovered or
+        // restored.
         let revision = gateway.service.directory().catalogue().revision;
         for (shard, term) in gateway.service.led_shards() {
             let key = (shard, term, revision);
@@ -151,7 +151,7 @@ pub(crate) async fn resolve(
 
 async fn decide_marker(mut own: Transaction, report: &Mark) -> Result<Option<Marker>, Fault> {
     if !own.exists() {
-        // The state changed while it was being read.
+        // The transaction's state changed while it was being read, so have the caller retry.
         return Err(Code::ConcurrentTransactions.into());
     }
     if own.state.serial != report.serial || own.state.producer.cast_unsigned() != report.producer {

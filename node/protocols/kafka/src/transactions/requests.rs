@@ -140,8 +140,8 @@ async fn new_producer(caller: &Caller, context: &Context) -> Result<i64, Fault> 
             },
         )
         .await?;
-    // Before format version 7, a data shard that is created again after a restore repeats its
-    // versions.
+    // Add an offset derived from the shard's identity. Before format version 7, a data shard that
+    // is recreated after a restore repeats its KV versions.
     let catalogue = caller.service().directory().catalogue();
     let identity = catalogue
         .layout
@@ -168,7 +168,8 @@ pub(crate) async fn init_producer_id(
                 permitted.map_err(|_| Code::ClusterAuthorizationFailed)?;
                 Ok((new_producer(caller, &context).await?, 0))
             };
-            // Without a transactional id there is no coordinator to look for.
+            // Make the client retry on the same node: without a transactional id, it has no
+            // coordinator to look for.
             let retried = |it: Fault| {
                 if it.code.is_retriable() {
                     Code::CoordinatorLoadInProgress.into()
@@ -222,7 +223,7 @@ async fn init(
             own.save().await?;
         }
     }
-    // The last epoch is reserved for fencing.
+    // Allocate a new producer id before the epochs run out. The highest is reserved for fencing.
     if !own.exists() || own.state.epoch >= i32::from(i16::MAX) - 1 {
         own.state.producer = new_producer(caller, &own.context).await?;
         own.state.epoch = 0;
@@ -391,8 +392,8 @@ pub(crate) async fn commit_offsets(
 ) -> TxnOffsetCommitResponse {
     let mut serial = None;
     let mut stored = store_offsets(caller, &request, &mut serial).await;
-    // Retry here, since librdkafka adds partitions concurrently and would wait 500 ms before its
-    // own retry.
+    // Retry a write conflict here. librdkafka adds partitions concurrently, and would wait 500 ms
+    // before its own retry.
     if stored.as_ref().is_err_and(Fault::is_conflict) {
         stored = store_offsets(caller, &request, &mut serial).await;
     }
@@ -437,8 +438,8 @@ pub(crate) async fn end(caller: &Caller, request: EndTxnRequest) -> EndTxnRespon
                     Phase::PrepareAbort
                 });
                 own.save().await?;
-                // The decision is durable. If a partition is down, a later request or the deadline
-                // task completes it.
+                // The commit or abort is already durable, so ignore errors. If a partition is down,
+                // a later request or the deadline task completes it.
                 drop(own.complete().await);
                 Ok(())
             }

@@ -42,8 +42,8 @@ pub(super) fn decompress(
     }
 }
 
-/// Like [`snappy`]. Empty blocks cost time too, so the stream counts as truncated once it is mostly
-/// padding.
+/// Decompresses gzip, with the same result as [`snappy`]. Empty blocks cost time too, so a stream
+/// that is mostly padding counts as truncated.
 fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
     while out.len() <= bytes_max {
@@ -63,7 +63,8 @@ fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> 
     Ok(out.len())
 }
 
-/// Returns the decompressed length, or stops early with a length above `bytes_max`.
+/// Decompresses snappy into `out`. Returns the decompressed length, or stops early with a length
+/// above `bytes_max`.
 fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let framed = bytes.strip_prefix(XERIAL).and_then(|rest| rest.get(8..));
     let mut rest = Reader(framed.unwrap_or(bytes));

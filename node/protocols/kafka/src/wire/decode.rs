@@ -58,7 +58,7 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
         times: (i64::MAX, i64::MIN),
         ..Batch::default()
     };
-    // Stored timestamps take more space, since they are absolute.
+    // Allow 8 more bytes per record, since stored timestamps are absolute instead of deltas.
     let mut rest = Reader(&records);
     let mut out = Vec::with_capacity(records.len() + 8 * head.count);
     for nth in 0..head.count {

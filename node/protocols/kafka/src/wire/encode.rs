@@ -71,7 +71,7 @@ fn skip_field(from: &mut Reader<'_>, field: u64) -> Option<()> {
         1 => from.take(8).map(drop),
         2 => from.delimited().map(drop),
         5 => from.take(4).map(drop),
-        // The start or end of a group.
+        // The start or end of a protobuf group has no payload to skip.
         _ => Some(()),
     }
 }

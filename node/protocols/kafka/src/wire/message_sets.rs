@@ -14,8 +14,8 @@ use crate::limits::BATCH_BYTES_MAX;
 /// The offset of the format byte, after a message's offset, length and checksum. It is the same in
 /// a record batch.
 const FORMAT_AT: usize = 16;
-/// The budget charged for each compressed message after a set's first, since a decoder may clear 4
-/// MiB for one byte.
+/// The decompression budget charged for each compressed message after a set's first, since a
+/// decoder may zero 4 MiB for one byte of input.
 const FURTHER_FRAME_BYTES: usize = 1 << 20;
 
 /// Whether these records are in format 0 or 1.
@@ -49,7 +49,7 @@ struct Conversion {
 impl Conversion {
     fn add(&mut self, set: &[u8], is_inner: bool) -> Result<(), Fault> {
         let mut rest = Reader(set);
-        // An empty set is malformed too.
+        // Read at least one message, so that an empty set is rejected as malformed.
         loop {
             let (codec, record) = read_message(&mut rest)
                 .filter(|it| it.0 == 0 || !is_inner)

@@ -25,7 +25,8 @@ const APPEND_TIME: u16 = 1 << 3;
 const TRANSACTIONAL: u16 = 1 << 4;
 const CONTROL: u16 = 1 << 5;
 
-/// Keys of the fields of a stored message. See [`quorate_machine::message::RecordFields`].
+/// The protobuf keys (field number and wire type) of a stored message's fields; see
+/// [`quorate_machine::message::RecordFields`].
 const KEY: u64 = 2 << 3 | 2;
 const HEADER: u64 = 4 << 3 | 2;
 const HEADER_NAME: u64 = 1 << 3 | 2;

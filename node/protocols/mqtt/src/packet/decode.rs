@@ -259,7 +259,7 @@ fn properties(fields: &mut Fields, version: Version, allowed: &[Property]) -> Re
     }
 }
 
-/// A reason code and properties, which the end of a packet may omit.
+/// Reads a packet's trailing reason code and properties, which may be omitted.
 fn reason(
     fields: &mut Fields,
     version: Version,

@@ -14,7 +14,7 @@ const PINGRESP: u8 = 0xD0;
 const DISCONNECT: u8 = 0xE0;
 const REASON_BYTES_MAX: usize = 512;
 
-/// What a client can receive.
+/// Encodes packets for a client's protocol version, within the limits that it announced.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Encoder {
     pub(crate) version: Version,
@@ -43,7 +43,8 @@ impl Encoder {
         }
     }
 
-    /// For a client of which only the first bytes are known.
+    /// An encoder for refusing a connection, with the version guessed from the client's first
+    /// bytes.
     pub(crate) fn for_refusal(first: &[u8]) -> Self {
         let is_v5 = first.windows(5).any(|it| it == b"MQTT\x05");
         Self::new(if is_v5 { Version::V5 } else { Version::V3 })
@@ -59,7 +60,8 @@ impl Encoder {
         );
     }
 
-    /// MQTT 3 has no answer to a malformed `CONNECT`.
+    /// Writes a refusing `CONNACK`, except for a malformed `CONNECT` in MQTT 3, which has no code
+    /// for it.
     pub(crate) fn refuse_connect(self, out: &mut Vec<u8>, fault: &Fault) {
         let code = match (self.version, fault.code) {
             (Version::V5, Code::SESSION_TAKEN_OVER | Code::SERVER_SHUTTING_DOWN) => {
@@ -77,7 +79,8 @@ impl Encoder {
         self.put_explained(out, CONNACK, &[0, code], &fault.text, &[]);
     }
 
-    /// Returns false, and writes nothing, if the client accepts no packet of this size.
+    /// Writes a `PUBLISH`. Returns false, and writes nothing, if it exceeds the client's maximum
+    /// packet size.
     pub(crate) fn publish(self, out: &mut Vec<u8>, message: &Outgoing<'_>) -> bool {
         let first = PUBLISH
             | u8::from(message.is_duplicate) << 3
@@ -127,7 +130,7 @@ impl Encoder {
         out.extend([PINGRESP, 0]);
     }
 
-    /// Only MQTT 5 lets a server say why it disconnects.
+    /// Writes a `DISCONNECT` with the reason. Only MQTT 5 lets a server send one.
     pub(crate) fn disconnect(self, out: &mut Vec<u8>, fault: &Fault) {
         if self.version == Version::V5 {
             self.put_explained(out, DISCONNECT, &[fault.code.0], &fault.text, &[]);
@@ -138,7 +141,7 @@ impl Encoder {
         if self.explains { text } else { "" }
     }
 
-    /// Leaves out the reason string if the packet would be too large with it.
+    /// Writes a packet with a reason string, or without it if the packet would be too large.
     fn put_explained(self, out: &mut Vec<u8>, first: u8, head: &[u8], text: &str, tail: &[u8]) {
         let mut properties = Properties::default();
         if !text.is_empty() {

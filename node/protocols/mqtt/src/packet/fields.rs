@@ -98,7 +98,7 @@ pub(super) fn variable_bytes(value: usize) -> usize {
     value.max(1).ilog(128) as usize + 1
 }
 
-/// The caller checks that the length fits in 16 bits.
+/// Writes binary data with its length. The caller checks that the length fits in 16 bits.
 pub(super) fn put_binary(out: &mut Vec<u8>, bytes: &[u8]) {
     out.put_u16(bytes.len() as u16);
     out.extend(bytes);

@@ -72,7 +72,7 @@ pub struct Publish {
     pub(crate) topic: String,
     pub(crate) qos: u8,
     pub(crate) retain: bool,
-    /// 0 at QoS 0.
+    /// The packet id; 0 at QoS 0.
     pub(crate) id: u16,
     pub(crate) properties: Properties,
     pub(crate) payload: Bytes,

@@ -143,7 +143,7 @@ impl Properties {
         self.numbers.push((property, value));
     }
 
-    /// Ignores a value that the property cannot have.
+    /// Sets a string or binary property, unless the value is invalid for it.
     pub(crate) fn set_bytes(&mut self, property: Property, value: &[u8]) {
         let is_valid = match property.value_type() {
             _ if property == Property::ResponseTopic => {

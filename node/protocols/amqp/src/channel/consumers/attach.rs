@@ -17,7 +17,7 @@ use crate::message::REPLY_TO;
 use crate::wire::table::string;
 
 impl Consumers {
-    /// Returns the consumer's tag.
+    /// Handles `basic.consume`: starts a consumer on the queue, and returns its tag.
     pub(crate) async fn consume(
         &mut self,
         queue: &str,
@@ -157,7 +157,8 @@ impl Consumers {
         self.await_settles().await;
     }
 
-    /// Ends the sessions that have nothing left to do.
+    /// Detaches the sessions of cancelled consumers and of `basic.get` that hold no deliveries. A
+    /// lingering `basic.get` session ends only on a timer tick.
     pub(crate) fn end_finished_sessions(&mut self, is_tick: bool) {
         let is_over = |_: &u64, source: &mut Source| match source.state {
             State::Consuming { .. } => false,

@@ -85,7 +85,8 @@ impl Consumers {
         if source.is_paused && !is_full {
             source.restore_credit(self.global_prefetch);
         }
-        // The cluster's credit does not count deliveries whose leases it has revoked.
+        // Enforce the prefetch here too. The cluster's credit no longer counts a delivery whose
+        // lease it has revoked, but the client still holds it.
         if let State::Consuming {
             no_ack: false,
             prefetch,
@@ -270,7 +271,7 @@ impl Consumers {
             }
             source.refresh_rules(&self.shared, now);
             source.session.extend_untaken();
-            // AMQP cannot report a failed settle.
+            // Discard failed settles, which AMQP has no way to report.
             drop(source.session.failures());
         }
         Ok(())
@@ -278,7 +279,8 @@ impl Consumers {
 }
 
 impl Source {
-    /// Refreshes the rules in the background, since the response may be delayed by an election.
+    /// Reloads the consumer's rules from its queue's policy. It runs in the background, since an
+    /// election may delay the response.
     pub(super) fn refresh_rules(&mut self, shared: &ConnectionState, now: Instant) {
         let (asked, answer) = &mut self.refresh;
         if let Some(Ok(Some(queue))) = answer

@@ -31,7 +31,7 @@ impl Consumers {
             .await
             .ok()
             .transpose()?;
-        // Polling an empty queue writes nothing to the log.
+        // Return early if the queue is empty, so that polling it writes nothing to the Raft log.
         if counted
             .as_ref()
             .is_some_and(|queue| message_count_of(queue) == 0)

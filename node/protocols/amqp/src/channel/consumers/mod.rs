@@ -29,7 +29,7 @@ pub(super) struct Consumers {
     shared: Arc<ConnectionState>,
     sources: BTreeMap<u64, Source>,
     last_source: u64,
-    /// The source served last, for round-robin delivery.
+    /// The id of the source (consumer session) that delivered last, for round-robin delivery.
     served_last: u64,
     detaching: JoinSet<()>,
     /// The id of the source that consumes direct reply-to messages.
@@ -39,8 +39,8 @@ pub(super) struct Consumers {
     last_tag: u64,
     /// Deliveries settled in the open transaction, by delivery tag.
     deferred: BTreeMap<u64, (Settlement, Held)>,
-    /// `no-ack` deliveries, each with the outbox offset at which it is written and can be
-    /// acknowledged.
+    /// `no-ack` deliveries not yet written to the socket. Each is acknowledged once the outbox has
+    /// been written up to its offset.
     unwritten: VecDeque<(u64, Held)>,
     /// The prefetch for each new consumer, and for the whole channel. 0 means no limit.
     prefetch: u16,
@@ -78,8 +78,8 @@ enum State {
         no_ack: bool,
         prefetch: u16,
     },
-    /// Serves `basic.get`. Ends as soon as it holds nothing or, if it `lingers`, at the next tick
-    /// after that.
+    /// Serves `basic.get`. The session ends once it holds no deliveries or, with `lingers`, at the
+    /// next timer tick after that.
     Polling {
         lingers: bool,
     },
@@ -117,7 +117,7 @@ impl Consumers {
         self.sources.is_empty()
     }
 
-    /// The queue for direct reply-to.
+    /// The name of this channel's direct reply-to queue, if it consumes from one.
     pub(super) fn reply_queue(&self) -> Option<Arc<str>> {
         self.sources
             .get(&self.replies?)

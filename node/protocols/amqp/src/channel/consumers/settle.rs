@@ -101,8 +101,8 @@ impl Consumers {
             .any(|(settlement, _)| *settlement != Settlement::Requeue)
     }
 
-    /// A commit is one log entry, so what it settles must be in one partition. Queues without
-    /// partitions are in partition 0.
+    /// Checks that the transaction's settles are all in one partition, since a commit is one log
+    /// entry. An unpartitioned queue counts as partition 0.
     pub(crate) fn check_deferred(&self) -> Result {
         let settled = self
             .deferred

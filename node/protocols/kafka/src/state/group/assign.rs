@@ -1,4 +1,4 @@
-//! Computes server-side partition assignments, and moves members towards their targets.
+//! Computes server-side partition assignments, and moves members towards their target assignments.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ fn partitions(topic: &Topic) -> impl Iterator<Item = Partition> {
 }
 
 impl LiveGroup {
-    /// Starts a new epoch with new targets.
+    /// Starts a new group epoch, and computes new target assignments.
     pub(crate) fn reassign(&mut self) {
         let group = &mut self.group;
         let wanted = BTreeSet::from_iter(group.members.values().flat_map(|it| it.matched.clone()));
@@ -40,8 +40,8 @@ impl LiveGroup {
         self.mark_dirty();
     }
 
-    /// Moves a member one step towards its target. It gets a partition only after the previous
-    /// owner has reported releasing it.
+    /// Moves a member one step towards its target assignment. It gets a partition only after the
+    /// previous owner has reported releasing it.
     pub(crate) fn reconcile(&mut self, id: &str, owned: Option<&BTreeSet<Partition>>) {
         let Some(before) = self.group.members.get(id) else {
             return;
@@ -144,7 +144,7 @@ fn assign_uniformly(members: &[&Member], topics: &[(&Topic, Vec<usize>)]) -> Vec
         .collect();
     let mut loads = vec![0; members.len()];
     owners.values().for_each(|at| loads[*at] += 1);
-    // Partitions without an owner go first, since placing them may make a move unnecessary.
+    // Assign the partitions without an owner first, since that may make moving others unnecessary.
     let mut may_move = false;
     let mut has_moved = true;
     while has_moved {

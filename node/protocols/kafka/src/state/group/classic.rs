@@ -40,7 +40,7 @@ pub(crate) struct Joined {
 
 pub(crate) struct Join {
     pub(crate) id: String,
-    /// Whether the coordinator has just generated the id.
+    /// Whether the coordinator has just generated the member id.
     pub(crate) is_new: bool,
     pub(crate) member: Member,
     pub(crate) protocol_type: String,
@@ -78,7 +78,7 @@ impl Member {
             .map(|it| &it.metadata)
     }
 
-    /// The topics in its metadata, if it is a consumer.
+    /// The topics in the member's protocol metadata, if it is a consumer.
     pub(crate) fn subscription(&self) -> Option<Vec<&str>> {
         let mut from = Reader(&self.protocols.first()?.metadata);
         let _version = from.i16()?;
@@ -150,8 +150,8 @@ impl LiveGroup {
         match (self.phase, is_same, replaced.is_some()) {
             (Phase::Stable, true, true) => {
                 self.mark_dirty();
-                // Before version 9, a leader would compute new assignments, so it is not told that
-                // it leads.
+                // Before JoinGroup version 9, do not tell a returning leader that it leads, because
+                // it would compute new assignments.
                 let joined = self.join_response(&id);
                 let skips_assignment = version >= 9 && self.group.leader == id;
                 let joined = if skips_assignment {
@@ -305,7 +305,8 @@ impl LiveGroup {
     }
 
     fn complete_join(&mut self) {
-        // A static member keeps its place until its session ends.
+        // Remove only dynamic members that did not rejoin. A static one stays until its session
+        // ends.
         let is_late =
             |(id, it): &(&String, &Member)| it.instance.is_none() && !self.waiters.has(id);
         for id in Vec::from_iter(
@@ -433,7 +434,7 @@ impl LiveGroup {
             self.advance_rebalance();
             return Ok(());
         }
-        // An administrator names only the instance.
+        // An administrator's request has no member id, so look it up by the instance id.
         let id = if id.is_empty() {
             self.static_member_id(instance).unwrap_or_default()
         } else {

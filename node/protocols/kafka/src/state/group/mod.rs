@@ -1,4 +1,5 @@
-//! A group's stored form, and its in-memory state on the coordinator. Tags are frozen.
+//! A group's stored form, and its in-memory state on the coordinator. The protobuf tags must never
+//! change.
 
 pub(crate) mod assign;
 pub(crate) mod classic;
@@ -63,12 +64,14 @@ pub(crate) struct Group {
     /// The topics in which a share group has created its subscription.
     #[prost(string, repeated, tag = "12")]
     pub(crate) shared: Vec<String>,
-    /// The identity of each of those subscriptions, by topic. Older releases did not store it.
+    /// For each topic in `shared`, the identity of that subscription. Older releases did not store
+    /// it.
     #[prost(btree_map = "string, message", tag = "13")]
     pub(crate) created: BTreeMap<String, Created>,
 }
 
-/// See [`quorate_machine::read::sub_identity`].
+/// Identifies a subscription that a share group created, among others that had its name; see
+/// [`quorate_machine::read::sub_identity`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Created {
     #[prost(uint64, repeated, tag = "1")]
@@ -90,7 +93,8 @@ pub(crate) struct Member {
     pub(crate) protocols: Vec<Protocol>,
     #[prost(bytes = "bytes", tag = "6")]
     pub(crate) assignment: Bytes,
-    /// This and the following fields, except `host`, are for consumer and share groups.
+    /// The member epoch. This and the following fields, except `host`, are for consumer and share
+    /// groups.
     #[prost(sint32, tag = "7")]
     pub(crate) epoch: i32,
     #[prost(sint32, tag = "8")]
@@ -272,7 +276,8 @@ impl LiveGroup {
         {
             return Err(Code::GroupMaxSizeReached.into());
         }
-        // Half of the state is reserved for the assignments.
+        // Members may use half of the group's size limit. The rest is reserved for their
+        // assignments.
         self.check_growth(
             member.encoded_len().saturating_sub(known.unwrap_or(0)),
             STATE_BYTES_MAX / 2,
