@@ -13,7 +13,7 @@ use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder, EncodeBuf, Encoder
 use tonic_prost::{ProstCodec, ProstDecoder};
 
 /// The maximum parts of a request: its fields and their fields. A transaction at all its limits has
-/// fewer than half as many, apart from a workflow's record.
+/// fewer than half as many, not counting workflow journal entries.
 pub const REQUEST_PARTS_MAX: usize = 20 * 1024;
 
 /// The limit on a message type's parts: [`REQUEST_PARTS_MAX`] if clients send it.
@@ -101,7 +101,7 @@ pub fn decode<U: Message + Parts + Default>(message: bytes::Bytes) -> Result<U, 
 /// Rejects a message with more than `U::MAX` parts. Malformed input is left to the decoder.
 fn check_part_count<U: Parts>(message: &[u8]) -> Result<(), Status> {
     let limit = U::MAX;
-    // Each field takes at least two bytes.
+    // Skip counting for a short message, since each field takes at least two bytes.
     if message.len() <= 2 * limit || count_fields(message, U::DEPTH, limit) <= limit {
         return Ok(());
     }

@@ -7,7 +7,8 @@ use tonic::Status;
 use crate::codec::{self, Parts, REQUEST_PARTS_MAX};
 use crate::v1::PublishBatch;
 
-/// The limit on a compressed batch after decompression, which a node does without yielding.
+/// The maximum decompressed size of a batch. It is small because a node decompresses without
+/// yielding.
 pub const PLAIN_BYTES_MAX: usize = 1 << 20;
 
 impl Parts for PublishBatch {

@@ -21,7 +21,7 @@ pub(crate) struct Method(Box<dyn FnMut(Request<Input>) -> Pending + Send>);
 #[derive(Clone, Copy)]
 pub(crate) struct Boxing(fn(&mut DecodeBuf<'_>) -> Result<Option<Input>, Status>);
 
-/// A method and its codec, without their message types.
+/// Boxes a gRPC method and its codec, which erases their message types.
 pub(crate) fn erase<S, R, A>(mut method: S) -> (Method, Boxing)
 where
     S: UnaryService<R, Response = A, Future = BoxFuture<Response<A>, Status>> + Send + 'static,

@@ -34,7 +34,7 @@ pub mod v1 {
     );
 }
 
-/// Node to node.
+/// The internal protocol between nodes.
 pub mod peer {
     /// The only version so far.
     pub mod v1 {

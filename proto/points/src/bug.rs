@@ -7,7 +7,7 @@ macro_rules! bugs {
         /// A bug that the product must not have and that can be planted in a simulation.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Bug { $($(#[doc = $doc])+ #[doc = concat!("Breaks ", $promise, ".")] $variant,)*
-            /// Has no effect, and is not among [`Bug::ALL`].
+            /// A bug that no longer has any effect. It is not in [`Bug::ALL`].
             #[deprecated = "openraft 0.10.2 restores a leader safely"]
             LeaderRestore,
         }
@@ -31,10 +31,10 @@ macro_rules! bugs {
 }
 
 bugs! {
-    // The log.
+    // Bugs in the Raft log's storage.
     /// A write to the log is reported as durable before it is synced.
     AckBeforeSync = "ack-before-sync", "P1";
-    /// A vote is promised and never written: a restarted node votes again.
+    /// A Raft vote is granted but never persisted, so a restarted node votes again.
     ForgetVote = "forget-vote", "P1";
     /// Opening a log with a damaged record truncates it there, instead of failing.
     CutAtDamage = "cut-at-damage", "P11";
@@ -70,12 +70,13 @@ bugs! {
     /// A node keeps running after its data directory has disappeared.
     GoneIgnored = "gone-ignored", "P1";
 
-    // Users.
+    // Bugs in users, permissions and forwarding.
     /// A command is authorized only when it arrives, not again when it is applied.
     CallerNotHeld = "caller-not-held", "P13";
     /// A forward rule or a route keeps working after its owner has lost the permission.
     OwnerIgnored = "owner-ignored", "P13";
-    /// The bindings and dead-letter exchanges of a deleted user stop.
+    /// A deleted user's bindings and dead-letter exchanges stop working, instead of passing to the
+    /// user who deleted it.
     HeirIgnored = "heir-ignored", "P9";
     /// A dead letter or forwarded copy that its target cannot accept now is dropped.
     BlockedCopyDropped = "blocked-copy-dropped", "P9";
@@ -92,7 +93,7 @@ bugs! {
     /// Permissions are not checked when a command arrives.
     PermissionIgnored = "permission-ignored", "P13";
 
-    // The state.
+    // Bugs in state storage, snapshots and backups.
     /// The state is flushed with entries that are not on this node's disk yet.
     FlushAheadOfLog = "flush-ahead-of-log", "P10";
     /// A flush writes the applied index before the rows that it covers.
@@ -118,16 +119,16 @@ bugs! {
     TornBatchStays = "torn-batch-stays", "P1";
     /// A recycled segment keeps the first batch of its previous use.
     FormerUseStays = "former-use-stays", "P1";
-    /// Startup does not check for a continuation after a last segment that has its summary.
+    /// Startup does not look for a further segment when the last one is closed by its summary.
     ContinuationIgnored = "continuation-ignored", "P1";
     /// A compacted state replaces the old one before it is synced.
     CompactionWithoutSync = "compaction-without-sync", "P1";
-    /// A compacted state does not know which records of the log its rows need.
+    /// A compacted state file forgets which log records its rows still refer to.
     CompactionForgetsLog = "compaction-forgets-log", "P9";
     /// A backup is made of what was flushed, without what was acknowledged since.
     BackupOfFlushed = "backup-of-flushed", "P14";
 
-    // The replicas.
+    // Bugs in replication and reads.
     /// Reads trust the leader's lease instead of asking a majority.
     LeaseRead = "lease-read", "P7";
     /// A read that passed the barrier does not wait until the state has caught up with it.
@@ -163,7 +164,7 @@ bugs! {
     /// snapshot.
     FullFollowerForgotten = "full-follower-forgotten", "P11";
 
-    // The machine.
+    // Bugs in the state machine.
     /// Deadlines fall due by the clock of the node that applies the tick.
     ExpireByLocalClock = "expire-by-local-clock", "P10";
     /// Replicated time follows a leader whose clock is behind.
@@ -180,9 +181,10 @@ bugs! {
     CopyUnguarded = "copy-unguarded", "P6";
     /// A refused transaction keeps the changes that it had already made.
     TransactionHalf = "transaction-half", "P6";
-    /// A transaction that is refused leaves its messages in the chunk that it shares with others.
+    /// A refused transaction leaves its messages in the stored batch that it shares with others.
     RefusedStepPublishes = "refused-step-publishes", "P6";
-    /// A transaction that is repeated in another entry does not find its receipt in the page.
+    /// A transaction that is retried in another log entry does not find its stored receipt, and is
+    /// applied again.
     RegroupedStepRepeated = "regrouped-step-repeated", "P6";
     /// One of the acknowledgements whose write was deferred within a log entry is lost.
     DeferredRunLost = "deferred-run-lost", "P6";
@@ -202,15 +204,15 @@ bugs! {
     PositionsBeginAgain = "positions-begin-again", "P2";
     /// Extending a lease is confirmed and does nothing.
     ExtendIgnored = "extend-ignored", "P4";
-    /// Order `total`: a message that waits for its retry does not hold up those behind it.
+    /// Order `total`: a message that waits for its retry does not block later messages.
     OrderLostOnRetry = "order-lost-on-retry", "P3";
-    /// Order `key`: a message that waits for its retry does not hold up those of its key behind it.
+    /// Order `key`: a message that waits for its retry does not block later messages with its key.
     KeyLostOnRetry = "key-lost-on-retry", "P3";
-    /// Order `total`: when a lease expires, those behind it stay with their holder.
+    /// Order `total`: when a lease expires, the consumer keeps its leases on later messages.
     RunNotRevoked = "run-not-revoked", "P3";
     /// Releasing a message counts as a failure.
     AttemptCountedOnRelease = "attempt-counted-on-release", "P9";
-    /// A message whose lease expires is done.
+    /// A message whose lease expires counts as done, instead of being redelivered.
     DroppedOnExpiry = "dropped-on-expiry", "P9";
     /// A consumer's leases do not count against its credit.
     CreditIgnored = "credit-ignored", "P12";
@@ -222,7 +224,7 @@ bugs! {
     /// A queue's length omits messages that are waiting for a retry.
     LengthMiscounted = "length-miscounted", "P7";
 
-    // Proposals.
+    // Bugs in proposing commands.
     /// Commands are packed into an entry as if each took 128 bytes, and the entry's real size is
     /// not checked.
     EntryCapIgnored = "entry-cap-ignored", "P8";
@@ -231,9 +233,8 @@ bugs! {
     /// A precheck refuses a command based on a state that may be older than acknowledged writes.
     ForeseenWithoutBarrier = "foreseen-without-barrier", "P7";
 
-    // The server.
-    /// A stream that resumes its session is also sent the leases of the session that was attached
-    /// before it.
+    // Bugs in the server.
+    /// A stream that resumes its consumer session is also sent the leases of the previous consumer.
     TwoHolders = "two-holders", "P4";
     /// A publish whose leader was lost is reported as definitely refused, although it may have been
     /// stored.
@@ -244,7 +245,7 @@ bugs! {
     AnswersMixedUp = "answers-mixed-up", "P5";
     /// A new leader ignores sessions that do not reconnect, so they keep their leases.
     SessionsNotAdopted = "sessions-not-adopted", "P8";
-    /// No tick is proposed after the third term.
+    /// The leader proposes no timer entries (ticks) after the third Raft term.
     TickerStops = "ticker-stops", "P8";
     /// A leader that cannot reach its peers keeps its idle streams.
     CutOffLeaderKeepsStreams = "cut-off-leader-keeps-streams", "P8";
@@ -254,16 +255,16 @@ bugs! {
     /// Small requests wait for the memory that large, half-sent ones hold.
     RequestBudgetShared = "request-budget-shared", "P12";
 
-    // The members.
+    // Bugs in membership changes.
     /// A new member gets the highest current id plus one, although a removed member may have had
     /// that id.
     NodeIdUsedAgain = "node-id-used-again", "P8";
     /// A new leader does not finish a change of the voters that it finds half done.
     ChangeLeftHalfDone = "change-left-half-done", "P8";
-    /// The previous member with a new member's name remains a voter beside it.
+    /// When a new member replaces one with the same name, the old one remains a voter too.
     FormerKeepsItsVote = "former-keeps-its-vote", "P8";
 
-    // Operations.
+    // Bugs in operations, such as restarts, restores and drains.
     /// A node that leads right after startup advances replicated time to its own clock.
     OwnClockBelieved = "own-clock-believed", "P4";
     /// A snapshot that loses its stream is sent again from its beginning.
@@ -279,7 +280,7 @@ bugs! {
     /// A member is contacted only at its old address.
     NewAddressIgnored = "new-address-ignored", "P8";
 
-    // The client.
+    // Bugs in the client.
     /// A producer that loses its stream forgets its unconfirmed messages, and reuses their sequence
     /// numbers.
     ClientForgetsUnanswered = "client-forgets-unanswered", "P9";
@@ -292,7 +293,7 @@ bugs! {
     RefusalIgnored = "refusal-ignored", "P8";
     /// A new leader writes a scheduled backup at once, although the last one is recent.
     LastBackupIgnored = "last-backup-ignored", "P14";
-    /// A transaction without a response is resent under another number.
+    /// A transaction without a response is resent with a new sequence number.
     ClientTransactsAnew = "client-transacts-anew", "P6";
     /// A consumer that has lost its stream never attaches again.
     StopAfterLeaderLoss = "stop-after-leader-loss", "P8";
@@ -300,7 +301,7 @@ bugs! {
     /// clock.
     OverHandedOut = "over-handed-out", "P4";
 
-    // Exchanges and the AMQP gateway.
+    // Bugs in exchanges and the gateways.
     /// A message that goes to a dead-letter exchange stays parked too.
     DeadLetterStays = "dead-letter-stays", "P9";
     /// The gateway confirms a publish before the cluster has it.
@@ -311,7 +312,7 @@ bugs! {
     /// The MQTT gateway does not store the packet ids of unfinished QoS 2 exchanges.
     PacketIdsUnstored = "packet-ids-unstored", "P6";
 
-    // Shards.
+    // Bugs in shards, partitions and Kafka transactions.
     /// A data shard serves requests before its copy of the catalogue is as new as its node's.
     ServesBeforeSync = "serves-before-sync", "P13";
     /// A leader whose node has an older catalogue than its shard copies that over the newer one.
@@ -328,23 +329,26 @@ bugs! {
     ZoneIgnored = "zone-ignored", "P11";
     /// A change of the schema registry does not require the state that it has read.
     SchemaWriteUnconditional = "schema-write-unconditional", "P6";
-    /// The state machine takes messages that were not validated against their queue's current rule.
+    /// The state machine accepts messages that were not validated against their queue's current
+    /// schema.
     StaleRuleAccepted = "stale-rule-accepted", "P7";
     /// A split does not copy the deletion of a row that it has already sent.
     DeletionNotCopied = "deletion-not-copied", "P10";
-    /// A split releases its namespaces although the state has changed since the last import.
+    /// A shard split hands over its namespaces although their state has changed since the last
+    /// copy.
     ReleaseIgnoresDigest = "release-ignores-digest", "P10";
     /// The new partitions of a running queue deliver before its old messages are finished.
     HoldEndsEarly = "hold-ends-early", "P3";
     /// The new partitions of a running queue number their tokens from 1.
     TokensRestartAtCut = "tokens-restart-at-cut", "P4";
-    /// The planner evens out the counts of replicas and leaders without regard to their load.
+    /// The balancer evens out the counts of replicas and leaders without regard to their load.
     CountsIgnoreLoad = "counts-ignore-load", "P8";
     /// The target of a split runs timers and background work during the import.
     ImporterTicks = "importer-ticks", "P10";
     /// The target of a split keeps its own time instead of the source's.
     ImporterUsesOwnClock = "importer-uses-own-clock", "P10";
-    /// The target of a split numbers its parcels from 1.
+    /// The target shard of a split numbers the items that it relays to other partitions from 1
+    /// again.
     ParcelNumbersRestart = "parcel-numbers-restart", "P10";
     /// The source of a split settles messages of the namespaces that it has released.
     SourceSettlesAfterRelease = "source-settles-after-release", "P10";
@@ -358,7 +362,8 @@ bugs! {
     DemotionDeletesDataShards = "demotion-deletes-data-shards", "P1";
     /// A partition stores a relayed message again when it is sent again.
     RelayRepeatStored = "relay-repeat-stored", "P5";
-    /// A partition accepts a relay whose source has not trimmed the signals that overtook it.
+    /// A partition accepts an outdated relay request, which still contains signals that it has
+    /// already applied out of order.
     OvertakenRelayedAgain = "overtaken-relayed-again", "P5";
     /// A publish is confirmed while its messages are still in transit.
     ConfirmedBeforeRelay = "confirmed-before-relay", "P2";
@@ -367,19 +372,23 @@ bugs! {
     /// Partition 0 forgets which relayed messages it has already accepted when their queue is
     /// deleted.
     MarkerDiesWithQueue = "marker-dies-with-queue", "P5";
-    /// A source sends nothing new while partition 0 still has to pass an earlier message on.
+    /// A partition relays nothing new while partition 0 still has to pass on one of its earlier
+    /// messages.
     OnwardBlocksSource = "onward-blocks-source", "P8";
-    /// A fan-in is counted in whichever partition a child runs.
+    /// A fan-in's children are counted in whichever partition each runs, instead of a single one.
     FanInStaysLocal = "fan-in-stays-local", "P6";
-    /// An event is recorded in whichever partition its waiter or signal runs.
+    /// An event's state is stored in whichever partition waits for it or signals it, instead of a
+    /// fixed one.
     EventStaysLocal = "event-stays-local", "P9";
     /// A backup opens the shards' snapshots without pausing relays.
     BackupWithoutPause = "backup-without-pause", "P6";
-    /// A consumer with less credit than partitions gives none to the last ones.
+    /// A consumer with less credit than the queue has partitions never gives any to the last
+    /// partitions.
     PartitionStarved = "partition-starved", "P11";
     /// A partition adopts the outdated definition of a partition 0 that has lost data.
     StaleDefinitionAdopted = "stale-definition-adopted", "P1";
-    /// A committed step keeps its handler waiting while its messages are in transit.
+    /// A handler's committed transaction keeps it waiting while its messages are in transit to
+    /// other partitions.
     TransitHoldsHandler = "transit-holds-handler", "P8";
     /// A Kafka fetch of committed records returns those of an open transaction.
     FetchPastStable = "fetch-past-stable", "P15";
@@ -396,10 +405,10 @@ bugs! {
     /// A request that must go to all of a queue's partitions skips the last one.
     LastPartitionUnasked = "last-partition-unasked", "P7";
 
-    // Workflows.
-    /// A run suspends although an entry has arrived that its worker has not seen.
+    // Bugs in workflows.
+    /// A workflow run suspends although its journal has a new entry that its worker has not seen.
     SuspendIgnoresSeen = "suspend-ignores-seen", "P16";
-    /// Replay expires waits by the current time, instead of the times of the entries.
+    /// Workflow replay expires waits by the current time, instead of the times in the journal.
     ReplayUsesCurrentTime = "replay-uses-current-time", "P16";
     /// Replay delivers a signal to a wait although the signal's time equals the wait's deadline.
     ReplayBreaksTiesLate = "replay-breaks-ties-late", "P16";

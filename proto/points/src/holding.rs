@@ -1,13 +1,13 @@
 //! Per-component memory accounting, which lets the simulator check memory limits.
 
-/// A component whose memory use is driven by another party's requests or pace.
+/// A component whose memory use depends on how fast another party sends or reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Component {
     /// Client requests that were read and are awaiting a response, as admission counts them.
     Admitted,
     /// Commands waiting to be packed into a log entry.
     Waiting,
-    /// Entries that were proposed and are not decided.
+    /// Raft entries that were proposed and whose outcome is not known yet.
     Proposed,
     /// Frames queued for sending to consumers.
     Outbox,

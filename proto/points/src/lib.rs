@@ -41,7 +41,7 @@ pub struct Applied<'a> {
     pub term: u64,
     /// Its index in the log.
     pub index: u64,
-    /// Rows that it has read and written.
+    /// The number of state rows that the entry read and wrote.
     pub rows: u64,
     /// The commands; `None` for an entry that is Raft's own.
     pub entry: Option<&'a [u8]>,
@@ -49,7 +49,8 @@ pub struct Applied<'a> {
     pub digest: &'a dyn Fn() -> Option<[u8; 16]>,
 }
 
-/// Whether to behave oddly at `site` this time. Sites are named `crate/file/what`, once each.
+/// Whether to take the unusual but correct path at `site` this time. Each site has a unique name,
+/// `crate/file/what`.
 #[inline(always)]
 #[cfg_attr(not(feature = "simulation"), allow(unused_variables))]
 pub fn buggify(site: &'static str) -> bool {

@@ -6,8 +6,8 @@ pub const QUEUE_NAME_BYTES_MAX: usize = 240;
 pub const ROUTING_KEY_BYTES_MAX: usize = 255;
 /// Most exchanges in a namespace.
 pub const EXCHANGES_MAX: u64 = 100_000;
-/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, also the
-/// value of the next two limits.
+/// Most bindings to all auto-delete exchanges of a namespace. Before format version 6, it also
+/// replaces `TARGET_BINDINGS_MAX` and `FAN_OUT_MAX`.
 pub const BINDINGS_MAX: u64 = 1024;
 /// Most bindings to one queue or exchange. Deleting it removes them in one entry.
 pub const TARGET_BINDINGS_MAX: u64 = 2048;
@@ -20,7 +20,8 @@ pub const ROUTING_KEYS_MAX: usize = 1024;
 pub const PACKED_HEADER_BYTES_MAX: usize = 128 * 1024;
 /// Most labels of a queue or an exchange, and most headers of a binding.
 pub const LABELS_MAX: usize = 32;
-/// Maximum total size of those labels or headers, including their names, in bytes.
+/// Maximum total size of an object's labels or a binding's headers, including their names, in
+/// bytes.
 pub const LABEL_BYTES_MAX: usize = 4096;
 /// Most records in a message's dead-letter history.
 pub const DEATH_RECORDS_MAX: usize = 32;
@@ -28,7 +29,7 @@ pub const DEATH_RECORDS_MAX: usize = 32;
 pub const NAME_BYTES_MAX: usize = 128;
 /// Longest name of a producer session, in bytes.
 pub const PRODUCER_NAME_BYTES_MAX: usize = 128;
-/// Length of the id of a producer session's holder, in bytes.
+/// Length of the id of the client that holds a producer session, in bytes.
 pub const PRODUCER_HOLDER_BYTES: usize = 16;
 /// Length of a consumer session's name, in bytes.
 pub const SESSION_NAME_BYTES: usize = 16;
@@ -114,8 +115,8 @@ pub const SETTLE_RANGES_MAX: usize = 512;
 /// Most messages in all ranges of one settle. Each may need separate work, and a settle is applied
 /// in one step.
 pub const SETTLE_MESSAGES_MAX: u64 = 512;
-/// Maximum ranges in a consumer's settle request. The leader splits it into commands within the two
-/// limits above.
+/// Maximum ranges in a consumer's settle request. The leader splits it into commands within
+/// `SETTLE_RANGES_MAX` and `SETTLE_MESSAGES_MAX`.
 pub const SETTLE_REQUEST_RANGES_MAX: usize = 4096;
 /// Maximum messages in a consumer's settle request.
 pub const SETTLE_REQUEST_MESSAGES_MAX: u64 = 262_144;
@@ -131,7 +132,7 @@ pub const TRANSACTION_MESSAGES_MAX: usize = 1024;
 /// Most subscriptions that a transaction's publishes reach, summed over each batch and each queue
 /// that it goes to.
 pub const TRANSACTION_REACH_MAX: u64 = 512;
-/// How far the numbers of a session's transactions may run ahead of the receipts that it has
+/// How far a session's transaction sequence numbers may run ahead of the last receipt that it has
 /// acknowledged.
 pub const TRANSACTIONS_UNACKED_MAX: u64 = 4096;
 /// Longest key of the KV, in bytes.
@@ -156,19 +157,20 @@ pub const SCHEMA_VERSIONS_MAX: usize = 1000;
 /// Most idempotency keys in a namespace that has no quota for them: over 1,000 a second for 24
 /// hours.
 pub const IDEMPOTENCY_KEYS_DEFAULT: u64 = 100_000_000;
-/// Limits and default of a lease's duration, in milliseconds.
+/// Shortest lease duration, in milliseconds.
 pub const LEASE_MS_MIN: u64 = 100;
-/// See [`LEASE_MS_MIN`].
+/// Longest lease duration, in milliseconds.
 pub const LEASE_MS_MAX: u64 = 12 * 60 * 60 * 1000;
-/// See [`LEASE_MS_MIN`].
+/// Default lease duration, in milliseconds.
 pub const LEASE_MS_DEFAULT: u64 = 30_000;
-/// The percentage by which a backoff may be shortened at random.
+/// Largest percentage by which a retry backoff may be shortened at random.
 pub const JITTER_PERCENT_MAX: u32 = 100;
-/// See [`JITTER_PERCENT_MAX`].
+/// Default percentage by which a retry backoff may be shortened at random.
 pub const JITTER_PERCENT_DEFAULT: u32 = 20;
-/// How many consumers in a row may die while holding a message before it is exhausted.
+/// Lowest `max_deaths`: how many consumers in a row may die holding a message before it is
+/// exhausted.
 pub const DEATHS_MIN: u32 = 3;
-/// See [`DEATHS_MIN`].
+/// Default `max_deaths`, the poison message limit; see [`DEATHS_MIN`].
 pub const DEATHS_MAX: u32 = 1_000_000;
 /// See [`DEATHS_MIN`].
 pub const DEATHS_DEFAULT: u32 = 5;
@@ -207,15 +209,15 @@ pub const BACKOFF_LAST_MS_DEFAULT: u64 = 60_000;
 /// How far in the future a subscription's or reader's start time may be, in milliseconds. It allows
 /// for clock skew.
 pub const START_AHEAD_MS_MAX: u64 = 60_000;
-/// How long a consumer session outlives its stream, in milliseconds.
+/// Shortest time that a consumer session may outlive its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MIN: u64 = 1_000;
-/// See [`SESSION_TIMEOUT_MS_MIN`].
+/// Default time that a consumer session outlives its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MAX: u64 = 60 * 60 * 1000;
 /// See [`SESSION_TIMEOUT_MS_MIN`].
 pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 10_000;
-/// How long an idle producer session is kept, in milliseconds.
+/// Shortest time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_MIN: u64 = 1_000;
-/// See [`PRODUCER_TTL_MS_MIN`].
+/// Default time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
 /// See [`PRODUCER_TTL_MS_MIN`].
 pub const PRODUCER_TTL_MS_DEFAULT: u64 = 60 * 60 * 1000;
@@ -240,9 +242,9 @@ pub const USERS_MAX: u64 = 10_000;
 pub const USER_NAME_BYTES_MAX: usize = 253;
 /// Audit records that are kept.
 pub const ACTS_MAX: u64 = 100_000;
-/// The size limit of a queue's trace of message events, in bytes.
+/// Smallest size of a queue's trace of message events, in bytes.
 pub const TRACE_BYTES_MIN: u64 = 64 << 10;
-/// See [`TRACE_BYTES_MIN`].
+/// Largest size of a queue's trace of message events, in bytes.
 pub const TRACE_BYTES_MAX: u64 = 1 << 30;
 /// Most tokens of a user.
 pub const TOKENS_MAX: usize = 64;

@@ -24,8 +24,8 @@ pub trait PartitionError {
     /// What the error means.
     fn failure(&self) -> Failure;
 
-    /// The same error, without implying that nothing was changed. `applied` partitions have
-    /// confirmed the change, and others may have made it.
+    /// Rewords the error so that it does not imply that nothing was changed. `applied` partitions
+    /// have confirmed the change, and others may have made it.
     #[must_use]
     fn after_partial_change(self, applied: usize) -> Self;
 }
@@ -69,8 +69,8 @@ pub fn latest<T>(found: Vec<Option<T>>, published_at_ms: impl Fn(&T) -> u64) -> 
         .max_by_key(|(_, message)| published_at_ms(message))
 }
 
-/// Whether a search for this id must be repeated once if it finds nothing. An event's waiter moves
-/// to its own partition at the signal or timeout, so the first search may miss it.
+/// Whether a search for this id must be repeated once if it finds nothing. A message that waits for
+/// an event moves to its own partition at the signal or timeout, so the first search may miss it.
 pub fn may_have_moved(id: &str) -> bool {
     id.starts_with(EVENT_PREFIX)
 }

@@ -7,15 +7,16 @@ use crate::topics::{self, MQTT_CLIENT_QUEUE_PREFIX, MQTT_SHARED_QUEUE_PREFIX};
 
 /// All of MQTT's KV keys start with this.
 pub const KEY_PREFIX: &str = "$mqtt/";
-/// Followed by a client id: the key of the session, which only the leader writes.
+/// The KV key prefix, before the client id, of a session, which only the leader writes.
 pub const SESSION_PREFIX: &str = "$mqtt/session/";
-/// Followed by a client id: the key of the session's unfinished QoS 2 exchanges.
+/// The KV key prefix, before the client id, of a session's unfinished QoS 2 exchanges.
 pub const PACKETS_PREFIX: &str = "$mqtt/packets/";
-/// Followed by a client id: how far the session's retained messages have been copied to its queue.
+/// The KV key prefix, before the client id, of the progress in copying retained messages to a
+/// session's queue.
 pub const COPIES_PREFIX: &str = "$mqtt/copies/";
 /// The prefixes of all keys that belong to a session.
 pub const CLIENT_PREFIXES: [&str; 3] = [SESSION_PREFIX, PACKETS_PREFIX, COPIES_PREFIX];
-/// Followed by a topic: the key of its retained message.
+/// The KV key prefix, before the topic, of a retained message.
 pub const RETAINED_PREFIX: &str = "$mqtt/retained/";
 /// The header of a retained message's copy that names the subscription it is for.
 pub const RETAINED_FOR_HEADER: &str = "mqtt-retained-for";

@@ -33,7 +33,8 @@ pub fn is_reserved_key(key: &str) -> bool {
         || key == crate::routing::AMQP_POLICIES_KEY
 }
 
-/// Whether deleting by `prefix` deletes this key. MQTT's keys go only if the prefix names them.
+/// Whether deleting by `prefix` deletes this key. MQTT's keys are deleted only by a prefix that
+/// names them explicitly.
 pub fn is_deleted_by_prefix(key: &str, prefix: &str) -> bool {
     !is_reserved_key(key) || prefix.starts_with(crate::mqtt::KEY_PREFIX)
 }

@@ -27,7 +27,8 @@ pub fn of_message(key: &[u8], id: &str, partitions: u32) -> Option<u32> {
         .map(|it| of_key(it, partitions))
 }
 
-/// How a request names a partition of a namespace. An empty name means `default`.
+/// Builds the name by which a request addresses a partition, such as `shop@3`. An empty namespace
+/// means `default`.
 pub fn bind(namespace: &str, partition: u32) -> String {
     let name = split(namespace).0;
     format!(
@@ -36,7 +37,8 @@ pub fn bind(namespace: &str, partition: u32) -> String {
     )
 }
 
-/// A namespace without its partition, and the partition if it names a valid one.
+/// Splits `shop@3` into the namespace and the partition, which is `None` unless the name has a
+/// valid one.
 pub fn split(namespace: &str) -> (&str, Option<u32>) {
     let parsed = namespace.split_once('@').and_then(|(name, digits)| {
         let is_canonical =

@@ -1,6 +1,7 @@
 //! How messages address exchanges, and the history that dead-lettering adds to them.
 
-/// In place of a queue's name in a transaction: each message goes to the exchange that it names.
+/// A pseudo-queue for transactions: each message published to it goes to the exchange that the
+/// message names.
 pub const EXCHANGES: &str = "$exchanges";
 /// Names a message's exchange. Without it, each routing key is the name of a queue.
 pub const EXCHANGE_HEADER: &str = "quorate-exchange";
@@ -9,11 +10,12 @@ pub const ROUTING_KEY_HEADER: &str = "quorate-routing-key";
 /// The dead-letter history header. It is repeated, with one [`Death`] per value, latest first.
 pub const DEATH_HEADER: &str = "quorate-death";
 
-/// On an exchange that delays messages: the delay in milliseconds.
+/// The header with a message's delay in milliseconds, for exchanges that delay messages.
 pub const DELAY_HEADER: &str = "x-delay";
 /// The encoded properties of a message that was published over AMQP.
 pub const AMQP_PROPERTIES_HEADER: &str = "amqp-properties";
-/// Further headers for bindings to match, beyond a message's limits. See [`pack_header`].
+/// The header that packs the headers beyond a message's limits, so that bindings can still match
+/// them. See [`pack_header`].
 pub const MORE_HEADERS_HEADER: &str = "quorate-more-headers";
 /// The headers that hold other headers.
 pub const PACKED_HEADERS: [&str; 2] = [AMQP_PROPERTIES_HEADER, MORE_HEADERS_HEADER];

@@ -6,7 +6,8 @@
 pub const EXCHANGE: &str = "amq.topic";
 /// A grant for subjects applies to topics if its pattern starts with this.
 pub const GRANT_PREFIX: &str = "amq.topic.";
-/// In a queue's `key_header`, followed by a number from 1: the topic level that becomes the key.
+/// A prefix for a queue's `key_header`. It is followed by the number, from 1, of the topic level
+/// that becomes the message key.
 pub const KEY_LEVEL_PREFIX: &str = "quorate-topic-level:";
 
 /// The start of the name of an MQTT session's queue.
@@ -16,11 +17,13 @@ pub const MQTT_SHARED_QUEUE_PREFIX: &str = "mqtt.share.";
 /// The start of the name of a STOMP subscription's queue.
 pub const STOMP_QUEUE_PREFIX: &str = "stomp-subscription-";
 
-/// Stands for a level that is a literal `*`. No topic contains it, and so no level equals it.
+/// Replaces a topic level that is a literal `*` in routing keys. It is unambiguous, because MQTT
+/// forbids `+` in topics.
 const LITERAL_STAR: &str = "+";
 
-/// Whether a gateway keeps this queue for a subscriber. A subscriber that loses its grant only
-/// stops receiving, whereas any other stopped binding refuses the publish.
+/// Whether this is a gateway's queue for an MQTT or STOMP subscriber. If its owner loses a grant,
+/// such a queue only stops receiving, whereas the binding of any other queue then refuses the
+/// publish.
 pub fn is_subscriber_queue(name: &str) -> bool {
     [
         MQTT_CLIENT_QUEUE_PREFIX,

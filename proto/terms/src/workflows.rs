@@ -5,15 +5,16 @@ use std::str::FromStr;
 
 /// The header of a step's message, or of an unread signal, that names its run: `WORKFLOW/ID`.
 pub const RUN_HEADER: &str = "quorate-run";
-/// A release with this delay says that the worker has not executed the run, so the next worker need
-/// not assume an interrupted step.
+/// A worker releases a run with this delay to signal that it never executed it, so the next worker
+/// need not assume an interrupted step.
 pub const UNOPENED_DELAY_MS: u64 = 1;
 /// The header of a step's message that names the step, such as `bank#1`.
 pub const STEP_HEADER: &str = "quorate-step";
-/// The header with a step's id, if its message is a child's or has another id. A child derives its
-/// step ids and random values from it.
+/// The header with a step's id, if its message starts a child run or has a different id. A child
+/// run derives its step ids and random values from it.
 pub const SEED_HEADER: &str = "quorate-seed";
-/// The header that tells a step's message from copies of its headers: `QUEUE/ID/SUBSCRIPTION`.
+/// The header with the destination of a step's message, `QUEUE/ID/SUBSCRIPTION`. It distinguishes
+/// that message from others that copy its headers.
 pub const TARGET_HEADER: &str = "quorate-target";
 /// The header of an unread signal that names its event.
 pub const SIGNAL_HEADER: &str = "quorate-signal";
@@ -21,7 +22,7 @@ pub const SIGNAL_HEADER: &str = "quorate-signal";
 /// The words by which `quorate chaos` recognizes that a run does not match its journal.
 pub const MISMATCH: &str = ": the journal has ";
 
-/// How the error of a step begins if its message was removed without a handler's verdict.
+/// The prefix of a step's error if its message was removed without a handler settling it.
 pub const UNHANDLED_PREFIX: &str = "its message ";
 
 /// Maximum size of an input, a result or a signal's value, in bytes.
@@ -44,7 +45,7 @@ pub const JOURNAL_BYTES_DEFAULT: u64 = 64 << 20;
 pub const ENTRY_OVERHEAD_BYTES: u64 = 64;
 /// How long a finished run is kept by default.
 pub const KEEP_RUNS_MS_DEFAULT: u64 = 7 * 86_400_000;
-/// The failures after which a run parks, by default.
+/// The default number of failures after which a run parks.
 pub const ATTEMPTS_DEFAULT: u32 = 10;
 
 /// Whether `id` has the form of a step's id, which is a UUID.
@@ -124,7 +125,8 @@ impl RunState {
         self.section() > 0
     }
 
-    /// The part of a list that has this state. Unfinished runs share the first one.
+    /// The section of a run list that holds this state. All unfinished runs share the first
+    /// section.
     pub fn section(self) -> u8 {
         (self as u8).saturating_sub(Self::Parked as u8)
     }
@@ -254,7 +256,8 @@ pub fn likely_partition(id: &str, partitions: u32) -> u32 {
 pub struct Cursor {
     /// See [`RunState::section`].
     pub section: u8,
-    /// The time of the start or, for a finished run, the bitwise complement of the time of its end.
+    /// The sort key: the start time or, for a finished run, the bitwise complement of its end time,
+    /// so that the newest come first.
     pub order: u64,
     /// The run's partition.
     pub partition: u32,
@@ -301,8 +304,8 @@ pub struct Page<T> {
 }
 
 impl<T> Page<T> {
-    /// Merges the pages of a workflow's partitions. The result ends where the first of them does,
-    /// because that partition may have runs that sort before those of the others.
+    /// Merges the pages of a workflow's partitions. The result stops at the earliest end of a page,
+    /// because that partition's next runs may sort before the other pages' remaining ones.
     pub fn merge(pages: impl IntoIterator<Item = Self>, limit: usize) -> Self {
         let mut runs = Vec::new();
         let mut next: Option<Cursor> = None;

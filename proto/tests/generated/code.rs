@@ -112,7 +112,7 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
         }
     }
     let line = |(name, most): (String, &str)| {
-        // Its transactions are one level further down.
+        // A `CommitRequest` wraps its transactions, so count one more level of fields.
         let depth = if name == ".quorate.v1.CommitRequest" {
             " const DEPTH: usize = 3;"
         } else {

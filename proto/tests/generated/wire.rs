@@ -3,7 +3,8 @@
 use prost_types::field_descriptor_proto::{Label, Type};
 use prost_types::{DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 
-/// Sorted, since the order of messages in a file means nothing on the wire.
+/// Renders the schema as sorted lines, since the order of messages in a file means nothing on the
+/// wire.
 pub fn text(descriptors: &FileDescriptorSet) -> String {
     let mut lines = Vec::new();
     for file in &descriptors.file {

@@ -35,10 +35,11 @@ pub const HTTP_2: &[u8] = b"h2";
 /// The ALPN id of HTTP/1.1.
 pub const HTTP_1: &[u8] = b"http/1.1";
 
-/// Older versions are not supported.
+/// The supported TLS versions.
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&version::TLS13, &version::TLS12];
 
-/// Uses ring, which needs only a C compiler and builds in seconds: see `docs/adr/010-tls.md`.
+/// The cryptography provider. It is ring, which needs only a C compiler and builds in seconds: see
+/// `docs/adr/010-tls.md`.
 #[expect(
     deprecated,
     reason = "said of ring for its lack of post-quantum key exchange"

@@ -75,7 +75,8 @@ impl<T> Live<T> {
         if loaded.checked_at.elapsed() >= CHECK_INTERVAL {
             loaded.checked_at = Instant::now();
             let now: Vec<Stamp> = self.files.iter().map(file_stamp).collect();
-            // Always retry after a failure, since a fix such as chmod does not change the stamps.
+            // Always retry after a failure, since a fix such as chmod changes neither the
+            // modification time nor the inode.
             if now != loaded.of || loaded.problem.is_some() {
                 loaded.of = now;
                 let known = loaded.problem.take();
