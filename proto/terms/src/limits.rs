@@ -170,9 +170,9 @@ pub const JITTER_PERCENT_DEFAULT: u32 = 20;
 /// Lowest `max_deaths`: how many consumers in a row may die holding a message before it is
 /// exhausted.
 pub const DEATHS_MIN: u32 = 3;
-/// Default `max_deaths`, the poison message limit; see [`DEATHS_MIN`].
+/// Highest `max_deaths`, the poison message limit; see [`DEATHS_MIN`].
 pub const DEATHS_MAX: u32 = 1_000_000;
-/// See [`DEATHS_MIN`].
+/// Default `max_deaths`, the poison message limit; see [`DEATHS_MIN`].
 pub const DEATHS_DEFAULT: u32 = 5;
 /// After this many consumer deaths, a message is a suspected poison message and is delivered alone.
 pub const DEATHS_IN_COMPANY: u32 = 2;
@@ -211,15 +211,15 @@ pub const BACKOFF_LAST_MS_DEFAULT: u64 = 60_000;
 pub const START_AHEAD_MS_MAX: u64 = 60_000;
 /// Shortest time that a consumer session may outlive its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MIN: u64 = 1_000;
-/// Default time that a consumer session outlives its stream, in milliseconds.
+/// Longest time that a consumer session may outlive its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_MAX: u64 = 60 * 60 * 1000;
-/// See [`SESSION_TIMEOUT_MS_MIN`].
+/// Default time that a consumer session outlives its stream, in milliseconds.
 pub const SESSION_TIMEOUT_MS_DEFAULT: u64 = 10_000;
 /// Shortest time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_MIN: u64 = 1_000;
-/// Default time to live of an idle producer session, in milliseconds.
+/// Longest time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1000;
-/// See [`PRODUCER_TTL_MS_MIN`].
+/// Default time to live of an idle producer session, in milliseconds.
 pub const PRODUCER_TTL_MS_DEFAULT: u64 = 60 * 60 * 1000;
 /// Most leases that may be held in all of a queue's subscriptions during a purge, which carries
 /// them over in one step. A range of positions counts once, but each lease counts separately in

@@ -39,7 +39,7 @@ fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
     let doc = rust_doc(&match (&setting.default, &setting.kind) {
         (Some(default), kind) if is_create => {
             let hint = match kind {
-                Kind::Duration => &format!("; 0: {default}"),
+                Kind::Duration => &format!(". 0 means {default}"),
                 Kind::Count => "; at least 1",
                 Kind::Size => "; for example 64MiB",
                 _ => "",
@@ -47,7 +47,7 @@ fn flag(setting: &Setting, tables: &Tables, is_create: bool) -> String {
             format!("{doc}{hint} [default: {default}].")
         }
         (None, _) | (_, Kind::Choice(_) | Kind::Flag) => format!("{doc}."),
-        (Some(default), _) => format!("{doc}; 0: {default}."),
+        (Some(default), _) => format!("{doc}. 0 means {default}."),
     });
     let field = setting.flag().replace('-', "_");
     let mut value = setting.rust_type("Duration").to_owned();
