@@ -149,7 +149,7 @@ pub(super) async fn call_each<T>(
 ///
 /// A user who may not see the queue gets 0 too. The command then uses the plain client, which
 /// covers all partitions or fails with PARTITION_REQUIRED.
-pub(super) async fn count_of(client: &Client, queue: &str) -> Result<u32, Error> {
+pub(super) async fn count_partitions(client: &Client, queue: &str) -> Result<u32, Error> {
     match client.queues().partitions(queue).await {
         Err(error) if error.reason() == Some(&Reason::PermissionDenied) => Ok(0),
         found => found,
@@ -157,8 +157,8 @@ pub(super) async fn count_of(client: &Client, queue: &str) -> Result<u32, Error>
 }
 
 /// A client for each partition of a queue.
-pub(super) async fn all_of(client: &Client, queue: &str) -> Result<Vec<Part>, Failure> {
-    Ok(Part::all(client, count_of(client, queue).await?))
+pub(super) async fn all_partitions_of(client: &Client, queue: &str) -> Result<Vec<Part>, Failure> {
+    Ok(Part::all(client, count_partitions(client, queue).await?))
 }
 
 /// Warns about a queue's unresponsive partitions, unless the set is still `known`. Updates `known`.
@@ -243,7 +243,7 @@ impl OfQueue {
     ) -> Result<Vec<Part>, Failure> {
         let parts = match self.partition {
             Some(_) => vec![self.bind(client, queue).await?],
-            None => all_of(client, queue).await?,
+            None => all_partitions_of(client, queue).await?,
         };
         if has_position && parts.len() > 1 {
             let count = parts.len().to_string();

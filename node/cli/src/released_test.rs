@@ -6,7 +6,7 @@ mod check;
 use clap::{Arg, Command, CommandFactory as _};
 
 /// Lists a command's arguments and subcommands, under its name and each alias.
-fn walk(above: &str, command: &Command, lines: &mut Vec<String>) {
+fn list_interface(above: &str, command: &Command, lines: &mut Vec<String>) {
     for name in command.get_all_aliases().chain([command.get_name()]) {
         let path = format!("{above} {name}").trim_start().to_owned();
         let required: Vec<String> = command
@@ -26,7 +26,7 @@ fn walk(above: &str, command: &Command, lines: &mut Vec<String>) {
         );
         command
             .get_subcommands()
-            .for_each(|subcommand| walk(&path, subcommand, lines));
+            .for_each(|subcommand| list_interface(&path, subcommand, lines));
     }
 }
 
@@ -76,7 +76,7 @@ fn subcommands_and_options_of_earlier_releases_still_exist() {
     let mut command = crate::Cli::command().disable_help_subcommand(true);
     let mut lines = Vec::new();
     command.build();
-    walk("", &command, &mut lines);
+    list_interface("", &command, &mut lines);
     check::assert_kept("cli", lines);
 }
 

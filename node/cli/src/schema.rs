@@ -104,7 +104,7 @@ pub(crate) struct NewVersion {
     #[arg(long, value_parser = format_parser())]
     format: Option<SchemaFormat>,
     /// A registered schema that it refers to by NAME; may be repeated.
-    #[arg(long, value_name = "NAME=SUBJECT[@VERSION]", value_parser = reference)]
+    #[arg(long, value_name = "NAME=SUBJECT[@VERSION]", value_parser = parse_reference)]
     reference: Vec<Reference>,
     #[command(flatten)]
     options: Options,
@@ -332,7 +332,7 @@ pub(crate) struct QueueSchema {
 
 impl QueueSchema {
     /// Like [`Self::register`], but fails if the queue already exists with another schema.
-    pub(crate) async fn for_new_queue(
+    pub(crate) async fn register_for_new_queue(
         &self,
         client: &Client,
         queue: &str,
@@ -459,7 +459,7 @@ fn level_parser() -> impl TypedValueParser<Value = Option<Compatibility>> {
     PossibleValuesParser::new(names).map(|name| parse_level(&name))
 }
 
-fn reference(text: &str) -> Result<Reference, String> {
+fn parse_reference(text: &str) -> Result<Reference, String> {
     let (name, target) = text
         .rsplit_once('=')
         .ok_or("expected NAME=SUBJECT or NAME=SUBJECT@VERSION")?;

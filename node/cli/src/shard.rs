@@ -186,7 +186,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Refound { id, on, options } => {
             let cluster = options.connect_to(Needs::Shard(0)).await?.cluster();
             cluster.refound_shard(id, &on).await?;
-            wait(&cluster, |layout| {
+            wait_for_layout(&cluster, |layout| {
                 layout.shards.iter().any(|it| it.id == id && it.active)
             })
             .await?;
@@ -220,8 +220,8 @@ async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, F
             .cloned()
     };
     // The node that answers may not have heard of the move yet.
-    wait(cluster, |layout| shard(layout).is_some()).await?;
-    let layout = wait(cluster, |layout| {
+    wait_for_layout(cluster, |layout| shard(layout).is_some()).await?;
+    let layout = wait_for_layout(cluster, |layout| {
         shard(layout).is_none_or(|it| it.to.as_ref() != Some(to))
     })
     .await?;
@@ -235,7 +235,7 @@ async fn await_move(cluster: &Cluster, id: u32, to: &String) -> Result<Layout, F
 }
 
 /// Waits without a timeout until `is_done` accepts the layout. Warns about anything that delays it.
-pub(crate) async fn wait(
+pub(crate) async fn wait_for_layout(
     cluster: &Cluster,
     is_done: impl Fn(&Layout) -> bool,
 ) -> Result<Layout, Failure> {
@@ -359,7 +359,7 @@ fn print(layout: &Layout, frame: &mut Frame) -> Result<(), Failure> {
     blocked_move_lines(layout).try_for_each(|line| frame.line(&line))?;
     pin_lines(layout).try_for_each(|line| frame.line(&line))?;
     if let Some(running) = layout.split.as_ref().filter(|split| split.is_running()) {
-        frame.line(&split::progress(running))?;
+        frame.line(&split::progress_text(running))?;
     }
     frame.line("")?;
     print_nodes(layout, frame)

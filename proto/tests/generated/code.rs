@@ -54,8 +54,8 @@ pub fn generate(out: &Path) -> std::io::Result<()> {
     for (message, field) in ENCODED {
         keep_encoded(&mut descriptors, message, field);
     }
-    std::fs::write(out.join("parts.rs"), parts(&descriptors))?;
-    std::fs::write(out.join("unary.rs"), unary(&public))?;
+    std::fs::write(out.join("parts.rs"), generate_part_limits(&descriptors))?;
+    std::fs::write(out.join("unary.rs"), generate_unary_impls(&public))?;
     tonic_prost_build::configure()
         .out_dir(out)
         .codec_path("crate::codec::Counting")
@@ -95,7 +95,7 @@ fn erase_unary_methods(code: &str) -> String {
 }
 
 /// Generates the `Parts` limit of each request and response. Only client requests are limited.
-fn parts(descriptors: &FileDescriptorSet) -> String {
+fn generate_part_limits(descriptors: &FileDescriptorSet) -> String {
     let mut most = BTreeMap::new();
     for file in &descriptors.file {
         let is_public = file.package() != "quorate.peer.v1";
@@ -128,7 +128,7 @@ fn parts(descriptors: &FileDescriptorSet) -> String {
 
 /// Generates the `Unary` path and response type of each request. Two methods with the same request
 /// type would not compile.
-fn unary(descriptors: &FileDescriptorSet) -> String {
+fn generate_unary_impls(descriptors: &FileDescriptorSet) -> String {
     let mut code = String::new();
     for file in &descriptors.file {
         for service in file

@@ -114,7 +114,7 @@ fn issue(args: &IssueArgs) -> Result<(), Failure> {
     } else {
         &args.node
     };
-    let cluster = sign(&args.dir, &args.name, named, hosts, args.days)?;
+    let cluster = issue_certificate(&args.dir, &args.name, named, hosts, args.days)?;
     let dir = args.dir.display();
     let name = &args.name;
     let whose = match (args.client, named.len()) {
@@ -140,7 +140,7 @@ pub(crate) fn make_authority(dir: &Path, cluster: &str, days: u32) -> Result<(),
 
 /// Issues a certificate with the CA in `dir`: for a node reachable at `hosts`, or for a client if
 /// that is `None`. `named` lists the nodes or the user. Returns the cluster's name.
-pub(crate) fn sign(
+pub(crate) fn issue_certificate(
     dir: &Path,
     name: &str,
     named: &[String],

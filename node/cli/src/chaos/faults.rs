@@ -361,7 +361,7 @@ impl Faults {
             .nodes
             .leaders()
             .iter()
-            .flat_map(|(_, it)| observe::in_progress(it.state()))
+            .flat_map(|(_, it)| observe::messages_in_progress(it.state()))
             .collect();
         self.timeline.lock().add(
             Event::Fault,

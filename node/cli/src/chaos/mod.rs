@@ -192,7 +192,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
         let seed = given.is_none().then_some(seed);
         for _ in 0..repeat {
             let trial = search
-                .attempt(
+                .run_trial(
                     &seed.map_or_else(|| "run".into(), |it| format!("seed {it}")),
                     &plan,
                 )
@@ -224,7 +224,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
 }
 
 impl Search {
-    async fn attempt(&mut self, label: &str, plan: &Plan) -> Result<Trial, Failure> {
+    async fn run_trial(&mut self, label: &str, plan: &Plan) -> Result<Trial, Failure> {
         let trial = Box::pin(trial::run(&self.args, plan, &mut self.stop)).await?;
         let verdict =
             trial.status.map_or(
@@ -278,7 +278,7 @@ impl Search {
     }
 
     async fn try_smaller_plan(&mut self, failed: &mut Trial, plan: &Plan) -> Result<bool, Failure> {
-        let trial = self.attempt("reducing", plan).await?;
+        let trial = self.run_trial("reducing", plan).await?;
         let is_same = trial.status == failed.status;
         if is_same {
             *failed = trial;
@@ -297,7 +297,7 @@ impl Search {
             let plan = Plan([earlier, std::slice::from_ref(&fault)].concat());
             let mut latest = None;
             for _ in 0..CONFIRMATIONS + u32::from(fault != *last) {
-                match self.attempt("confirming", &plan).await? {
+                match self.run_trial("confirming", &plan).await? {
                     trial if trial.status == failed.status => latest = Some(trial),
                     _ => continue 'plans,
                 }

@@ -343,7 +343,7 @@ pub(super) fn record_deliveries(
 }
 
 /// The first few messages that each consumer holds. It is probably working on one of them.
-pub(super) fn in_progress(state: &State) -> Vec<Place> {
+pub(super) fn messages_in_progress(state: &State) -> Vec<Place> {
     let state = state.read();
     let mut places = Vec::new();
     for consumer in read::consumers(&state).unwrap_or_default() {

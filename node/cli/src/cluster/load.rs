@@ -14,7 +14,7 @@ const PERMANENT: &str = "splits cannot be undone. With data shards there is no p
     namespaces in shard 0";
 
 /// Runs the proposed splits, one at a time. Returns the new shards.
-pub(super) async fn split(
+pub(super) async fn run_proposed_splits(
     client: &Client,
     layout: &Layout,
     force: bool,

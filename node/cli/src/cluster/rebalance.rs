@@ -9,7 +9,7 @@ use crate::failure::outage::Needs;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line, warn};
 use crate::partition::LOOKUP_MAX;
-use crate::shard::{blocked_move_lines, move_text, pin_lines, wait};
+use crate::shard::{blocked_move_lines, move_text, pin_lines, wait_for_layout};
 
 #[derive(clap::Args)]
 #[command(after_help = "\
@@ -63,7 +63,9 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     }
     let mut new_shards = None;
     if args.split {
-        new_shards = Some(load::split(&client, &layout, args.force, args.options.output).await?);
+        new_shards = Some(
+            load::run_proposed_splits(&client, &layout, args.force, args.options.output).await?,
+        );
         layout = cluster.layout().await?;
     }
     if args.wait {
@@ -73,7 +75,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
                 .iter()
                 .all(|it| !it.is_moving() && it.leader.is_some())
         };
-        layout = wait(&cluster, |now| {
+        layout = wait_for_layout(&cluster, |now| {
             !now.planned.iter().any(|it| will_run(now, it)) && is_calm(now)
         })
         .await?;

@@ -180,7 +180,12 @@ async fn find_replicas(id: u32, options: &Options) -> Result<(Cluster, Layout), 
 
 /// Describes what recovering from the member `chosen` does to the other survivors and the data
 /// shards.
-fn consequences(survivors: &[Survivor], chosen: &str, id: u32, layout: &Layout) -> Vec<String> {
+fn describe_consequences(
+    survivors: &[Survivor],
+    chosen: &str,
+    id: u32,
+    layout: &Layout,
+) -> Vec<String> {
     let others = survivors
         .iter()
         .filter(|one| one.last.is_some() && one.name != chosen);
@@ -311,7 +316,7 @@ fn print_plan(
     }
     print_line(&line)?;
     if let Some(chosen) = chosen.filter(|_| answering <= count / 2) {
-        consequences(survivors, &chosen.name, shard, layout)
+        describe_consequences(survivors, &chosen.name, shard, layout)
             .iter()
             .try_for_each(|line| print_line(line))?;
     }

@@ -61,7 +61,9 @@ async fn vacate(cluster: &Cluster, names: &[String]) -> Result<(), Failure> {
             .skip(1)
             .all(|shard| names.iter().all(|name| !shard.uses(name)))
     };
-    crate::shard::wait(cluster, is_done).await.map(drop)
+    crate::shard::wait_for_layout(cluster, is_done)
+        .await
+        .map(drop)
 }
 
 /// Removes the members whose ordinal is `to` or higher, highest first. They leave one at a time to

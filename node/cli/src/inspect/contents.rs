@@ -22,7 +22,7 @@ const UNREADABLE_MAX: u64 = 100 * PUBLISH_MESSAGES_MAX as u64;
 
 /// Prints a queue's messages, or only those that a subscription has not finished. Skips corrupt
 /// data.
-pub(super) fn messages(
+pub(super) fn print_messages(
     rows: &impl Read,
     namespace: &str,
     queue: &str,
@@ -133,7 +133,7 @@ pub(super) fn fields(
     Ok(json::message(position, published_at_ms, &meta, &body))
 }
 
-pub(super) fn kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
+pub(super) fn print_kv(rows: &impl Read, namespace: &str) -> Result<(), Failure> {
     let mut after = String::new();
     loop {
         let (entries, more) = read::kv_keys(rows, namespace, "", &after, 0)?;

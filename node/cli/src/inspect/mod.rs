@@ -97,9 +97,9 @@ fn show(node: &Stopped, args: &Args) -> Result<(), Failure> {
                     action,
                 ));
             }
-            contents::messages(&rows, &namespace, queue, args.sub.as_deref())
+            contents::print_messages(&rows, &namespace, queue, args.sub.as_deref())
         }
-        None if args.kv => contents::kv(&rows, &namespace),
+        None if args.kv => contents::print_kv(&rows, &namespace),
         None => overview::print(node, args.output),
     }
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{count_of, suffix, with_partition};
+use crate::partition::{count_partitions, suffix, with_partition};
 use crate::units::{duration, header};
 
 #[derive(clap::Args)]
@@ -58,7 +58,7 @@ pub(crate) async fn run(args: Args) -> Result<(), Failure> {
     let committed = client.transaction().route_raw(message).commit().await?;
     for Placed { queue, receipts } in &committed.published {
         // The message is stored, so a failed lookup must not fail the command.
-        let partitions = count_of(&client, queue).await.unwrap_or(0);
+        let partitions = count_partitions(&client, queue).await.unwrap_or(0);
         for &Receipt {
             position,
             duplicate,

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::Failure;
 use crate::options::Options;
 use crate::output::{Format, print_json, print_line};
-use crate::partition::{self, OfNamespace, count_of, suffix, with_partition};
+use crate::partition::{self, OfNamespace, count_partitions, suffix, with_partition};
 use crate::units::duration;
 
 #[derive(clap::Args)]
@@ -207,7 +207,7 @@ async fn report(client: &Client, committed: &Committed, output: Format) -> Resul
     for placed in &committed.published {
         // The transaction is committed, so a failed lookup must not fail the command.
         if partition.is_none()
-            && count_of(client, &placed.queue)
+            && count_partitions(client, &placed.queue)
                 .await
                 .is_ok_and(|count| count > 0)
         {

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use super::restored;
 use crate::output::warn;
-use crate::partition::{LOOKUP_MAX, Part, call_each, count_of, list_text};
+use crate::partition::{LOOKUP_MAX, Part, call_each, count_partitions, list_text};
 
 /// Prints a queue's warnings to standard error. They are only advice, so a failure to fetch them is
 /// ignored.
@@ -21,7 +21,7 @@ pub(crate) async fn print_warnings(client: &Client, name: &str) {
 /// Fetches a queue's warnings. Their counts are per partition, so each names the partitions that it
 /// applies to.
 pub(super) async fn warnings(client: &Client, name: &str) -> Result<Vec<String>, Error> {
-    let partitions = count_of(client, name).await?;
+    let partitions = count_partitions(client, name).await?;
     if partitions == 0 {
         return Ok(client.queues().check(name).await?.warnings);
     }

@@ -74,7 +74,10 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .default_subscription(default_subscription);
     let mut new = new.partitions(partitions).shards(args.shards.unwrap_or(0));
     let client = args.options.connect().await?;
-    let registered = args.schema.for_new_queue(&client, &args.name).await?;
+    let registered = args
+        .schema
+        .register_for_new_queue(&client, &args.name)
+        .await?;
     new.schema_id = registered.or(new.schema_id);
     let queues = client.queues();
     let later = defer_compression(&queues, &args.name, &mut new).await;
@@ -134,7 +137,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let has = if answer.created || partitions > 0 {
         partitions
     } else {
-        partition::count_of(&client, &args.name).await?
+        partition::count_partitions(&client, &args.name).await?
     };
     if has > 0 && args.partitions == Some(1) {
         let what = format!("queue {:?} already exists with {has} partitions", args.name);

@@ -63,7 +63,7 @@ pub(crate) struct Args {
 
 pub(super) async fn run(args: Args) -> Result<(), Failure> {
     let client = args.options.connect().await?;
-    let remaps = remaps_keys(&client, &args).await?;
+    let remaps = check_repartition(&client, &args).await?;
     args.settings.apply(&client, &args.name).await?;
     set_schema(&client, &args).await?;
     if args.default_subscription.is_given() {
@@ -81,7 +81,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
         .await?;
     }
     if args.release {
-        release(&client, &args.name).await?;
+        release_new_partitions(&client, &args.name).await?;
     }
     if remaps {
         warn(REMAPPING);
@@ -109,7 +109,7 @@ async fn set_schema(client: &Client, args: &Args) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn release(client: &Client, name: &str) -> Result<(), Failure> {
+async fn release_new_partitions(client: &Client, name: &str) -> Result<(), Failure> {
     if client.queues().partitions(name).await? == 0 {
         return Err(Failure::new(
             format!("queue {name:?} has no partitions, so nothing waits"),
@@ -121,7 +121,7 @@ async fn release(client: &Client, name: &str) -> Result<(), Failure> {
 
 /// Validates `--partitions` before anything is changed. Returns whether keys move to other
 /// partitions at once, which gives up their order.
-async fn remaps_keys(client: &Client, args: &Args) -> Result<bool, Failure> {
+async fn check_repartition(client: &Client, args: &Args) -> Result<bool, Failure> {
     let Some(wanted) = args.partitions else {
         return Ok(false);
     };

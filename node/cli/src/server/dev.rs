@@ -249,7 +249,7 @@ pub async fn run(args: Args) -> Result<(), Failure> {
                 spread_partitions(&nodes).await;
             }
             let commands = match &secured {
-                Some(secured) => secured.open(&endpoints).await?.to_vec(),
+                Some(secured) => secured.ensure_admin(&endpoints).await?.to_vec(),
                 None if args.host() == LOOPBACK => Vec::new(),
                 None => vec![format!("export QUORATE_ENDPOINT={}", quoted(&endpoints[0]))],
             };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use quorate_node::config::Invalid;
 use quorate_node::http;
 
-use super::settings::{Settings, millis};
+use super::settings::{Settings, parse_millis};
 
 /// Valid range of the idempotency window. Receipts are kept for twice the window, and a producer
 /// session lasts at most 30 days.
@@ -13,7 +13,7 @@ const WINDOW_MS: std::ops::RangeInclusive<u64> = 1000..=14 * 24 * 3_600_000;
 
 impl Settings {
     pub(super) fn http(&self) -> Result<http::Settings, Invalid> {
-        let window_ms = millis("idempotency-window", self.text("idempotency-window"))?;
+        let window_ms = parse_millis("idempotency-window", self.text("idempotency-window"))?;
         if !WINDOW_MS.contains(&window_ms) {
             return Err(Invalid {
                 key: "idempotency-window",

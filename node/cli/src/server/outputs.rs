@@ -8,7 +8,7 @@ use quorate_node::backups::Schedule;
 use quorate_node::config::Invalid;
 
 use super::log::{self, Log};
-use super::settings::{Error, Settings, millis, number};
+use super::settings::{Error, Settings, number, parse_millis};
 use crate::backup::place::Place;
 
 impl Settings {
@@ -22,7 +22,7 @@ impl Settings {
 
     /// The schedule of automatic backups, if they are enabled.
     pub fn backups(&self) -> Result<Option<Schedule>, Error> {
-        let every = Duration::from_millis(millis("backup-every", self.text("backup-every"))?);
+        let every = Duration::from_millis(parse_millis("backup-every", self.text("backup-every"))?);
         if every.as_secs() == 0 {
             return Err(Invalid {
                 key: "backup-every",

@@ -77,7 +77,7 @@ impl Secured {
         let cert = file(&format!("{stem}.crt"));
         let key = file(&format!("{stem}.key"));
         if !cert.exists() {
-            tls::sign(
+            tls::issue_certificate(
                 &self.certificates,
                 &stem,
                 std::slice::from_ref(&config.name),
@@ -97,7 +97,7 @@ impl Secured {
 
     /// Creates the administrator unless it exists. Returns example shell commands for using the
     /// cluster.
-    pub(super) async fn open(&self, endpoints: &[String]) -> Result<[String; 3], Failure> {
+    pub(super) async fn ensure_admin(&self, endpoints: &[String]) -> Result<[String; 3], Failure> {
         let ca = self.certificates.join("ca.crt");
         let client = Client::builder()
             .endpoints(endpoints)

@@ -244,7 +244,7 @@ fn invalid_settings(e: settings::Error) -> Failure {
             "correct the --config file; `quorate serve --help` lists the settings".into()
         }
         settings::Error::Invalid(Invalid { key, .. }) => {
-            let variable = settings::variable(key);
+            let variable = settings::env_variable_name(key);
             format!(
                 "set --{key}, the environment variable {variable}, or {key} in the --config file; \
                  --print-config shows the effective settings"

@@ -124,7 +124,7 @@ impl Settings {
         let in_file = file.map(read_file).transpose()?.unwrap_or_default();
         let mut all = BTreeMap::new();
         for key in KEYS {
-            let variable = variable(key);
+            let variable = env_variable_name(key);
             let value = if let Some(flag) = flags.get(key) {
                 Some((flag.clone(), Source::Flag))
             } else if let Some(value) = std::env::var(&variable)
@@ -222,14 +222,15 @@ impl Settings {
             config.disk_reserve_bytes = parse_size("disk-reserve", value)?;
         }
         if let Some(value) = text("heartbeat") {
-            config.raft.heartbeat_ms = millis("heartbeat", value)?;
+            config.raft.heartbeat_ms = parse_millis("heartbeat", value)?;
         }
         if let Some(value) = text("election-timeout") {
-            config.raft.election_ms_max = millis("election-timeout", value)?;
+            config.raft.election_ms_max = parse_millis("election-timeout", value)?;
             config.raft.election_ms_min = config.raft.election_ms_max / 2;
         }
         if let Some(value) = text("log-stall-after") {
-            config.raft.log_stall_after = Duration::from_millis(millis("log-stall-after", value)?);
+            config.raft.log_stall_after =
+                Duration::from_millis(parse_millis("log-stall-after", value)?);
         }
         config.raft.snapshot_bytes_per_second =
             parse_size("snapshot-rate", self.text("snapshot-rate"))?;
@@ -378,7 +379,7 @@ pub(super) fn number<T: std::str::FromStr>(key: &'static str, value: &str) -> Re
 }
 
 /// The environment variable for a setting.
-pub(super) fn variable(key: &str) -> String {
+pub(super) fn env_variable_name(key: &str) -> String {
     format!("QUORATE_{}", key.replace('-', "_").to_uppercase())
 }
 
@@ -505,7 +506,7 @@ fn parse_size(key: &'static str, text: &str) -> Result<u64, Invalid> {
     crate::units::size(text).map_err(|problem| Invalid { key, problem })
 }
 
-pub(super) fn millis(key: &'static str, text: &str) -> Result<u64, Invalid> {
+pub(super) fn parse_millis(key: &'static str, text: &str) -> Result<u64, Invalid> {
     let duration = crate::units::duration(text).map_err(|problem| Invalid { key, problem })?;
     Ok(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX))
 }

@@ -48,7 +48,7 @@ fn every_setting_is_documented() {
     }
 }
 
-fn of_file(text: &str) -> Result<Config, Error> {
+fn config_from_toml(text: &str) -> Result<Config, Error> {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("quorate.toml");
     std::fs::write(&file, text).expect("a file");
@@ -63,7 +63,7 @@ fn documented_config_file_parses() {
         .nth(1)
         .and_then(|rest| rest.split("```").next())
         .expect("a file");
-    let config = of_file(file).expect("settings");
+    let config = config_from_toml(file).expect("settings");
     assert_eq!(
         (config.client_connections_max, config.disk_reserve_bytes),
         (1000, 1 << 30)
@@ -74,7 +74,7 @@ fn documented_config_file_parses() {
 fn config_file_with_a_duplicate_setting_or_a_wrong_value_type_is_rejected() {
     let wrong = |line: &str, says: &str| {
         let file = format!("name = \"n1\"\nbootstrap = \"n1=127.0.0.1:7401\"\n{line}\n");
-        let error = of_file(&file).expect_err(line).to_string();
+        let error = config_from_toml(&file).expect_err(line).to_string();
         assert!(error.contains(says), "{line}: {error}");
     };
     wrong("data-dir = 5", "data-dir must be a string");

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use quorate_node::config::{Invalid, Sharding};
 
-use super::settings::{Settings, millis, number};
+use super::settings::{Settings, number, parse_millis};
 
 impl Settings {
     pub(super) fn sharding(&self) -> Result<Sharding, Invalid> {
-        let duration = |key| millis(key, self.text(key)).map(Duration::from_millis);
+        let duration = |key| parse_millis(key, self.text(key)).map(Duration::from_millis);
         let max_age = match self.text("catalogue-max-age") {
             "0" => Duration::ZERO,
             _ => duration("catalogue-max-age")?,

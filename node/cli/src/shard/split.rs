@@ -7,7 +7,7 @@ use quorate_terms::limits::SPLIT_NAMESPACES_MAX;
 use quorate_terms::partitions::{bind, stored};
 use serde_json::json;
 
-use super::wait;
+use super::wait_for_layout;
 use crate::Failure;
 use crate::failure::outage::Needs;
 use crate::options::Options;
@@ -199,7 +199,7 @@ async fn await_end(cluster: &Cluster, target: u32) -> Result<Option<String>, Fai
     // The node that answers may not have heard of the split yet, or may know of a later one.
     let has_ended =
         |split: &SplitInfo| split.target > target || split.target == target && !split.is_running();
-    let layout = wait(cluster, |layout: &Layout| {
+    let layout = wait_for_layout(cluster, |layout: &Layout| {
         layout.split.as_ref().is_some_and(has_ended)
     })
     .await?;
@@ -211,7 +211,7 @@ async fn await_end(cluster: &Cluster, target: u32) -> Result<Option<String>, Fai
 }
 
 /// Describes a split that is under way.
-pub(super) fn progress(split: &SplitInfo) -> String {
+pub(super) fn progress_text(split: &SplitInfo) -> String {
     let state = match split.state {
         SplitState::Forming => "the new shard is forming".into(),
         SplitState::Cancelling => format!("stopping, because {}", split.reason),

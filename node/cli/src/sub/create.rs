@@ -50,7 +50,7 @@ pub(super) async fn run(args: Args) -> Result<(), Failure> {
     args.flags.limits.check(settings.order)?;
     let client = args.options.connect().await?;
     if args.flags.limits.has_delivery_limits()
-        && crate::partition::count_of(&client, &args.queue).await? > 0
+        && crate::partition::count_partitions(&client, &args.queue).await? > 0
     {
         args.flags.limits.check_partitioned()?;
     }

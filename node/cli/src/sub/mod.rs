@@ -126,7 +126,7 @@ pub(super) async fn run(subcommand: Cmd) -> Result<(), Failure> {
             let render = async |frame: &mut Frame| {
                 let sub = find(&client, &queue, &name).await?;
                 let figures = Figures::of(
-                    crate::partition::all_of(&client, &queue).await?,
+                    crate::partition::all_partitions_of(&client, &queue).await?,
                     &queue,
                     &sub.name,
                 )

@@ -199,7 +199,7 @@ pub(crate) async fn run(subcommand: Cmd) -> Result<(), Failure> {
         Cmd::Signal(args) => signal(args).await,
         Cmd::List(args) => list::run(args).await,
         Cmd::Show(args) => show::run(args).await,
-        Cmd::Result(args) => result(args).await,
+        Cmd::Result(args) => await_result(args).await,
         Cmd::Resume(args) => resume(args).await,
         Cmd::Cancel(args) => cancel(args).await,
     }
@@ -314,7 +314,7 @@ async fn cancel(
     report(&options, &named.name, &named.id, !is_new, text)
 }
 
-async fn result(
+async fn await_result(
     AwaitResult {
         named,
         wait,

@@ -22,7 +22,7 @@ use super::status::Failure;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Answers the requests in order, until they end, the credentials are rejected, or the node stops.
-pub(super) fn responses(
+pub(super) fn commit_responses(
     api: Api,
     caller: Caller,
     requests: Requests<v1::CommitRequest>,

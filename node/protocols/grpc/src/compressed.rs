@@ -27,7 +27,7 @@ struct Decompressor {
 
 /// Whether the owner has enough memory left for a new stream to send compressed batches. Batches
 /// that wait for a rate limit can hold that memory for long; uncompressed ones do not need it.
-pub(super) fn has_memory(budgets: &RequestBudgets, owner: &str) -> bool {
+pub(super) fn has_decompression_memory(budgets: &RequestBudgets, owner: &str) -> bool {
     (budgets.read_ahead.share(owner)).fits(4 * compressed::PLAIN_BYTES_MAX)
 }
 
@@ -114,7 +114,10 @@ mod tests {
         let status = stream(&budgets, "shop").next().await.unwrap().unwrap_err();
         let failure = Failure::unreadable(&status).unwrap();
         assert_eq!(failure.told.reason, Reason::Overloaded);
-        assert!(!has_memory(&budgets, "shop") && has_memory(&budgets, "bank"));
+        assert!(
+            !has_decompression_memory(&budgets, "shop")
+                && has_decompression_memory(&budgets, "bank")
+        );
         assert!(stream(&budgets, "bank").next().await.unwrap().is_ok());
     }
 

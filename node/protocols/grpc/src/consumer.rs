@@ -27,7 +27,7 @@ impl Consumer for Api {
     ) -> Result<Response<Self::ReceiveStream>, Status> {
         let caller = credentials(&request);
         let connection = connection(&request);
-        let mut stream = request_stream::messages(request);
+        let mut stream = request_stream::decode_messages(request);
         let Some(Req::Attach(attach)) = stream.next().await.transpose()?.and_then(|r| r.request)
         else {
             return Err(
@@ -51,7 +51,7 @@ impl Consumer for Api {
                 Err(ended) => Err(Failure::ended(ended).into()),
             }
         });
-        Ok(large_stream::response(responses))
+        Ok(large_stream::streaming_response(responses))
     }
 }
 

@@ -33,7 +33,7 @@ struct Encoded<T> {
 }
 
 /// Builds a response that streams `messages`. The response must pass through [`replace_body`].
-pub(super) fn response<T: Message + 'static>(
+pub(super) fn streaming_response<T: Message + 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + 'static,
 ) -> Response<BoxStream<'static, Result<T, Status>>> {
     let body = Body::new(Encoded {

@@ -40,8 +40,8 @@ impl MqttSessions for Api {
         let connection = connection_in(request.holder);
         let opened = self.0.open_mqtt_session(&context, &connection, open).await;
         Ok(Response::new(match opened.map_err(Failure::from)? {
-            Some(opened) => events(opened),
-            None => stream::iter([Ok(lost())]).boxed(),
+            Some(opened) => session_events(opened),
+            None => stream::iter([Ok(session_lost_event())]).boxed(),
         }))
     }
 
@@ -138,7 +138,7 @@ fn connection_in(holder: Option<v1::MqttHolder>) -> Connection {
     }
 }
 
-fn lost() -> v1::MqttSessionEvent {
+fn session_lost_event() -> v1::MqttSessionEvent {
     v1::MqttSessionEvent {
         lost: true,
         ..v1::MqttSessionEvent::default()
@@ -147,7 +147,7 @@ fn lost() -> v1::MqttSessionEvent {
 
 /// The event stream of an opened MQTT session. It stays open after another connection takes over
 /// the session, because that connection waits for the client to close it.
-fn events(opened: Opened) -> Events {
+fn session_events(opened: Opened) -> Events {
     let subscriptions = opened.subscriptions.into_iter();
     let subscriptions = subscriptions.map(|it| v1::MqttSubscription {
         needs_retained: opened.needs_retained.contains(&it.filter),
@@ -165,7 +165,7 @@ fn events(opened: Opened) -> Events {
     };
     let rest = stream::unfold(opened.hold, |mut hold| async move {
         let event = match hold.next().await {
-            Ok(HoldEvent::Evicted) => Ok(lost()),
+            Ok(HoldEvent::Evicted) => Ok(session_lost_event()),
             Ok(HoldEvent::NeedsConsumer) => Ok(v1::MqttSessionEvent {
                 needs_consumer: true,
                 ..v1::MqttSessionEvent::default()

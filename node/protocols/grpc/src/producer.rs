@@ -13,7 +13,7 @@ use quorate_proto::v1::publish_response::Response as Res;
 use quorate_service::messages::produce::{Answer, Batch};
 use tonic::{Request, Response, Status, Streaming};
 
-use super::compressed::{decompressed, has_memory};
+use super::compressed::{decompressed, has_decompression_memory};
 use super::credentials::{connection, credentials};
 use super::status::Failure;
 use super::{Api, convert, request_stream, requests};
@@ -28,7 +28,7 @@ impl Producer for Api {
     ) -> Result<Response<Self::PublishStream>, Status> {
         let caller = credentials(&request);
         let connection = connection(&request);
-        let mut stream = request_stream::messages(request);
+        let mut stream = request_stream::decode_messages(request);
         let Some(Req::Open(open)) = stream.next().await.transpose()?.and_then(|r| r.request) else {
             return Err(
                 Failure::invalid("the first request of a publish stream must be `open`").into(),
@@ -49,7 +49,7 @@ impl Producer for Api {
         let produced = self.0.produce(&context, open_in(open), batches).await;
         let (opened, answers) = produced.map_err(Failure::from)?;
         let opened = Ok(Res::Opened(v1::ProducerOpened {
-            accepts_compressed: has_memory(self.0.request_budgets(), context.owner()),
+            accepts_compressed: has_decompression_memory(self.0.request_budgets(), context.owner()),
             ..convert::opened_out(opened, self.0.partitions_hint(&context, &queue))
         }));
         let service = self.0.clone();

@@ -47,7 +47,7 @@ impl Queues for Api {
             let _held = &share;
             page.map(page_out).map_err(|e| Failure::from(e).into())
         });
-        Ok(super::large_stream::response(parts))
+        Ok(super::large_stream::streaming_response(parts))
     }
 
     async fn create(

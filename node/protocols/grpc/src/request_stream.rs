@@ -44,7 +44,7 @@ pub(super) fn divert_body(mut request: http::Request<Body>) -> http::Request<Bod
 }
 
 /// Decodes the messages of a request that has passed through [`divert_body`].
-pub(super) fn messages<T>(request: Request<Streaming<T>>) -> Requests<T>
+pub(super) fn decode_messages<T>(request: Request<Streaming<T>>) -> Requests<T>
 where
     T: Message + Parts + Default + 'static,
 {

@@ -58,10 +58,10 @@ impl Transactions for Api {
         request: Request<Streaming<v1::CommitRequest>>,
     ) -> Result<Response<Self::CommitStream>, Status> {
         let caller = credentials(&request);
-        Ok(Response::new(Box::pin(commit::responses(
+        Ok(Response::new(Box::pin(commit::commit_responses(
             self.clone(),
             caller,
-            request_stream::messages(request),
+            request_stream::decode_messages(request),
         ))))
     }
 }

@@ -22,7 +22,7 @@ const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
 /// The authorized operations on a topic that the caller may see.
-pub(crate) fn on_topic(context: &Context, topic: &str) -> i32 {
+pub(crate) fn allowed_on_topic(context: &Context, topic: &str) -> i32 {
     let granted = |permission, bits| permit(context, permission, topic).map_or(0, |()| bits);
     DESCRIBE
         | DESCRIBE_CONFIGS
@@ -33,13 +33,13 @@ pub(crate) fn on_topic(context: &Context, topic: &str) -> i32 {
 }
 
 /// The authorized operations on a group that the caller may see.
-pub(crate) fn on_group(context: &Context, group: &str) -> i32 {
+pub(crate) fn allowed_on_group(context: &Context, group: &str) -> i32 {
     let granted =
         |permission, bits| groups::permit(context, &[permission], group).map_or(0, |()| bits);
     DESCRIBE | granted(Permission::Consume, READ | DELETE) | granted(Permission::Manage, DELETE)
 }
 
-pub(crate) fn on_cluster(context: &Context) -> i32 {
+pub(crate) fn allowed_on_cluster(context: &Context) -> i32 {
     let administers = context.principal().permit(context.namespace(), Need::Admin);
     let more = CREATE | ALTER | CLUSTER_ACTION | ALTER_CONFIGS | IDEMPOTENT_WRITE;
     DESCRIBE | DESCRIBE_CONFIGS | administers.map_or(0, |()| more)

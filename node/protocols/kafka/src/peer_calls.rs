@@ -36,7 +36,7 @@ impl Gateway for GatewayState {
         context: Context,
         group: String,
     ) -> BoxFuture<'static, Result<(Vec<GroupOffset>, bool), QueryError>> {
-        Box::pin(crate::groups::lag::offsets(self, context, group))
+        Box::pin(crate::groups::lag::list_group_offsets(self, context, group))
     }
 
     fn transactions(

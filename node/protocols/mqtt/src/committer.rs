@@ -142,7 +142,7 @@ impl Committer {
     }
 
     /// Whether a publish from the client has not been acknowledged yet.
-    pub(crate) fn has_messages(&self) -> bool {
+    pub(crate) fn has_unanswered_publishes(&self) -> bool {
         self.unanswered > 0
     }
 
@@ -170,13 +170,13 @@ impl Committer {
                 self.batch_max = self.batch_max.min(TRANSACTION_MESSAGES_MAX);
                 return Ok(batch);
             };
-            self.recover(batch, &error)?;
+            self.requeue_refused_batch(batch, &error)?;
         }
     }
 
     /// Requeues a refused batch so that the next attempt makes progress: halved, delayed, or with
     /// its single publish turned into a refusal.
-    fn recover(&mut self, mut batch: Vec<Done>, error: &Error) -> Result {
+    fn requeue_refused_batch(&mut self, mut batch: Vec<Done>, error: &Error) -> Result {
         let Error::Refused(refusal) = error else {
             return Err(error.into());
         };

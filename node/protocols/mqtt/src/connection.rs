@@ -62,7 +62,7 @@ async fn open(
     reader: &mut Reader,
     output: &mut Output,
 ) -> Result<Box<Opened>, End> {
-    let packet = timeout(HANDSHAKE_TIMEOUT, reader.connect()).await;
+    let packet = timeout(HANDSHAKE_TIMEOUT, reader.read_connect_body()).await;
     let (version, connect) = decode_connect(packet.map_err(|_| End::Lost)??);
     output.encoder = Encoder::new(version);
     let connect = connect?;

@@ -247,7 +247,7 @@ impl Deliveries {
     }
 
     /// Sends the messages that are ready. Returns once it has handled any, or with the positions
-    /// that must be stored before [`Self::allow`] is called.
+    /// that must be stored before [`Self::finish_write_ahead`] is called.
     pub(crate) fn poll_send(
         &mut self,
         cx: &mut Context<'_>,
@@ -285,7 +285,7 @@ impl Deliveries {
             self.blocked.push_back(next);
         }
         let needs_commit = |(source, delivery): &&(String, Delivery<Bytes>)| {
-            let wanted = self.first_wanted(source, &View(delivery));
+            let wanted = self.first_matching_topic(source, &View(delivery));
             wanted.is_some_and(|(it, _)| it.qos == 2)
                 && !self.flights.contains_key(&packet_id(delivery.position))
         };
@@ -301,7 +301,7 @@ impl Deliveries {
     }
 
     /// Allows the QoS 2 messages to be sent whose positions have now been stored.
-    pub(crate) fn allow(&mut self) {
+    pub(crate) fn finish_write_ahead(&mut self) {
         if let WriteAhead::Committing(positions) = &mut self.write_ahead {
             self.write_ahead = WriteAhead::Done(std::mem::take(positions));
         }
@@ -334,10 +334,10 @@ impl Deliveries {
             // client.
             delivery.redelivered &= !self.is_caught_up || delivery.position <= self.last_position;
             self.last_position = self.last_position.max(delivery.position);
-            self.release_missing(delivery.position);
+            self.release_orphaned_ids(delivery.position);
         }
         let view = View(&delivery);
-        let wanted = self.first_wanted(source, &view);
+        let wanted = self.first_matching_topic(source, &view);
         // Do not resend at QoS 0 what the client may have received already, unless it was published
         // at QoS 1.
         let may_send = |it: &Wanted| it.qos > 0 || !delivery.redelivered || view.qos() == 1;
@@ -425,12 +425,13 @@ impl Deliveries {
     }
 
     /// The first of the message's topics that matches a subscription, with the delivery options.
-    fn first_wanted(&self, source: &str, view: &View<'_>) -> Option<(Wanted, String)> {
-        (view.topics()).find_map(|topic| Some((self.wanted(source, view, &topic)?, topic)))
+    fn first_matching_topic(&self, source: &str, view: &View<'_>) -> Option<(Wanted, String)> {
+        (view.topics())
+            .find_map(|topic| Some((self.delivery_options(source, view, &topic)?, topic)))
     }
 
     /// The combined options of the subscriptions that match this topic; `None` if there are none.
-    fn wanted(&self, source: &str, view: &View<'_>, topic: &str) -> Option<Wanted> {
+    fn delivery_options(&self, source: &str, view: &View<'_>, topic: &str) -> Option<Wanted> {
         let retained_for = view.retained_for().filter(|_| source == OWN);
         let mut found: Option<Wanted> = None;
         for (filter, subscription) in &self.subscriptions {
@@ -485,7 +486,7 @@ impl Deliveries {
     /// Releases the packet ids of the QoS 2 messages before `position` that an earlier connection
     /// has sent, and that have left the queue since. Otherwise the client would take a later
     /// message with such an id for a duplicate.
-    fn release_missing(&mut self, position: u64) {
+    fn release_orphaned_ids(&mut self, position: u64) {
         let missing = self.unreceived.range(..position).copied().map(packet_id);
         for id in Vec::from_iter(missing) {
             if !self.flights.contains_key(&id) {
@@ -503,7 +504,7 @@ impl Deliveries {
     }
 
     /// Handles `PUBREC`. Returns the delivery if its acknowledgement must be committed.
-    pub(crate) fn receive(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
+    pub(crate) fn handle_pubrec(&mut self, id: u16) -> Result<Option<Box<Delivery<Bytes>>>> {
         match self.flights.get(&id) {
             Some(Flight::Released) => self.release(id),
             // Report an unknown id only once caught up. Before that, its message may be about to be
@@ -539,7 +540,7 @@ impl Deliveries {
     }
 
     /// Handles `PUBCOMP`. Returns whether the change to the QoS 2 state must be committed.
-    pub(crate) fn complete(&mut self, id: u16) -> bool {
+    pub(crate) fn handle_pubcomp(&mut self, id: u16) -> bool {
         let is_released = matches!(self.flights.get(&id), Some(Flight::Released));
         if is_released {
             self.flights.insert(id, Flight::Committing);
@@ -548,7 +549,7 @@ impl Deliveries {
     }
 
     /// Frees the id of a message whose `PUBCOMP` is committed.
-    pub(crate) fn forget(&mut self, id: u16) {
+    pub(crate) fn free_packet_id(&mut self, id: u16) {
         self.flights.remove(&id);
         (self.unreceived).retain(|position| packet_id(*position) != id);
     }

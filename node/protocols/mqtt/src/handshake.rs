@@ -44,11 +44,11 @@ pub(crate) async fn open(
         Version::V31 | Version::V3 => (!connect.clean_start).then_some(u32::MAX),
     };
     let id_bytes = Bytes::from(client_id.clone());
-    let will = connect.will.as_ref().map(|it| will(it, &id_bytes));
+    let will = connect.will.as_ref().map(|it| convert_will(it, &id_bytes));
     let will = will.transpose()?;
     let expiry_seconds = expiry_seconds.unwrap_or_default();
     let is_persistent = expiry_seconds > 0;
-    let login = login(&connect)?;
+    let login = parse_login(&connect)?;
     let client = gateway.clients.get(&login)?;
     let stored = Arc::new(StoredSession {
         calls: client.mqtt_session(client_id, gateway.random.next_u64().max(1)),
@@ -124,11 +124,11 @@ fn apply_limits(properties: &Properties, output: &mut Output) -> Result<u16> {
     if properties.bytes(Property::AuthenticationData).is_some() {
         return Err(Fault::protocol("authentication data needs a method"));
     }
-    if let Some(limit) = properties.positive(Property::MaximumPacketSize)? {
+    if let Some(limit) = properties.nonzero_number(Property::MaximumPacketSize)? {
         output.encoder.packet_bytes_max = limit as usize;
     }
     output.encoder.explains = properties.number(Property::RequestProblemInformation) != Some(0);
-    let window = properties.positive(Property::ReceiveMaximum)?;
+    let window = properties.nonzero_number(Property::ReceiveMaximum)?;
     Ok(window.map_or(u16::MAX, |window| window as u16))
 }
 
@@ -147,7 +147,7 @@ fn client_id(gateway: &GatewayState, connect: &Connect, version: Version) -> Res
     }
 }
 
-fn will(will: &Publish, client_id: &Bytes) -> Result<Will> {
+fn convert_will(will: &Publish, client_id: &Bytes) -> Result<Will> {
     check_syntax(will)?;
     check_topic(&will.topic, will.retain).map_err(|it| Fault::new(Code::TOPIC_NAME_INVALID, it))?;
     Ok(Will {
@@ -160,7 +160,7 @@ fn will(will: &Publish, client_id: &Bytes) -> Result<Will> {
 
 /// Extracts the namespace and credentials from `CONNECT`. As in RabbitMQ, the user name may start
 /// with a namespace and a colon.
-fn login(connect: &Connect) -> Result<Login> {
+fn parse_login(connect: &Connect) -> Result<Login> {
     let name = connect.user.as_deref().unwrap_or_default();
     let (namespace, user) = name.split_once(':').unwrap_or(("", name));
     let namespace = namespace_of_vhost(namespace);

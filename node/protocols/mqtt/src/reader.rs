@@ -84,7 +84,7 @@ impl Reader {
     }
 
     /// Reads the body of the first packet, `CONNECT`.
-    pub(crate) async fn connect(&mut self) -> Result<Bytes, End> {
+    pub(crate) async fn read_connect_body(&mut self) -> Result<Bytes, End> {
         let header = self.header().await?;
         if !header.is_connect() {
             return Err(Fault::protocol("the first packet must be CONNECT").into());
@@ -128,7 +128,7 @@ impl Reader {
                 (permit, self.take(length))
             } else {
                 Box::pin(async {
-                    let upload = self.upload(length, memory).await?;
+                    let upload = self.read_large_packet(length, memory).await?;
                     let permit = budget.acquire(bytes).await;
                     Ok::<_, End>((permit, Bytes::from(upload.finish().await?)))
                 })
@@ -157,7 +157,11 @@ impl Reader {
     }
 
     /// Receives a packet that is too long for the read buffer.
-    async fn upload(&mut self, length: usize, memory: &Memory) -> Result<Upload, UploadError> {
+    async fn read_large_packet(
+        &mut self,
+        length: usize,
+        memory: &Memory,
+    ) -> Result<Upload, UploadError> {
         let mut upload = memory.uploads.begin(length);
         let buffered = self.buffer.len().min(length);
         upload.append(&self.buffer[..buffered]).await?;

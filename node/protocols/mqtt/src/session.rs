@@ -65,7 +65,7 @@ impl Session {
             tokio::select! {
                 biased;
                 done = self.committer.next() => {
-                    self.answer(done?);
+                    self.acknowledge_batch(done?);
                     self.handle_deferred().await?;
                 }
                 next = inbox.recv() => {
@@ -143,20 +143,20 @@ impl Session {
         matches!(
             inbound.packet,
             Packet::Subscribe { .. } | Packet::Unsubscribe(..)
-        ) && self.committer.has_messages()
+        ) && self.committer.has_unanswered_publishes()
     }
 
     pub(crate) async fn flush(&mut self) -> Result {
         while self.committer.is_busy() {
             let done = self.committer.next().await?;
-            self.answer(done);
+            self.acknowledge_batch(done);
         }
         Ok(())
     }
 
     async fn handle(&mut self, Inbound { packet, charge }: Inbound) -> Result {
         let step = match packet {
-            Packet::Publish(publish) => match self.publication(publish) {
+            Packet::Publish(publish) => match self.build_publish_step(publish) {
                 Ok(step) => Some(step),
                 // Commit the earlier publishes before closing the connection for this one.
                 Err(fault) => return self.flush().await.and(Err(fault)),
@@ -166,12 +166,13 @@ impl Session {
                 return self.deliveries.acknowledge(id, 2);
             }
             Packet::Ack(Ack::Received, id, _) => {
-                (self.deliveries.receive(id)?).map(|delivery| Step::Received(id, delivery))
+                (self.deliveries.handle_pubrec(id)?).map(|delivery| Step::Received(id, delivery))
             }
             Packet::Ack(Ack::Released, id, _) => Some(Step::Release(id)),
-            Packet::Ack(Ack::Completed, id, _) => {
-                self.deliveries.complete(id).then_some(Step::Complete(id))
-            }
+            Packet::Ack(Ack::Completed, id, _) => self
+                .deliveries
+                .handle_pubcomp(id)
+                .then_some(Step::Complete(id)),
             Packet::Subscribe {
                 id,
                 identifier,
@@ -189,7 +190,7 @@ impl Session {
         Ok(())
     }
 
-    fn answer(&mut self, batch: Vec<Done>) {
+    fn acknowledge_batch(&mut self, batch: Vec<Done>) {
         let first_ack = |qos| {
             if qos == 1 {
                 Ack::Accepted
@@ -211,13 +212,13 @@ impl Session {
                 }
                 Step::Release(id) => self.output.ack(Ack::Completed, id, code),
                 Step::Received(id, _) => self.deliveries.release(id),
-                Step::Complete(id) => self.deliveries.forget(id),
-                Step::Sending(_) => self.deliveries.allow(),
+                Step::Complete(id) => self.deliveries.free_packet_id(id),
+                Step::Sending(_) => self.deliveries.finish_write_ahead(),
             }
         }
     }
 
-    fn publication(&mut self, mut publish: Publish) -> Result<Step> {
+    fn build_publish_step(&mut self, mut publish: Publish) -> Result<Step> {
         self.resolve_alias(&mut publish)?;
         check_syntax(&publish)?;
         let Publish { qos, id, .. } = publish;

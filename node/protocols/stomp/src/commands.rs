@@ -54,7 +54,7 @@ impl Commands {
         let confirm = method!(Confirm, confirm::Select { nowait: true });
         self.session.call(confirm, 0).await;
         loop {
-            let mut head = match reader.head().await {
+            let mut head = match reader.read_head().await {
                 Ok(head) => head,
                 Err(end) => return end,
             };

@@ -61,14 +61,14 @@ async fn open(
     reader: &mut Reader,
     output: &Output,
 ) -> Result<(Session, impl Future<Output = Option<Exception>> + use<>)> {
-    let head = reader.head().await?;
+    let head = reader.read_head().await?;
     if !["CONNECT", "STOMP"].contains(&head.command.as_str()) {
         return Err(Error::new("Illegal command", "the first frame must be CONNECT").into());
     }
     reader.skip_body(&head).await?;
     let version = Version::negotiate(head.get("accept-version").unwrap_or("1.0"))
         .ok_or_else(|| Error::new("Version mismatch", "the versions are 1.0, 1.1 and 1.2"))?;
-    let [sends, expects] = heartbeats(&head)?;
+    let [sends, expects] = parse_heartbeats(&head)?;
 
     let [user, secret] = ["login", "passcode"].map(|it| head.get(it).unwrap_or(DEFAULT_LOGIN));
     let refused = |why: Exception| Error::new("Bad CONNECT", why.to_string());
@@ -115,7 +115,7 @@ async fn open(
 }
 
 /// How often the client sends something, and how often it expects something. Zero means never.
-fn heartbeats(head: &Head) -> Result<[Duration; 2]> {
+fn parse_heartbeats(head: &Head) -> Result<[Duration; 2]> {
     let parse = |text: &str| match text.trim().parse::<u32>().ok()? {
         0 => Some(Duration::ZERO),
         ms => Some(Duration::from_millis(ms.into()).max(HEARTBEAT_MIN)),

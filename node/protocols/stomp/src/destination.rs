@@ -22,7 +22,7 @@ pub(crate) enum Destination {
 
 impl Destination {
     pub(crate) fn parse(text: &str) -> Result<Self, Error> {
-        let name = |text: &str| short("destination", &text.replace("%2F", "/"));
+        let name = |text: &str| to_short_string("destination", &text.replace("%2F", "/"));
         let exchange = |exchange: &str, key: &str| {
             Ok(Self::Exchange {
                 name: name(exchange)?,
@@ -30,7 +30,7 @@ impl Destination {
             })
         };
         if let Some(queue) = text.strip_prefix(REPLY_PREFIX) {
-            return short("destination", queue).map(Self::Reply);
+            return to_short_string("destination", queue).map(Self::Reply);
         }
         match Vec::from_iter(text.splitn(5, '/'))[..] {
             [queue] | ["", "queue", queue] if !queue.is_empty() => name(queue).map(Self::Queue),
@@ -61,7 +61,7 @@ pub(crate) fn format(exchange: &str, key: &str) -> String {
 }
 
 /// Checks that a header's text fits a field of AMQP.
-pub(crate) fn short(header: &str, text: &str) -> Result<ShortString, Error> {
+pub(crate) fn to_short_string(header: &str, text: &str) -> Result<ShortString, Error> {
     match text.len() <= 255 {
         true => Ok(text.into()),
         false => Err(Error::invalid(header, "at most 255 bytes")),

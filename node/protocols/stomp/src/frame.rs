@@ -187,15 +187,15 @@ impl<'a> Writer<'a> {
         if str::from_utf8(value.as_ref()).is_err() {
             return;
         }
-        self.escaped(name.as_bytes(), true);
+        self.put_escaped(name.as_bytes(), true);
         self.out.push(b':');
-        self.escaped(value.as_ref(), false);
+        self.put_escaped(value.as_ref(), false);
         self.out.push(b'\n');
     }
 
     /// Writes a header name or value with escapes. Version 1.0 defines none, but a newline, or a
     /// colon in a name, is still escaped because it would break the header.
-    fn escaped(&mut self, text: &[u8], is_name: bool) {
+    fn put_escaped(&mut self, text: &[u8], is_name: bool) {
         let has_escapes = self.version > Version::V10;
         for byte in text {
             self.out.extend_from_slice(match byte {

@@ -5,7 +5,7 @@ use quorate_amqp::wire::properties::{Properties, Property};
 use quorate_amqp::wire::table;
 
 use crate::Error;
-use crate::destination::short;
+use crate::destination::to_short_string;
 use crate::frame::{Head, Writer};
 
 const TEXTS: [(&str, Property); 9] = [
@@ -36,7 +36,9 @@ const OF_THE_FRAME: [&str; 8] = [
 pub(crate) fn encode(head: &Head) -> Result<Bytes, Error> {
     let mut all = Properties::default();
     for (name, property) in TEXTS {
-        head.get(name).map(|text| short(name, text)).transpose()?;
+        head.get(name)
+            .map(|text| to_short_string(name, text))
+            .transpose()?;
         all[property] = head.get(name).map(str::as_bytes);
     }
     let mode = head.flag("persistent")?.map(|it| [1 + u8::from(it)]);
@@ -51,7 +53,7 @@ pub(crate) fn encode(head: &Head) -> Result<Bytes, Error> {
         let is_property = TEXTS.iter().any(|(known, _)| known == name)
             || OTHER_PROPERTIES.contains(&name.as_str());
         if !is_property && !OF_THE_FRAME.contains(&name.as_str()) {
-            short("a header's name", name)?;
+            to_short_string("a header's name", name)?;
             own.push((name.as_str(), table::string(value)));
         }
     }

@@ -38,7 +38,7 @@ impl Reader {
     }
 
     /// Reads the next frame's head, skipping heartbeats.
-    pub(crate) async fn head(&mut self) -> Result<Head> {
+    pub(crate) async fn read_head(&mut self) -> Result<Head> {
         let mut parser = HeadParser::default();
         loop {
             let blank = self.buffer.iter().take_while(|it| b"\r\n".contains(it));
@@ -77,11 +77,11 @@ impl Reader {
                 let body = self.take(length).await?;
                 Ok((body, session.reserve(overhead + length).await))
             }
-            _ => Box::pin(self.long_body(known, overhead, session)).await,
+            _ => Box::pin(self.read_long_body(known, overhead, session)).await,
         }
     }
 
-    async fn long_body(
+    async fn read_long_body(
         &mut self,
         length: Option<usize>,
         overhead: usize,

@@ -11,7 +11,7 @@ use quorate_terms::topics::STOMP_QUEUE_PREFIX;
 
 use crate::Error;
 use crate::commands::Commands;
-use crate::destination::{Destination, REPLY_PREFIX, short};
+use crate::destination::{Destination, REPLY_PREFIX, to_short_string};
 use crate::frame::Head;
 use crate::limits::TEMPORARY_EXPIRY;
 use crate::output::{AckMode, Subscriber};
@@ -104,14 +104,14 @@ impl Commands {
         // With the user in the name, a grant can cover only that user's subscriptions.
         let prefix = format!("{STOMP_QUEUE_PREFIX}{}/", self.session.user());
         let queue = match head.get("x-queue-name") {
-            Some(name) => short("x-queue-name", name)?,
+            Some(name) => to_short_string("x-queue-name", name)?,
             None if is_durable(head)? == Some(true) => {
                 let id = head.require("id")?.replace('%', "%25").replace(':', "%3A");
                 let name = format!("{prefix}{id}:{}", head.require("destination")?);
-                short("id", &name)
+                to_short_string("id", &name)
                     .map_err(|_| Error::invalid("id", "shorter, or have x-queue-name"))?
             }
-            None => short("login", &self.session.unique_name(&prefix))?,
+            None => to_short_string("login", &self.session.unique_name(&prefix))?,
         };
         let declare = declaration(queue.clone(), head, false)?;
         self.session.call(declare, head.bytes).await;
@@ -197,7 +197,7 @@ impl Commands {
 
     /// The destination for replies to a `/temp-queue/NAME`. Its first use subscribes the client.
     pub(crate) async fn reply_address(&mut self, name: &str) -> Result<String, Error> {
-        short("reply-to", name)?;
+        to_short_string("reply-to", name)?;
         if !self.subscriptions.temporary.contains_key(name) {
             let queue = self.session.unique_name("stomp-reply-");
             let declare = method!(

@@ -161,7 +161,7 @@ impl Channel {
                     .map_err(|why| why.caused_by(method))?;
             }
             Request::Call(method, turn) => {
-                let hurry = self.shared.hurry();
+                let hurry = self.shared.interrupt_publish_waits();
                 self.next = Some(Box::pin(async move {
                     let _held = (share, hurry);
                     turn.await;

@@ -108,7 +108,7 @@ impl Publisher {
     }
 
     pub(super) async fn flush(&mut self) -> Result {
-        let _hurry = self.shared.hurry();
+        let _hurry = self.shared.interrupt_publish_waits();
         while self.in_flight.is_some() || !self.waiting.is_empty() {
             self.complete_batch().await?;
         }
@@ -213,7 +213,7 @@ pub(super) async fn commit(
             transaction =
                 transaction.publish_via(message.method.exchange.as_str(), converted, content_type);
         }
-        let hurried = Arc::clone(shared).wait_until_hurried();
+        let hurried = Arc::clone(shared).wait_until_interrupted();
         let transaction = transaction.wait_for_blocked_arrival(hurried);
         match transaction.commit_skipping(tolerance).await {
             Ok((_, skipped)) => return Ok(skipped),

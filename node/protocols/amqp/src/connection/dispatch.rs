@@ -301,7 +301,7 @@ impl Dispatcher {
                 // may be any, tell publishes to stop waiting for unavailable partitions.
                 let has_consumers = self.shared.consumers.available_permits() < CONSUMERS_MAX;
                 let has_more = has_consumers || self.channels.len() > 1;
-                let _hurry = has_more.then(|| self.shared.hurry());
+                let _hurry = has_more.then(|| self.shared.interrupt_publish_waits());
                 tokio::select! {
                     biased;
                     Ok(share) = Arc::clone(inbox).acquire_many_owned(bytes) => share,

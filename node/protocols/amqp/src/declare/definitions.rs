@@ -281,7 +281,7 @@ impl Definitions {
             false if !vhost.has_current_format() => "format version 6",
             false => match vhost.store_policies(&[], &own).await {
                 Ok(()) => {
-                    return reconcile::whole_vhost(vhost)
+                    return reconcile::reconcile_vhost(vhost)
                         .await
                         .map(|(_, refusals)| refusals);
                 }

@@ -132,7 +132,7 @@ impl ExchangeSpec {
         // Apply any new policy, and redeclare so that the user becomes an owner of the alternate
         // exchange. Errors are ignored: a user without the grants for that may still use the
         // exchange.
-        let has_changed = reconcile::exchange(vhost, &stored, &current)
+        let has_changed = reconcile::reconcile_exchange(vhost, &stored, &current)
             .await
             .unwrap_or(false);
         if vhost.has_current_format() && !is_new && !has_changed && current.alternate.is_some() {

@@ -161,7 +161,7 @@ impl QueueSpec {
         });
         let stronger: std::collections::BTreeMap<_, _> = stronger.collect();
         let must_succeed = !stronger.is_empty();
-        let has_changed = match reconcile::queue(vhost, &stored, &queue, stronger).await {
+        let has_changed = match reconcile::reconcile_queue(vhost, &stored, &queue, stronger).await {
             Err(_) if !must_succeed => false,
             reconciled => reconciled?,
         };

@@ -76,7 +76,7 @@ fn set_if_changed<T: PartialEq>(current: &mut T, old: T, new: T) {
 
 /// Reconciles a queue with its policy, and returns whether it changed. `added` holds additional
 /// arguments of the queue itself.
-pub(super) async fn queue(
+pub(super) async fn reconcile_queue(
     vhost: &Vhost,
     stored: &Policies,
     queue: &DeclaredQueue,
@@ -181,7 +181,11 @@ async fn update_settings(vhost: &Vhost, info: &QueueInfo, old: NewQueue, new: Ne
 }
 
 /// Reconciles an exchange with its policy, and returns whether it changed.
-pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchange) -> Result<bool> {
+pub(super) async fn reconcile_exchange(
+    vhost: &Vhost,
+    stored: &Policies,
+    current: &Exchange,
+) -> Result<bool> {
     let mut new = current.clone();
     new.labels = relabelled(
         &current.labels,
@@ -201,7 +205,7 @@ pub(super) async fn exchange(vhost: &Vhost, stored: &Policies, current: &Exchang
 
 /// Reconciles a whole virtual host. Returns how many queues and exchanges changed, and a warning
 /// for each partitioned queue that rejected its policy.
-pub(super) async fn whole_vhost(
+pub(super) async fn reconcile_vhost(
     vhost: &Vhost,
 ) -> std::result::Result<(u64, Vec<String>), Vec<String>> {
     let client = vhost.first_partition();
@@ -222,14 +226,18 @@ pub(super) async fn whole_vhost(
         Err(why) => problems.push(format!("{}: {why}", vhost.describe(kind, name))),
     };
     for one in &exchanges {
-        note("exchange", &one.name, exchange(vhost, &stored, one).await);
+        note(
+            "exchange",
+            &one.name,
+            reconcile_exchange(vhost, &stored, one).await,
+        );
     }
     for QueueInfo { name, .. } in &queues {
         let result = async {
             let Some(found) = vhost.if_exists(topology.queue(name).await)? else {
                 return Ok(false);
             };
-            queue(vhost, &stored, &found, Labels::new()).await
+            reconcile_queue(vhost, &stored, &found, Labels::new()).await
         };
         let is_partitioned = async || {
             client

@@ -102,7 +102,7 @@ pub async fn change_policies(
         .store_policies(removed, added)
         .await
         .map_err(|why| vec![why.to_string()])?;
-    let (changed, refusals) = reconcile::whole_vhost(&vhost).await?;
+    let (changed, refusals) = reconcile::reconcile_vhost(&vhost).await?;
     if refusals.is_empty() {
         Ok(changed)
     } else {

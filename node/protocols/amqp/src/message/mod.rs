@@ -7,7 +7,7 @@ mod inbound;
 mod outbound;
 
 pub(crate) use inbound::Published;
-pub(crate) use outbound::{Outbound, outbound};
+pub(crate) use outbound::{Outbound, to_outbound};
 
 use crate::wire::properties::Property;
 

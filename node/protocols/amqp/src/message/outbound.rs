@@ -29,7 +29,7 @@ pub(crate) struct Outbound<'a> {
 
 /// Converts a delivery to its AMQP form. `with_lease` adds the position, fencing token, attempt and
 /// any partition as headers.
-pub(crate) fn outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
+pub(crate) fn to_outbound(delivery: &Delivery<Bytes>, with_lease: bool) -> Outbound<'_> {
     let meta = &delivery.meta;
     let exchange = meta.header(EXCHANGE_HEADER).unwrap_or_default();
     let fallback = if meta.subject.is_empty() && exchange.is_empty() {

@@ -87,15 +87,15 @@ impl ConnectionState {
         }
     }
 
-    /// Signals that a request is blocked behind publishes. [`Self::wait_until_hurried`] returns at
-    /// once until the result is dropped.
-    pub(crate) fn hurry(&self) -> Arc<()> {
+    /// Signals that a request is blocked behind publishes. [`Self::wait_until_interrupted`] returns
+    /// at once until the result is dropped.
+    pub(crate) fn interrupt_publish_waits(&self) -> Arc<()> {
         Arc::clone(&self.hurried)
     }
 
     /// Returns when a committed publish must stop waiting for a partition that is down or full. The
     /// wait is backpressure on the publisher, and must not block other requests.
-    pub(crate) async fn wait_until_hurried(self: Arc<Self>) {
+    pub(crate) async fn wait_until_interrupted(self: Arc<Self>) {
         // Never wait for STOMP, which has an encoder: its single channel serves all destinations.
         while !self.outbox.has_encoder()
             && Arc::strong_count(&self.hurried) == 1

@@ -13,7 +13,7 @@ pub(super) async fn level(caller: Caller, params: Params) -> Result<Json<Value>>
     let level = read(&caller, &params)
         .await?
         .level
-        .ok_or_else(|| no_level(&params))?;
+        .ok_or_else(|| no_level_error(&params))?;
     Ok(Json(json!({ "compatibilityLevel": level.name() })))
 }
 
@@ -23,16 +23,16 @@ pub(super) async fn set_level(
     JsonBody(fields): Fields,
 ) -> Result<Json<Value>> {
     let names = Level::ALL.map(Level::name).join(", ");
-    let level = only_field(&fields, "compatibility")?.and_then(Level::from_name);
+    let level = require_only_field(&fields, "compatibility")?.and_then(Level::from_name);
     let level =
         level.ok_or_else(|| Error::new(42203, format!("compatibility must be one of {names}")))?;
-    change(&caller, &params, |config| config.level = Some(level)).await?;
+    update_config(&caller, &params, |config| config.level = Some(level)).await?;
     Ok(Json(json!({ "compatibility": level.name() })))
 }
 
 pub(super) async fn delete_level(caller: Caller, params: Params) -> Result<Json<Value>> {
-    let before = change(&caller, &params, |config| config.level = None).await?;
-    let level = before.level.ok_or_else(|| no_level(&params))?;
+    let before = update_config(&caller, &params, |config| config.level = None).await?;
+    let level = before.level.ok_or_else(|| no_level_error(&params))?;
     Ok(Json(json!({ "compatibilityLevel": level.name() })))
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn mode(caller: Caller, params: Params) -> Result<Json<Value>> 
     let mode = read(&caller, &params)
         .await?
         .mode
-        .ok_or_else(|| no_mode(&params))?;
+        .ok_or_else(|| no_mode_error(&params))?;
     Ok(Json(json!({ "mode": mode.name() })))
 }
 
@@ -49,22 +49,22 @@ pub(super) async fn set_mode(
     params: Params,
     JsonBody(fields): Fields,
 ) -> Result<Json<Value>> {
-    let mode = only_field(&fields, "mode")?.and_then(Mode::from_name);
+    let mode = require_only_field(&fields, "mode")?.and_then(Mode::from_name);
     let mode =
         mode.ok_or_else(|| Error::new(42204, "mode must be READWRITE, READONLY or IMPORT"))?;
-    change(&caller, &params, |config| config.mode = Some(mode)).await?;
+    update_config(&caller, &params, |config| config.mode = Some(mode)).await?;
     Ok(Json(json!({ "mode": mode.name() })))
 }
 
 pub(super) async fn delete_mode(caller: Caller, params: Params) -> Result<Json<Value>> {
-    let before = change(&caller, &params, |config| config.mode = None).await?;
-    let mode = before.mode.ok_or_else(|| no_mode(&params))?;
+    let before = update_config(&caller, &params, |config| config.mode = None).await?;
+    let mode = before.mode.ok_or_else(|| no_mode_error(&params))?;
     Ok(Json(json!({ "mode": mode.name() })))
 }
 
 /// Returns the text of the field `name`, and rejects any other field that is set. Unsupported
 /// settings, such as aliases and default rules, must not be dropped silently.
-fn only_field<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<Option<&'a str>> {
+fn require_only_field<'a>(fields: &'a Map<String, Value>, name: &str) -> Result<Option<&'a str>> {
     let is_set = |value: &Value| !value.is_null() && *value != false;
     match fields
         .iter()
@@ -95,7 +95,7 @@ async fn read(caller: &Caller, params: &Params) -> Result<Config> {
 }
 
 /// Edits the registry settings of a subject or the namespace, and returns the previous ones.
-async fn change(
+async fn update_config(
     caller: &Caller,
     params: &Params,
     edit: impl FnOnce(&mut Config),
@@ -115,14 +115,14 @@ fn with_defaults(config: Config) -> Config {
     })
 }
 
-fn no_level(params: &Params) -> Error {
+fn no_level_error(params: &Params) -> Error {
     Error::new(
         40408,
         format!("subject {:?} has no level of its own", params.subject()),
     )
 }
 
-fn no_mode(params: &Params) -> Error {
+fn no_mode_error(params: &Params) -> Error {
     Error::new(
         40409,
         format!("subject {:?} has no mode of its own", params.subject()),

@@ -148,7 +148,7 @@ impl Params {
     }
 
     /// The part of a list that `offset` and `limit` select. A negative limit means none.
-    fn window<T>(&self, all: impl IntoIterator<Item = T>) -> Vec<T> {
+    fn paginate<T>(&self, all: impl IntoIterator<Item = T>) -> Vec<T> {
         let number = |name| self.option(name).and_then(|text| text.parse().ok());
         let rest = all.into_iter().skip(number("offset").unwrap_or(0));
         rest.take(number("limit").unwrap_or(usize::MAX)).collect()

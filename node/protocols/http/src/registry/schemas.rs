@@ -43,16 +43,16 @@ pub(super) fn text_response(caller: &Caller, text: String) -> Result<Response> {
 }
 
 pub(super) async fn subjects(caller: Caller, params: Params) -> Result<Response> {
-    let uses = uses(&caller, &params).await?;
+    let uses = find_versions_using(&caller, &params).await?;
     let mut names = Vec::from_iter(uses.into_iter().map(|(name, _)| name));
     names.dedup();
-    Ok(caller.json_response(&params.window(names))?)
+    Ok(caller.json_response(&params.paginate(names))?)
 }
 
 pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response> {
-    let uses = uses(&caller, &params).await?.into_iter();
+    let uses = find_versions_using(&caller, &params).await?.into_iter();
     let all = uses.map(|(name, it)| json!({ "subject": name, "version": it.number }));
-    Ok(caller.json_response(&params.window(all))?)
+    Ok(caller.json_response(&params.paginate(all))?)
 }
 
 #[derive(Deserialize)]
@@ -76,7 +76,7 @@ pub(super) async fn decode(caller: Caller, JsonBody(given): JsonBody<Encoded>) -
     Ok(caller.json_response(&json!({ "json": texts.pop().flatten() }))?)
 }
 
-async fn uses(caller: &Caller, params: &Params) -> Result<Vec<(String, Version)>> {
+async fn find_versions_using(caller: &Caller, params: &Params) -> Result<Vec<(String, Version)>> {
     let mut uses = caller
         .service()
         .schema_uses(&caller.context, params.id()?)

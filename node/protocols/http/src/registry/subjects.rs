@@ -33,7 +33,7 @@ pub(super) async fn list(caller: Caller, params: Params) -> Result<Response> {
         names.extend(listed.map(|it| it.name).filter(|it| it.starts_with(prefix)));
         next = page.next;
     }
-    Ok(caller.json_response(&params.window(names))?)
+    Ok(caller.json_response(&params.paginate(names))?)
 }
 
 pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response> {
@@ -54,7 +54,7 @@ pub(super) async fn versions(caller: Caller, params: Params) -> Result<Response>
     if versions.is_empty() {
         return Err(SchemaError::UnknownSubject(subject.name).into());
     }
-    Ok(caller.json_response(&params.window(versions.iter().map(|it| it.number)))?)
+    Ok(caller.json_response(&params.paginate(versions.iter().map(|it| it.number)))?)
 }
 
 pub(super) async fn register(
@@ -147,7 +147,7 @@ pub(super) async fn referrers(caller: Caller, params: Params) -> Result<Response
             .schema_referrers(&caller.context, params.subject(), params.version()?);
     let live = found.await?.into_iter().filter(|(_, it)| !it.is_deleted);
     let ids = BTreeSet::from_iter(live.map(|(_, it)| it.id));
-    Ok(caller.json_response(&params.window(ids))?)
+    Ok(caller.json_response(&params.paginate(ids))?)
 }
 
 /// Deletes a subject or, if the path has one, a version.

@@ -115,7 +115,7 @@ async fn message_status(
     let found = match Outcome::of(lookup.status(&caller, wait_ms).await)? {
         Outcome::Done(found) => found,
         Outcome::Partitioned(partitions) => {
-            Box::pin(lookup.in_any_partition(&caller, partitions, wait_ms)).await?
+            Box::pin(lookup.find_in_any_partition(&caller, partitions, wait_ms)).await?
         }
     };
     let service = caller.service();
@@ -165,7 +165,7 @@ impl Lookup {
         })
     }
 
-    async fn in_any_partition(
+    async fn find_in_any_partition(
         self,
         caller: &Caller,
         partitions: u32,

@@ -55,7 +55,7 @@ macro_rules! requests {
 requests! {
     Fetch FetchRequest 0..=13 Here log::fetch::fetch;
     ListOffsets ListOffsetsRequest 0..=9 Here log::offsets::list;
-    OffsetForLeaderEpoch OffsetForLeaderEpochRequest 0..=4 Here log::offsets::for_leader_epoch;
+    OffsetForLeaderEpoch OffsetForLeaderEpochRequest 0..=4 Here log::offsets::find_epoch_end;
     DeleteRecords DeleteRecordsRequest 0..=2 Here log::offsets::delete_records;
     Metadata MetadataRequest 0..=13 Here topics::metadata::metadata;
     DescribeCluster DescribeClusterRequest 0..=1 Here topics::metadata::describe_cluster;

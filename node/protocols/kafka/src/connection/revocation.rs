@@ -24,12 +24,12 @@ pub(super) async fn wait_until_revoked(
         tokio::select! {
             biased;
             changed = logins.changed() => if changed.is_err() { return },
-            Some(()) = until_invalid(caller) => return,
+            Some(()) = wait_until_login_invalid(caller) => return,
         }
     }
 }
 
-async fn until_invalid(caller: Option<Caller>) -> Option<()> {
+async fn wait_until_login_invalid(caller: Option<Caller>) -> Option<()> {
     let caller = caller?;
     loop {
         let checked = match Box::pin(caller.admit_anywhere()).await {

@@ -155,7 +155,7 @@ async fn find_group(
     let find = async {
         let context = admit(caller, VIEW_PERMISSIONS, name).await?;
         let operations = if with_operations {
-            operations::on_group(&context, name)
+            operations::allowed_on_group(&context, name)
         } else {
             NOT_ASKED
         };

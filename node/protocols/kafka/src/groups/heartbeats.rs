@@ -200,7 +200,7 @@ async fn heartbeat(
     let matched = if beat.epoch < 0 {
         Vec::new()
     } else {
-        matching::topics(caller, &context, names, pattern).await?
+        matching::find_subscribed_topics(caller, &context, names, pattern).await?
     };
     let mut to_share = None;
     let work = |live: &mut LiveGroup| {
@@ -256,7 +256,7 @@ async fn subscribe(
     for topic in missing {
         match share::subscribe(service, context, group, topic, configs).await {
             Ok(true) => {
-                let found = service.sub_identity(context, topic, &share::subscription(group));
+                let found = service.sub_identity(context, topic, &share::subscription_name(group));
                 created.extend(found.map(|(_, it)| {
                     (
                         topic.clone(),

@@ -17,7 +17,7 @@ const OFFSETS_MAX: usize = 20_000;
 
 /// Lists the offsets of one group, or of all groups that the caller may see, and whether there are
 /// more.
-pub(crate) async fn offsets(
+pub(crate) async fn list_group_offsets(
     gateway: Arc<GatewayState>,
     context: Context,
     group: String,

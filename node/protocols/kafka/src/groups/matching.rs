@@ -29,7 +29,7 @@ fn hash(text: &str) -> u128 {
 }
 
 /// The existing topics that have these names or match the pattern, sorted.
-pub(super) async fn topics(
+pub(super) async fn find_subscribed_topics(
     caller: &Caller,
     context: &Context,
     names: &[String],

@@ -20,7 +20,7 @@ use crate::state::group::{LiveGroup, Member, Protocol};
 use crate::wire::text;
 
 /// Admits a member's request, and runs `work` on its group.
-pub(super) async fn as_member<T>(
+pub(super) async fn run_as_member<T>(
     caller: &Caller,
     name: &str,
     work: impl FnOnce(&mut LiveGroup) -> Result<T, Fault>,
@@ -109,7 +109,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
         () => {
             await_result(
                 caller,
-                as_member(caller, &group, |live| live.join(join)).await,
+                run_as_member(caller, &group, |live| live.join(join)).await,
             )
             .await
         }
@@ -146,7 +146,7 @@ pub(crate) async fn join(caller: &Caller, request: JoinGroupRequest) -> JoinGrou
 
 pub(crate) async fn sync(caller: &Caller, request: SyncGroupRequest) -> SyncGroupResponse {
     let mut protocol = (None, None);
-    let waits = as_member(caller, &request.group_id, |live| {
+    let waits = run_as_member(caller, &request.group_id, |live| {
         live.check_member(
             &request.member_id,
             request.group_instance_id.as_deref(),
@@ -191,7 +191,7 @@ pub(crate) async fn heartbeat(caller: &Caller, request: HeartbeatRequest) -> Hea
         )
     };
     build!(HeartbeatResponse {
-        error_code: as_member(caller, &request.group_id, check).await.code()
+        error_code: run_as_member(caller, &request.group_id, check).await.code()
     })
 }
 
@@ -208,7 +208,7 @@ pub(crate) async fn leave(caller: &Caller, request: LeaveGroupRequest) -> LeaveG
             error_code: Code::InvalidRequest.code()
         });
     }
-    let left = as_member(caller, &request.group_id, |live| {
+    let left = run_as_member(caller, &request.group_id, |live| {
         let leave = |one: MemberIdentity| {
             let error_code = live
                 .leave(&one.member_id, one.group_instance_id.as_deref())

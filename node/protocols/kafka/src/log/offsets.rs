@@ -205,7 +205,7 @@ async fn search(
     Ok(found)
 }
 
-pub(crate) async fn for_leader_epoch(
+pub(crate) async fn find_epoch_end(
     caller: &Caller,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {

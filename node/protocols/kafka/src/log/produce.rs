@@ -176,7 +176,7 @@ impl BatchProposer<'_> {
     ) -> BoxFuture<'static, Stored> {
         // Do not track an overlong name: no such topic exists, and the connection would keep the
         // name in memory.
-        let sequence = wire::decode::sequence(bytes)
+        let sequence = wire::decode::claimed_sequence(bytes)
             .filter(|_| topic.len() <= QUEUE_NAME_BYTES_MAX && !message_sets::is_one(bytes));
         let batch = sequence.map(
             |Sequence {

@@ -46,7 +46,7 @@ const IDLE_CHECK: Duration = Duration::from_secs(10);
 const THROTTLE: Duration = Duration::from_millis(200);
 
 /// The name of a group's subscription: the group's own name if that is valid, otherwise a hash.
-pub(crate) fn subscription(group: &str) -> String {
+pub(crate) fn subscription_name(group: &str) -> String {
     let is_allowed = quorate_terms::names::is_name(group) && group.len() <= NAME_BYTES_MAX;
     if is_allowed {
         group.into()
@@ -61,9 +61,11 @@ pub(crate) fn is_subscribed(
     group: &str,
     topic: &str,
 ) -> bool {
-    service
-        .in_partition(context, 0)
-        .is_some_and(|first| service.ready(&first, topic, &subscription(group)).is_ok())
+    service.in_partition(context, 0).is_some_and(|first| {
+        service
+            .ready(&first, topic, &subscription_name(group))
+            .is_ok()
+    })
 }
 
 /// Creates a group's subscription on a topic, unless it exists. Returns whether it is new.
@@ -74,7 +76,7 @@ pub(crate) async fn subscribe(
     topic: &str,
     configs: &[LogConfig],
 ) -> Result<bool, Fault> {
-    let name = subscription(group);
+    let name = subscription_name(group);
     let configs = Configs::new(settings::GROUP, configs);
     if is_subscribed(service, context, group, topic) {
         return Ok(false);
@@ -117,7 +119,7 @@ pub(crate) async fn unsubscribe(
     topic: &str,
     identity: Option<&[u64]>,
 ) -> Result<(), Fault> {
-    let name = subscription(group);
+    let name = subscription_name(group);
     let (settings, found) = match service.sub_identity(context, topic, &name) {
         Err(QueryError::Refused(_)) => return Ok(()),
         found => found?,

@@ -18,7 +18,7 @@ use quorate_service::messages::settle::Range;
 use quorate_service::{Context, Service};
 use tokio::time::Instant;
 
-use super::subscription;
+use super::subscription_name;
 use crate::caller::Caller;
 use crate::fault::Fault;
 use crate::settings::Configs;
@@ -74,7 +74,7 @@ impl Source {
                     watch: caller.service().watch_log(&context, &log),
                     context,
                     log,
-                    subscription: subscription(group),
+                    subscription: subscription_name(group),
                 })
             };
             found.insert(key, find.await);

@@ -129,7 +129,7 @@ pub(crate) async fn metadata(caller: &Caller, request: MetadataRequest) -> Metad
                 one.topic_id = topic.id();
                 one.partitions = partitions[..topic.partitions as usize].to_vec();
                 if request.include_topic_authorized_operations {
-                    one.topic_authorized_operations = operations::on_topic(&context, &name);
+                    one.topic_authorized_operations = operations::allowed_on_topic(&context, &name);
                 }
             }
             Err(code) => one.error_code = code.code(),
@@ -159,7 +159,7 @@ fn broker_metadata(broker: &Broker) -> MetadataResponseBroker {
 
 fn cluster_operations(context: &Context, is_asked: bool) -> i32 {
     if is_asked {
-        operations::on_cluster(context)
+        operations::allowed_on_cluster(context)
     } else {
         operations::NOT_ASKED
     }

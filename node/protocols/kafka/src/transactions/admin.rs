@@ -142,7 +142,7 @@ pub(crate) async fn list(
     })
 }
 
-async fn producers(
+async fn list_producers(
     caller: &Caller,
     context: &Context,
     topic: &str,
@@ -186,7 +186,7 @@ pub(crate) async fn describe_producers(
                     }
                     found => found?.0,
                 };
-                let all = producers(caller, &context, &topic.name).await?;
+                let all = list_producers(caller, &context, &topic.name).await?;
                 caller.reserve(all.len() * ITEM_BYTES).map(|()| all)
             };
             let found = find.await;
@@ -231,7 +231,7 @@ pub(crate) async fn abort(
                     caller
                         .charge_change(0, &format!("{producer}/{partition_index}/{}", *topic.name))
                         .await?;
-                    let all = producers(caller, &context, &topic.name).await?;
+                    let all = list_producers(caller, &context, &topic.name).await?;
                     let own = all.iter().filter(|it| it.producer == producer);
                     let open = Vec::from_iter(own.filter_map(|it| {
                         orphans::open_transaction_mark(&context, &topic.name, it, Marker::Abort)

@@ -23,8 +23,8 @@ pub(super) fn decompress(
     let mut read = |from: &mut dyn Read| from.take(bytes_max as u64 + 1).read_to_end(&mut out);
     let length = match codec {
         0 => Ok(bytes.len()),
-        1 => gzip(bytes, bytes_max, &mut out),
-        2 => snappy(bytes, bytes_max, &mut out),
+        1 => decompress_gzip(bytes, bytes_max, &mut out),
+        2 => decompress_snappy(bytes, bytes_max, &mut out),
         3 => read(&mut lz4_flex::frame::FrameDecoder::new(bytes)),
         4 => zstd::Decoder::with_buffer(bytes).and_then(|mut decoder| read(&mut decoder)),
         _ => return Err(Code::UnsupportedCompressionType.into()),
@@ -42,9 +42,9 @@ pub(super) fn decompress(
     }
 }
 
-/// Decompresses gzip, with the same result as [`snappy`]. Empty blocks cost time too, so a stream
-/// that is mostly padding counts as truncated.
-fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
+/// Decompresses gzip, with the same result as [`decompress_snappy`]. Empty blocks cost time too, so
+/// a stream that is mostly padding counts as truncated.
+fn decompress_gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(bytes.take(GZIP_PADDING_BYTES as u64));
     while out.len() <= bytes_max {
         let consumed = bytes.len() - decoder.get_ref().get_ref().len();
@@ -65,7 +65,7 @@ fn gzip(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> 
 
 /// Decompresses snappy into `out`. Returns the decompressed length, or stops early with a length
 /// above `bytes_max`.
-fn snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
+fn decompress_snappy(bytes: &[u8], bytes_max: usize, out: &mut Vec<u8>) -> io::Result<usize> {
     let framed = bytes.strip_prefix(XERIAL).and_then(|rest| rest.get(8..));
     let mut rest = Reader(framed.unwrap_or(bytes));
     while !rest.0.is_empty() {

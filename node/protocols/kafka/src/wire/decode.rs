@@ -90,7 +90,7 @@ pub fn batch(bytes: &[u8], keeps_times: bool, budget: &mut usize) -> Result<Batc
 }
 
 /// The producer and sequence number that a batch claims, before it is validated.
-pub(crate) fn sequence(bytes: &[u8]) -> Option<Sequence> {
+pub(crate) fn claimed_sequence(bytes: &[u8]) -> Option<Sequence> {
     let mut from = Reader(bytes.get(PRODUCER_AT..)?);
     let producer = from.i64()?.try_into().ok()?;
     let epoch = from.i16()? as u32;

@@ -97,10 +97,10 @@ pub fn decode_connect(body: Bytes) -> (Version, Result<Connect>) {
         }
         _ => return (Version::V3, Err(Fault::malformed("this is not MQTT"))),
     };
-    (version, connect(fields, version))
+    (version, read_connect(fields, version))
 }
 
-fn connect(mut fields: Fields, version: Version) -> Result<Connect> {
+fn read_connect(mut fields: Fields, version: Version) -> Result<Connect> {
     let flags = fields.u8()?;
     let has = |bit: u8| flags & 1 << bit != 0;
     let [has_will, has_password, has_user] = [2, 6, 7].map(has);
@@ -113,12 +113,12 @@ fn connect(mut fields: Fields, version: Version) -> Result<Connect> {
         return Err(Fault::malformed("the flags of CONNECT are invalid"));
     }
     let keep_alive_seconds = fields.u16()?;
-    let own = properties(&mut fields, version, &CONNECT_PROPERTIES)?;
+    let own = read_properties(&mut fields, version, &CONNECT_PROPERTIES)?;
     let client_id = fields.text()?;
     let will = has_will.then(|| {
         let allowed = [&MESSAGE_PROPERTIES[..], &[Property::WillDelay]].concat();
         Result::Ok(Publish {
-            properties: properties(&mut fields, version, &allowed)?,
+            properties: read_properties(&mut fields, version, &allowed)?,
             topic: fields.text()?,
             payload: fields.binary()?,
             qos: will_qos,
@@ -151,21 +151,21 @@ pub fn decode(header: FixedHeader, body: Bytes, version: Version) -> Result<Pack
         version == Version::V31 && !header.is_publish() && header.first & 0x0F == 0x0A;
     let packet = match header.first & !(u8::from(is_repeated) << 3) {
         first if header.is_publish() => {
-            return publish(first, fields, version).map(Packet::Publish);
+            return read_publish(first, fields, version).map(Packet::Publish);
         }
         first if let Some(ack) = acks.into_iter().find(|it| *it as u8 == first) => {
-            let id = packet_id(&mut fields)?;
+            let id = read_packet_id(&mut fields)?;
             Packet::Ack(
                 ack,
                 id,
-                reason(&mut fields, version, &[Property::ReasonString])?.0,
+                read_reason(&mut fields, version, &[Property::ReasonString])?.0,
             )
         }
-        SUBSCRIBE => subscribe(&mut fields, version)?,
+        SUBSCRIBE => read_subscribe(&mut fields, version)?,
         UNSUBSCRIBE => {
-            let id = packet_id(&mut fields)?;
-            properties(&mut fields, version, &[])?;
-            Packet::Unsubscribe(id, filters(&mut fields, Fields::text)?)
+            let id = read_packet_id(&mut fields)?;
+            read_properties(&mut fields, version, &[])?;
+            Packet::Unsubscribe(id, read_filters(&mut fields, Fields::text)?)
         }
         PINGREQ => Packet::Ping,
         DISCONNECT => {
@@ -174,7 +174,7 @@ pub fn decode(header: FixedHeader, body: Bytes, version: Version) -> Result<Pack
                 Property::ReasonString,
                 Property::ServerReference,
             ];
-            let (code, properties) = reason(&mut fields, version, &allowed)?;
+            let (code, properties) = read_reason(&mut fields, version, &allowed)?;
             Packet::Disconnect(code, properties.number(Property::SessionExpiry))
         }
         CONNECT => return Err(Fault::protocol("a connection has only one CONNECT")),
@@ -188,13 +188,17 @@ pub fn decode(header: FixedHeader, body: Bytes, version: Version) -> Result<Pack
     Ok(packet)
 }
 
-fn publish(first: u8, mut fields: Fields, version: Version) -> Result<Publish> {
+fn read_publish(first: u8, mut fields: Fields, version: Version) -> Result<Publish> {
     let qos = first >> 1 & 3;
     if qos == 3 || qos == 0 && first & 8 != 0 {
         return Err(Fault::malformed("the flags of PUBLISH are invalid"));
     }
     let topic = fields.text()?;
-    let id = if qos == 0 { 0 } else { packet_id(&mut fields)? };
+    let id = if qos == 0 {
+        0
+    } else {
+        read_packet_id(&mut fields)?
+    };
     let mut allowed = [Property::TopicAlias; MESSAGE_PROPERTIES.len() + 1];
     allowed[1..].copy_from_slice(&MESSAGE_PROPERTIES);
     Ok(Publish {
@@ -202,16 +206,16 @@ fn publish(first: u8, mut fields: Fields, version: Version) -> Result<Publish> {
         qos,
         retain: first & 1 != 0,
         id,
-        properties: properties(&mut fields, version, &allowed)?,
+        properties: read_properties(&mut fields, version, &allowed)?,
         payload: fields.0,
     })
 }
 
-fn subscribe(fields: &mut Fields, version: Version) -> Result<Packet> {
-    let id = packet_id(fields)?;
-    let properties = properties(fields, version, &[Property::SubscriptionIdentifier])?;
-    let identifier = properties.positive(Property::SubscriptionIdentifier)?;
-    let filters = filters(fields, |fields| {
+fn read_subscribe(fields: &mut Fields, version: Version) -> Result<Packet> {
+    let id = read_packet_id(fields)?;
+    let properties = read_properties(fields, version, &[Property::SubscriptionIdentifier])?;
+    let identifier = properties.nonzero_number(Property::SubscriptionIdentifier)?;
+    let filters = read_filters(fields, |fields| {
         let filter = fields.text()?;
         let options = Options(fields.u8()?);
         let reserved = if version == Version::V5 { 0xC0 } else { 0xFC };
@@ -230,7 +234,7 @@ fn subscribe(fields: &mut Fields, version: Version) -> Result<Packet> {
     })
 }
 
-fn filters<T>(fields: &mut Fields, read: impl Fn(&mut Fields) -> Result<T>) -> Result<Vec<T>> {
+fn read_filters<T>(fields: &mut Fields, read: impl Fn(&mut Fields) -> Result<T>) -> Result<Vec<T>> {
     if fields.is_empty() {
         return Err(Fault::protocol("the packet has no topic filter"));
     }
@@ -245,14 +249,18 @@ fn filters<T>(fields: &mut Fields, read: impl Fn(&mut Fields) -> Result<T>) -> R
     Ok(all)
 }
 
-fn packet_id(fields: &mut Fields) -> Result<u16> {
+fn read_packet_id(fields: &mut Fields) -> Result<u16> {
     match fields.u16()? {
         0 => Err(Fault::protocol("a packet id cannot be 0")),
         id => Ok(id),
     }
 }
 
-fn properties(fields: &mut Fields, version: Version, allowed: &[Property]) -> Result<Properties> {
+fn read_properties(
+    fields: &mut Fields,
+    version: Version,
+    allowed: &[Property],
+) -> Result<Properties> {
     match version {
         Version::V31 | Version::V3 => Ok(Properties::default()),
         Version::V5 => Properties::read(fields, allowed),
@@ -260,7 +268,7 @@ fn properties(fields: &mut Fields, version: Version, allowed: &[Property]) -> Re
 }
 
 /// Reads a packet's trailing reason code and properties, which may be omitted.
-fn reason(
+fn read_reason(
     fields: &mut Fields,
     version: Version,
     allowed: &[Property],

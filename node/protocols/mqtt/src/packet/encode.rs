@@ -76,7 +76,7 @@ impl Encoder {
             (_, Code::TOPIC_NAME_INVALID) => return,
             _ => 3,
         };
-        self.put_explained(out, CONNACK, &[0, code], &fault.text, &[]);
+        self.put_with_reason_string(out, CONNACK, &[0, code], &fault.text, &[]);
     }
 
     /// Writes a `PUBLISH`. Returns false, and writes nothing, if it exceeds the client's maximum
@@ -96,12 +96,14 @@ impl Encoder {
 
     pub(crate) fn ack(self, out: &mut Vec<u8>, ack: Ack, id: u16, code: Code, text: &str) {
         let [high, low] = id.to_be_bytes();
-        match (self.version, code, self.if_explaining(text)) {
+        match (self.version, code, self.reason_string_if_allowed(text)) {
             (Version::V31 | Version::V3, ..) | (_, Code::SUCCESS, _) => {
                 out.extend([ack as u8, 2, high, low])
             }
             (_, _, "") => out.extend([ack as u8, 3, high, low, code.0]),
-            (_, _, text) => self.put_explained(out, ack as u8, &[high, low, code.0], text, &[]),
+            (_, _, text) => {
+                self.put_with_reason_string(out, ack as u8, &[high, low, code.0], text, &[])
+            }
         }
     }
 
@@ -111,11 +113,11 @@ impl Encoder {
             _ => code.0,
         };
         let codes = Vec::from_iter(codes.iter().map(byte));
-        self.put_explained(
+        self.put_with_reason_string(
             out,
             SUBACK,
             &id.to_be_bytes(),
-            self.if_explaining(text),
+            self.reason_string_if_allowed(text),
             &codes,
         );
     }
@@ -123,7 +125,7 @@ impl Encoder {
     pub(crate) fn unsuback(self, out: &mut Vec<u8>, id: u16, codes: &[Code]) {
         let codes = codes.iter().filter(|_| self.version == Version::V5);
         let codes = Vec::from_iter(codes.map(|code| code.0));
-        self.put_explained(out, UNSUBACK, &id.to_be_bytes(), "", &codes);
+        self.put_with_reason_string(out, UNSUBACK, &id.to_be_bytes(), "", &codes);
     }
 
     pub(crate) fn pingresp(out: &mut Vec<u8>) {
@@ -133,16 +135,23 @@ impl Encoder {
     /// Writes a `DISCONNECT` with the reason. Only MQTT 5 lets a server send one.
     pub(crate) fn disconnect(self, out: &mut Vec<u8>, fault: &Fault) {
         if self.version == Version::V5 {
-            self.put_explained(out, DISCONNECT, &[fault.code.0], &fault.text, &[]);
+            self.put_with_reason_string(out, DISCONNECT, &[fault.code.0], &fault.text, &[]);
         }
     }
 
-    fn if_explaining(self, text: &str) -> &str {
+    fn reason_string_if_allowed(self, text: &str) -> &str {
         if self.explains { text } else { "" }
     }
 
     /// Writes a packet with a reason string, or without it if the packet would be too large.
-    fn put_explained(self, out: &mut Vec<u8>, first: u8, head: &[u8], text: &str, tail: &[u8]) {
+    fn put_with_reason_string(
+        self,
+        out: &mut Vec<u8>,
+        first: u8,
+        head: &[u8],
+        text: &str,
+        tail: &[u8],
+    ) {
         let mut properties = Properties::default();
         if !text.is_empty() {
             let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX)];

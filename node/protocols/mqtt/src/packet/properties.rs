@@ -128,7 +128,7 @@ impl Properties {
     }
 
     /// Like [`Self::number`], for a property that must not be 0.
-    pub(crate) fn positive(&self, property: Property) -> Result<Option<u32>> {
+    pub(crate) fn nonzero_number(&self, property: Property) -> Result<Option<u32>> {
         match self.number(property) {
             Some(0) => Err(Fault::protocol(format!("{property:?} cannot be 0"))),
             other => Ok(other),

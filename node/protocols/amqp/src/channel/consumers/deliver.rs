@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{Consumers, Held, Source, State};
 use crate::exception::{Exception, PRECONDITION_FAILED, Result};
 use crate::limits::{OUTBOX_BYTES, SMALL_BYTES_MAX};
-use crate::message::{Outbound, outbound};
+use crate::message::{Outbound, to_outbound};
 use crate::method;
 use crate::shared::ConnectionState;
 
@@ -162,7 +162,7 @@ impl Consumers {
             exchange,
             routing_key,
             properties,
-        } = outbound(&delivery, source.rules.with_lease);
+        } = to_outbound(&delivery, source.rules.with_lease);
         let method = match carrier {
             DeliveryMethod::Deliver(consumer_tag) => method!(
                 Basic,
