@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 quorate_sim::interpose!();
 
 const STEPS: [&str; 3] = ["reserve", "charge", "ship"];
-/// An order's status after each step.
+/// An order's status after each step of the saga.
 const STATES: [&str; 3] = ["reserved", "charged", "shipped"];
 /// The queue of completed orders.
 const END: &str = "shipped";
@@ -147,7 +147,7 @@ async fn handle_step(job: Job<Order>, step: usize, broken: bool) -> Result<Handl
     }
 }
 
-/// The queue of the next step.
+/// The queue that receives an order after the given step of the saga.
 fn next_queue(step: usize) -> &'static str {
     STEPS.get(step + 1).copied().unwrap_or(END)
 }

@@ -90,9 +90,9 @@ pub struct Sent {
 pub enum Call {
     /// Creates a queue.
     CreateQueue {
-        /// Its name.
+        /// The queue's name.
         queue: String,
-        /// Whether its order is total.
+        /// Whether the queue delivers in total order.
         total: bool,
         /// Length of a lease, in milliseconds.
         lease_ms: u64,
@@ -101,12 +101,12 @@ pub enum Call {
     },
     /// Deletes a queue.
     DeleteQueue {
-        /// Its name.
+        /// The queue's name.
         queue: String,
     },
     /// Opens a producer session.
     OpenProducer {
-        /// Its name.
+        /// The session's name.
         session: String,
         /// The idle time after which the session expires, in milliseconds.
         ttl_ms: u64,
@@ -124,16 +124,16 @@ pub enum Call {
     },
     /// Ends a producer session.
     CloseProducer {
-        /// Its name.
+        /// The session's name.
         session: String,
     },
     /// Attaches a consumer.
     Attach {
         /// The queue.
         queue: String,
-        /// How many messages it may hold.
+        /// How many unsettled messages the consumer may hold.
         credit: u32,
-        /// How long its session outlives its stream, in milliseconds.
+        /// How long the consumer's session outlives its stream, in milliseconds.
         session_timeout_ms: u64,
     },
     /// Changes how many messages a consumer may hold. It has no response.
@@ -172,16 +172,16 @@ pub enum Call {
         from: u64,
         /// The maximum number of messages.
         count: u32,
-        /// Only in this state; `None` means all that are not done.
+        /// Returns only messages in this state. `None` means all messages that are not done.
         state: Option<MessageState>,
     },
     /// Commits a transaction that writes the key `t-<number>`.
     Transact {
         /// A number unique to this transaction.
         number: u64,
-        /// Its acknowledgements in queues that the history tracks.
+        /// The transaction's acknowledgements in queues that the history tracks.
         acks: Vec<Acked>,
-        /// Its publishes to queues that the history tracks.
+        /// The transaction's publishes to queues that the history tracks.
         sends: Vec<Sent>,
     },
     /// Publishes messages through an exchange, in one transaction.
@@ -193,14 +193,14 @@ pub enum Call {
     },
     /// Declares a queue that can be bound to exchanges, and has a dead-letter exchange.
     DeclareQueue {
-        /// Its name.
+        /// The queue's name.
         queue: String,
     },
     /// Receives messages from a queue that is bound to exchanges, and may reject them.
     ConsumeRouted {
         /// The queue.
         queue: String,
-        /// The most messages that it leases.
+        /// The most messages that the call leases.
         messages: u64,
     },
     /// Reads a key of the KV.
@@ -212,14 +212,14 @@ pub enum Call {
     ListQueues,
     /// Shows a queue.
     ShowQueue {
-        /// Its name.
+        /// The queue's name.
         queue: String,
     },
     /// Lists the members.
     Members,
     /// Removes a member.
     RemoveMember {
-        /// Its name.
+        /// The member's name.
         name: String,
     },
     /// Transfers leadership to another member.
@@ -228,14 +228,14 @@ pub enum Call {
     Backup,
     /// Asks a member to scrub or compact its files.
     Upkeep {
-        /// Its name.
+        /// The member's name.
         name: String,
         /// True to scrub, false to compact.
         scrubs: bool,
     },
     /// Drains a member so that it avoids leadership, or undoes that.
     Drain {
-        /// Its name.
+        /// The member's name.
         name: String,
         /// True to drain, false to undo.
         drained: bool,
@@ -269,39 +269,39 @@ pub enum Answer {
     },
     /// The message is stored.
     Receipt {
-        /// Its position in the queue.
+        /// The message's position in the queue.
         position: u64,
-        /// Whether an earlier attempt had stored it.
+        /// Whether an earlier attempt had already stored the message.
         duplicate: bool,
     },
     /// The transaction committed.
     Transacted {
-        /// The version of the key that it wrote.
+        /// The version of the KV key that the transaction wrote.
         version: u64,
         /// The positions of its messages, in the order of [`Call::Transact`]'s `sends`.
         positions: Vec<u64>,
     },
     /// The queue and position of each copy that [`Call::PublishVia`] stored.
     Routed(Vec<(String, u64)>),
-    /// See [`Call::GetKv`].
+    /// The response to [`Call::GetKv`].
     Kv(Snapshot),
-    /// See [`Call::Stat`].
+    /// The response to [`Call::Stat`].
     Stat(QueueStat),
-    /// See [`Call::Peek`].
+    /// The response to [`Call::Peek`].
     Peeked(Peeked),
-    /// See [`Call::ListQueues`].
+    /// The response to [`Call::ListQueues`].
     Listed(Vec<QueueInfo>),
-    /// See [`Call::ShowQueue`].
+    /// The response to [`Call::ShowQueue`].
     Shown(Box<QueueInfo>),
-    /// See [`Call::Members`].
+    /// The response to [`Call::Members`].
     Members(Members),
-    /// See [`Call::Status`].
+    /// The response to [`Call::Status`].
     Status(Vec<ReplicaStatus>),
     /// The backup is complete.
     BackedUp {
-        /// The index of the last log entry that it includes.
+        /// The index of the last log entry that the backup includes.
         index: u64,
-        /// The digest of its rows.
+        /// The digest of the backup's rows.
         digest: [u8; 16],
     },
     /// The node reported a complete backup, but reading it failed with this error.
@@ -327,11 +327,11 @@ pub enum What {
         queue: String,
         /// The message's position.
         position: u64,
-        /// Its lease's token.
+        /// The lease's token.
         token: u64,
-        /// Failures so far, plus one.
+        /// The attempt number: the message's failures so far, plus one.
         attempt: u32,
-        /// The number in its body.
+        /// The unique number in the message's body.
         body: u64,
         /// Length of the body, in bytes, or 0 if the body is corrupt.
         bytes: usize,
@@ -340,7 +340,7 @@ pub enum What {
     Note(String),
 }
 
-/// An event.
+/// One event in the history, such as a call, a response or a delivery.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Event {
     /// The simulated time since the start of the run.
@@ -400,7 +400,7 @@ impl History {
         self.push(Some(who), What::Return(op, answer));
     }
 
-    /// Records another client observation, such as a delivery.
+    /// Records a client observation other than a call or a response, such as a delivery.
     pub fn saw(&self, who: Who, what: What) {
         self.push(Some(who), what);
     }

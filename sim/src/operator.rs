@@ -29,8 +29,8 @@ const POLL_EVERY: Duration = Duration::from_millis(10);
 const ADDED: &str = "added";
 /// No split begins once there are this many data shards, each of which slows the run down.
 const SHARDS_MAX: usize = 5;
-/// The fault number under which consumers are stalled while the partition count is raised. No real
-/// fault uses it.
+/// The fault number used to stall consumers while a queue is repartitioned. No real fault has this
+/// number.
 const RAISE_STALL: usize = usize::MAX - 1;
 
 type Job = Box<dyn FnOnce(JobContext) -> LocalBoxFuture<'static, ()>>;
@@ -44,14 +44,14 @@ struct JobContext {
     history: Rc<History>,
 }
 
-/// Takes jobs, and runs them concurrently.
+/// The simulated operator, which runs its administrative jobs concurrently.
 pub(crate) struct Operator {
     layout: Layout,
     book: Book,
     waiting: Rc<RefCell<Vec<Job>>>,
-    /// Each job holds a clone until it is done.
+    /// Counts the running jobs: each holds a clone until it is done.
     jobs: Rc<()>,
-    /// Each job that changes the ledger queue holds a clone until it is done.
+    /// Counts the running jobs that change the ledger queue: each holds a clone until it is done.
     ledger_jobs: Rc<()>,
 }
 
@@ -121,7 +121,7 @@ impl Operator {
         }
     }
 
-    /// Begins or ends an action.
+    /// Begins or ends an operator action from the fault plan.
     pub(crate) fn act(
         &self,
         Request {
@@ -141,7 +141,8 @@ impl Operator {
                 let partition = rng.below(pages.ledger_partitions.into()) as u32;
                 pages.stalled.insert(number, partition);
             }
-            // Before version 7, a queue that is created again gets relayed messages a second time.
+            // Skip this before format version 7, where a recreated queue receives relayed messages
+            // a second time.
             Action::Recreate if self.layout.partitions > 0 && !has_version_7(world) => {}
             Action::Recreate | Action::Raise if Rc::strong_count(&self.ledger_jobs) == 1 => {
                 let busy = Rc::clone(&self.ledger_jobs);
@@ -255,7 +256,7 @@ impl Operator {
         })
     }
 
-    /// Cancels the removals that were not completed during the faults.
+    /// Cancels the member removals that were not completed during the faults.
     pub(crate) fn cancel_removals(&self, names: BTreeSet<String>) {
         self.add_retried("cancel removals", async move |context| {
             for name in &names {
@@ -319,7 +320,8 @@ impl Operator {
         });
     }
 
-    /// Repeats a call until it succeeds. The cell has the answer once the operator is idle.
+    /// Adds a job that repeats a call until it succeeds. The returned cell holds the result once
+    /// the operator is idle.
     fn add_retried<T: Default + 'static>(
         &self,
         what: &'static str,
@@ -442,7 +444,8 @@ impl JobContext {
     }
 
     async fn create_ledger(&self, rng: &mut Rng) {
-        // One partition can be impaired while another works only if there are two.
+        // These endings impair one partition while another keeps working, so they need two
+        // partitions.
         let needs_two = matches!(self.layout.ending, Ending::Full | Ending::Down);
         let partitions = if self.layout.partitions > 0 && (needs_two || rng.percent(50)) {
             2
@@ -476,7 +479,8 @@ impl JobContext {
         }
         self.book.open().raise_ledger(count);
         let queues = self.home_namespace_client().queues();
-        // Once the count is already raised, remapping again would give the ledger the local keys.
+        // Remap keys only while the count is still lower. Once it is raised, remapping again would
+        // move the right to use local KV keys to the ledger queue.
         let raise = async || {
             let remap_keys = queues.partitions(LEDGER).await? < count;
             let raised = queues.repartition(LEDGER, count, 0, remap_keys).await;
@@ -484,7 +488,8 @@ impl JobContext {
                 .as_ref()
                 .is_err_and(|error| error.reason() == Some(&Reason::Invalid))
             {
-                // The error says to stop the consumers first.
+                // The cluster refuses to repartition until the consumers stop, so stall them before
+                // the retry.
                 self.book.open().stalled.insert(RAISE_STALL, 0);
             }
             raised

@@ -62,7 +62,7 @@ impl Costs {
     }
 }
 
-/// A site of `buggify!` in this run.
+/// The state of one `buggify!` call site in this run.
 struct Site {
     percent: u64,
     rng: Rng,
@@ -130,17 +130,17 @@ impl Points {
         }
     }
 
-    /// Applies the hooks and the entry size that a profile sets.
+    /// Applies a profile's `buggify` hook rates and its limit on rows per log entry.
     pub(crate) fn set_profile(&self, profile: &Profile) {
         self.profile.replace(profile.clone());
     }
 
-    /// Makes this site fire every time, even if the other hooks are off.
+    /// Makes this `buggify!` site fire every time, even if the other hooks are off.
     pub(crate) fn force_site(&self, site: &'static str) {
         self.insisted.set(Some(site));
     }
 
-    /// Makes every site behave as it does in production from now on.
+    /// Makes every `buggify!` site behave as it does in production from now on.
     pub(crate) fn disable_buggify(&self) {
         self.odd.set(false);
     }
@@ -150,7 +150,7 @@ impl Points {
         self.odd.replace(on)
     }
 
-    /// How often each site has fired.
+    /// How often each `buggify!` site has fired.
     pub(crate) fn fire_counts(&self) -> BTreeMap<String, u64> {
         let sites = self.sites.borrow();
         sites
@@ -204,8 +204,8 @@ impl Probe for Points {
         (self.clock_ms)()
     }
 
-    /// Two runs in three limit the rows per entry. The limit is fixed for the whole run, because
-    /// every node must defer the same work.
+    /// Draws the limit on rows per log entry, for two runs in three. It is fixed for the whole run,
+    /// because every node must defer the same work.
     fn entry_rows(&self) -> Option<u64> {
         let mut rng = Rng::new(self.seed, "machine/entry_rows");
         let drawn = (!rng.percent(33)).then(|| *rng.pick(&[30, 100, 300, 4000]));

@@ -1,7 +1,7 @@
 //! Reduces a failing simulation's faults to a small subset that still fails, by delta debugging
 //! (Zeller, Hildebrandt: "Simplifying and isolating failure-inducing input", 2002).
 
-/// Removes ever smaller groups from `kept`, as long as the rest fails.
+/// Removes ever smaller groups of items from `kept`, as long as `fails` holds for the rest.
 pub(crate) fn shrink<T: Clone + PartialEq, E>(
     mut kept: Vec<T>,
     mut fails: impl FnMut(&[T]) -> Result<bool, E>,

@@ -82,7 +82,7 @@ pub struct Figures {
     pub simulated_ms: u64,
     /// Wall-clock time, in milliseconds. It varies between runs of the same seed.
     pub real_ms: u64,
-    /// Entries of the committed log.
+    /// The number of entries in the committed log.
     pub entries: u64,
     /// Writes checked against the log.
     pub writes: u64,
@@ -100,11 +100,11 @@ pub struct Figures {
     pub held: Counts,
     /// The most rows that an entry touched.
     pub rows_most: u64,
-    /// Calls by operation.
+    /// The number of client calls, by operation.
     pub calls: Counts,
-    /// Responses by kind.
+    /// The number of responses, by kind.
     pub answers: Counts,
-    /// Faults by kind.
+    /// The number of injected faults, by kind.
     pub faults: Counts,
     /// Activations of each `buggify` hook.
     pub odd: Counts,
@@ -148,7 +148,7 @@ pub struct Summary {
     pub seed: u64,
     /// The outcome.
     pub verdict: Verdict,
-    /// The first violation, or why it crashed.
+    /// The first violation, or why the run crashed.
     pub reason: Option<String>,
     /// The violated guarantee, if any.
     pub promise: Option<String>,

@@ -11,7 +11,7 @@ use tracing_subscriber::fmt::time::FormatTime;
 
 use crate::interpose;
 
-/// The filter unless `RUST_LOG` is set. It includes every network message.
+/// The log filter to use unless `RUST_LOG` is set. It includes every network message.
 const EVERYTHING: &str = "debug,turmoil=trace";
 
 struct SimulatedTime;

@@ -15,7 +15,7 @@ pub enum Sort {
 /// A violation of one of Quorate's guarantees.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
-    /// Whether it concerns safety or liveness.
+    /// Whether the violation concerns safety or liveness.
     pub sort: Sort,
     /// The guarantee's label in `docs/guarantees.md`, such as `P1`.
     pub promise: &'static str,

@@ -12,7 +12,7 @@ use crate::history::{Answer, Backup, Event, What};
 
 const CHECK: &str = "backup";
 
-/// Reports the backups that could not be read.
+/// Reports a violation for each backup that could not be read.
 pub(super) fn check_readable(events: &[Event], report: &mut Report) {
     for event in events {
         if let What::Return(_, Answer::BadBackup(why)) = &event.what {

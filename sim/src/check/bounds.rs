@@ -31,7 +31,7 @@ const OVERLAYS: u64 = 160 * MIB;
 /// reached.
 const LOG: u64 = 320 * MIB;
 
-/// The memory limits of a run.
+/// The memory limits of a simulation run.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Bounds {
     /// A node's admission budget, in bytes.
@@ -39,11 +39,12 @@ pub(crate) struct Bounds {
 }
 
 impl Bounds {
-    /// The limit for a component. A request that exceeds the whole admission budget is admitted
-    /// alone.
+    /// The memory limit for a component. `single` is the size of its largest item, which may exceed
+    /// the usual budget on its own.
     fn of(self, component: Component, single: u64) -> u64 {
         match component {
-            // One budget for messages, and an equal one for everything else.
+            // A node has one admission budget for messages, and an equal one for all other
+            // requests.
             Component::Admitted => 2 * (self.admitted + KIB).max(single),
             Component::Waiting | Component::Proposed => PROPOSER.max(self.admitted) + single,
             Component::Outbox => OUTBOX + single,

@@ -26,14 +26,14 @@ type Group = (u32, [u8; 16]);
 /// The state observed on running nodes so far. It is reset after a data loss.
 #[derive(Default)]
 pub(crate) struct Invariants {
-    /// Whether nodes are removed, so that shards may shrink.
+    /// Whether the simulation removes nodes, in which case a shard may lose members.
     may_shrink: bool,
     checked_at: Duration,
     catalogues: BTreeMap<u64, Catalogue>,
     /// The id of the Raft group that the catalogue first listed for each shard.
     founded: BTreeMap<u32, Bytes>,
     groups: BTreeMap<Group, GroupState>,
-    /// Keyed by node and process generation.
+    /// What was observed of each node process, by node and process generation.
     lives: BTreeMap<(usize, u32), NodeProcess>,
     /// Replicas that have disappeared from running nodes.
     deleted: Vec<(Duration, Group, u64)>,
@@ -47,15 +47,16 @@ struct GroupState {
     /// The index and the voter count of the newest committed membership.
     voters: (u64, usize),
     applied: u64,
-    /// The revision and number of steps of the shard's copy of the catalogue, by the log index at
-    /// which they were seen.
+    /// The revision and the number of applied sync commands of the shard's catalogue copy, by the
+    /// log index at which they were seen.
     copies: BTreeMap<u64, (u64, u64)>,
 }
 
 #[derive(Default)]
 struct NodeProcess {
     replicas: BTreeSet<(Group, u64)>,
-    /// The log index that each replica must reach before the node reports ready. Empty once it has.
+    /// The log index that each replica must reach before the node reports ready. Empty once the
+    /// node is ready.
     catch_up_to: BTreeMap<(Group, u64), u64>,
 }
 
@@ -87,7 +88,8 @@ impl Invariants {
             .deleted
             .extract_if(.., |(at, ..)| now >= *at + DELETION_CHECK_DELAY)
         {
-            // A shard that fails to form is abandoned with its members. It never had data.
+            // A shard that fails to form is abandoned along with its members, which is safe because
+            // it never had data.
             let mut entries = self
                 .catalogues
                 .values()
@@ -131,8 +133,9 @@ impl Invariants {
             .entry((id, node.start_count()))
             .or_insert_with(|| NodeProcess {
                 replicas: BTreeSet::new(),
-                // Some entries may have been committed since the node started. At the first check
-                // it may have been running for long, so what was committed at its start is unknown.
+                // Allow for a few entries committed since the node started. Skip the very first
+                // check: the node may have run for long, so the commit index at its start is
+                // unknown.
                 catch_up_to: replicas
                     .iter()
                     .filter(|_| !is_first)
@@ -173,8 +176,8 @@ impl Invariants {
         })
     }
 
-    /// Checks that a shard's copy equals the catalogue at its revision and never regresses, and
-    /// that no shard is founded twice.
+    /// Checks that a shard's copy of the catalogue matches the original at the same revision and
+    /// never goes back, and that no shard's Raft group is created twice.
     fn check_catalogue_copy(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let state = shard.state().read();
@@ -184,7 +187,7 @@ impl Invariants {
             .or_default();
         let index = state.applied().last.map_or(0, |it| it.index);
         let progress = read::catalogue_progress(&state);
-        // The storage layer reports damaged rows.
+        // Skip damaged rows here, because the storage layer reports them.
         let Ok(progress) = progress else {
             return Ok(());
         };
@@ -234,7 +237,7 @@ impl Invariants {
         }
     }
 
-    /// Checks that no member id is reused and that a move never leaves fewer voters.
+    /// Checks that no member id is reused, and that moving a replica never reduces the voter count.
     fn check_members(&mut self, shard: &Shard) -> Outcome {
         let id = shard.id();
         let membership = shard.replica.membership();

@@ -21,8 +21,8 @@ struct FinalState {
     membership: Vec<u8>,
 }
 
-/// Compares the running nodes with each other and with the replay. Returns how many rows were
-/// compared.
+/// Compares the running nodes with each other and with the replay of the log. Returns how many rows
+/// were compared.
 pub(super) fn check(
     replicas: &[Hosted],
     log: &CommittedLog,

@@ -7,7 +7,7 @@ use super::history_index::HistoryIndex;
 use crate::history::{Answer, Call, Event};
 use crate::summary::Counts;
 
-/// Runs with at least this much workload time must meet `FLOORS`.
+/// Simulations whose clients work at least this long must check the minimum counts in `FLOORS`.
 const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(60);
 /// The minimum numbers of writes, reads and deliveries to check against the log.
 const FLOORS: [(&str, u64); 3] = [("writes", 20), ("reads", 5), ("deliveries", 5)];
@@ -43,9 +43,9 @@ pub(crate) fn has_too_few_ops(events: &[Event], worked: Duration) -> bool {
 pub(crate) struct Judged {
     /// Whether the end-of-run checks ran.
     pub(crate) finished: bool,
-    /// The index at which the model stopped following the log, if it stopped early.
+    /// The log index at which the reference model stopped following the log, if it stopped early.
     pub(crate) left: Option<u64>,
-    /// Entries that the model also applied.
+    /// The number of log entries that were also applied to the reference model.
     pub(crate) entries: u64,
     /// Write responses checked against the log.
     pub(crate) writes: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Judged {
     pub(crate) deliveries: u64,
     /// Full scans of a replica's state.
     pub(crate) scans: u64,
-    /// Node rows compared at the end of the run.
+    /// The number of state rows compared with the log replay at the end of the run.
     pub(crate) rows: u64,
     /// The number of items that each check examined, by check name.
     pub(crate) by_check: Counts,

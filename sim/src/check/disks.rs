@@ -20,11 +20,12 @@ const HAND_OVER_MAX: Duration = Duration::from_secs(6);
 const REFUSE_MAX: Duration = Duration::from_secs(3);
 /// Deadline for purging an oversized log. It spans several of the node's purge checks.
 const PURGE_MAX: Duration = Duration::from_secs(6);
-/// A follower that lags by fewer entries than this could take over.
+/// A follower that lags by fewer entries than this could take over as leader.
 const LAG_ENTRIES_MAX: u64 = 100;
 /// How large a purgeable log may stay, as a multiple of its size limit.
 const BOUNDS_MAX: u64 = 3;
-/// The multiple while a snapshot is being sent, because the follower will need the log after it.
+/// Replaces `BOUNDS_MAX` while a snapshot is being sent, because the follower will need the log
+/// entries that follow the snapshot.
 const BOUNDS_MAX_BEHIND_SNAPSHOT: u64 = 4;
 
 /// When a condition that must not persist began, and under which leader.
@@ -64,7 +65,7 @@ pub(super) struct Disks {
 }
 
 impl Disks {
-    /// Checks the leader of one group.
+    /// Checks that the leader of one Raft group reacts in time to full or stalled disks.
     pub(super) fn tick(&mut self, world: &World, replicas: &[Hosted], report: &mut Report) {
         self.ticks += 1;
         if !self.ticks.is_multiple_of(CHECK_EVERY_TICKS) {
@@ -142,7 +143,7 @@ impl Disks {
         let bound = host.raft().log_bytes_max;
         let purged = log.purged().map(|id| id.index);
         let stands = std::mem::replace(&mut self.purged, purged) == purged;
-        // Find the index up to which the log could be purged and still exceed its limit.
+        // Find the index up to which the log must be purged to fit within its allowed size.
         let is_sending = shard.replica.inflight_snapshots().is_some();
         let bounds = if is_sending {
             BOUNDS_MAX_BEHIND_SNAPSHOT

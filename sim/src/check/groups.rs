@@ -1,5 +1,5 @@
-//! Determines which Raft group a replica belongs to. A data shard can have several in turn, because
-//! it is founded again if its founder loses its disk right away.
+//! Determines which Raft group a replica belongs to. A data shard can have several groups over
+//! time: it is created anew if its first node loses its disk right away.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,7 +14,7 @@ use super::log::Node;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Group {
     pub(super) shard: u32,
-    /// Zero for shard 0, which must never have a second group.
+    /// All zeros for shard 0, which must never have a second Raft group.
     cluster_id: [u8; 16],
 }
 
@@ -44,8 +44,9 @@ struct Replica {
 pub(super) struct Groups(BTreeMap<(usize, u32), Replica>);
 
 impl Groups {
-    /// The group of the replica that applied an entry, and whether it replaces another on its node.
-    /// A replica applies entries before the node lists it, so this reads its identity file.
+    /// Returns the Raft group of the replica that applied an entry, and whether that replica
+    /// replaces an earlier one on its node. Reads the identity file, because a replica applies
+    /// entries before the node lists it.
     pub(super) fn find(&mut self, node: Node, applied: &Applied<'_>) -> Option<(Group, bool)> {
         if applied.shard == 0 {
             return Some((Group::default(), false));
@@ -55,7 +56,8 @@ impl Groups {
             Some(known) if known.life == node.life && known.applied + 1 == applied.index => {
                 known.identity
             }
-            // A fault may have damaged or deleted the file.
+            // A fault may have damaged or deleted the identity file, so fall back to the known
+            // identity.
             _ => read_identity(applied.data_dir).or_else(|| known.map(|known| known.identity))?,
         };
         self.0.insert(

@@ -14,10 +14,10 @@ pub(super) struct Op<'a> {
     pub(super) id: OpId,
     pub(super) who: Who,
     pub(super) call: &'a Call,
-    /// The index of its invocation in the history.
+    /// The history index at which the call began.
     pub(super) invoked: usize,
     pub(super) invoked_at: Duration,
-    /// The event index, time and value of its response, or `None` if it never returned.
+    /// The history index, time and value of the response, or `None` if the call never returned.
     pub(super) returned: Option<(usize, Duration, &'a Answer)>,
 }
 
@@ -38,11 +38,11 @@ pub(super) struct Delivery<'a> {
 /// Whether an operation took effect, according to its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Fate {
-    /// It took effect.
+    /// The operation took effect.
     Happened,
-    /// It had no effect.
+    /// The operation had no effect.
     Absent,
-    /// It may or may not have taken effect.
+    /// The operation may or may not have taken effect.
     Unknown,
 }
 
@@ -56,7 +56,7 @@ pub(super) struct Send<'a> {
     pub(super) bytes: usize,
     pub(super) invoked: usize,
     pub(super) returned: Option<usize>,
-    /// When it returned, or when it started if it never returned.
+    /// When the publish returned, or when it started if it never returned.
     pub(super) at: Duration,
     /// The message's position, from the receipt.
     pub(super) position: Option<u64>,
@@ -116,8 +116,8 @@ impl QueueHistory<'_> {
         !self.deletes.is_empty()
     }
 
-    /// The event index of the first stat response that shows the queue empty after the last
-    /// receipt.
+    /// The history index of the first statistics response that shows the queue empty after its last
+    /// confirmed publish.
     pub(super) fn drained(&self) -> Option<usize> {
         let last = self
             .sends
@@ -140,8 +140,8 @@ pub(super) struct HistoryIndex<'a> {
     pub(super) deliveries: Vec<Delivery<'a>>,
     /// The queue names that any client tried to delete.
     pub(super) deleted: BTreeSet<&'a str>,
-    /// Queues and positions that were parked when a data loss cut the history short of the final
-    /// peek.
+    /// The queue and position of each message that was still parked when a data loss ended the
+    /// history, before the final peek could show it.
     pub(super) parked_at_end: Vec<(String, u64)>,
 }
 
@@ -206,7 +206,7 @@ impl<'a> HistoryIndex<'a> {
         }
     }
 
-    /// Groups the history by queue name. A recreated queue shares its predecessor's group.
+    /// Groups the history by queue name. A recreated queue counts as the same queue.
     pub(super) fn queues(&self) -> Vec<QueueHistory<'a>> {
         let mut queues: BTreeMap<&'a str, QueueHistory<'a>> = BTreeMap::new();
         for op in self.ops.values() {
@@ -426,11 +426,11 @@ pub(super) fn queue_of(call: &Call) -> Option<&str> {
     }
 }
 
-/// What an answer says about the effect of a publish.
+/// Whether a publish took effect, according to its response.
 pub(super) fn send_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Receipt { .. }) => Fate::Happened,
-        // The session was lost, and with it the outcome of any earlier attempt.
+        // The producer session was lost, and with it the outcome of any earlier attempt.
         Some(Answer::Refused(reason))
             if ["RECEIPT_FORGOTTEN", "PRODUCER_FENCED", "UNKNOWN_PRODUCER"]
                 .contains(&reason.as_str()) =>
@@ -442,11 +442,12 @@ pub(super) fn send_outcome(answer: Option<&Answer>) -> Fate {
     }
 }
 
-/// What an answer says about the effect of a settle.
+/// Whether a settle took effect, according to its response.
 pub(super) fn settle_outcome(answer: Option<&Answer>) -> Fate {
     match answer {
         Some(Answer::Done) => Fate::Happened,
-        // An earlier attempt may have ended the lease, which makes a later one stale.
+        // An earlier attempt may have succeeded and ended the lease, so that the retry finds it
+        // stale.
         Some(Answer::Refused(reason)) if reason == "STALE_LEASE" => Fate::Unknown,
         Some(Answer::Refused(_) | Answer::NotDone(_)) => Fate::Absent,
         _ => Fate::Unknown,

@@ -27,7 +27,7 @@ pub(super) fn check(
     let mut seen = BTreeSet::new();
     let mut judged = 0;
     for delivery in &past.deliveries {
-        // A lease that is delivered again may have been extended.
+        // Check only the first delivery of a lease: by a later one, it may have been extended.
         if !seen.insert((delivery.queue, delivery.token)) {
             continue;
         }

@@ -40,12 +40,12 @@ impl std::fmt::Display for Node {
 /// The entries that nodes have applied, by log index.
 #[derive(Debug, Default)]
 pub(super) struct CommittedLog {
-    /// The entries from `first` on.
+    /// The log entries from index `first` on.
     entries: Vec<Entry>,
     first: u64,
     /// Each node's process generation, and the last index that this process applied.
     last: BTreeMap<usize, (u32, Option<u64>)>,
-    /// How many applications of an entry were compared.
+    /// How often a node's applied entry was compared with this log.
     pub(super) applied: u64,
     /// How often a node skipped to a later index by installing a snapshot.
     pub(super) jumps: u64,
@@ -171,12 +171,12 @@ impl CommittedLog {
         }
     }
 
-    /// The first index; meaningless while nothing was applied.
+    /// The first applied log index. Meaningless until an entry has been applied.
     pub(super) fn first(&self) -> u64 {
         self.first
     }
 
-    /// The index after the last.
+    /// The log index that follows the last applied entry.
     pub(super) fn end(&self) -> u64 {
         self.first + self.entries.len() as u64
     }

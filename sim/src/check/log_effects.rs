@@ -27,24 +27,24 @@ pub(super) struct Published {
     pub(super) session: Option<String>,
     /// Length of the body.
     pub(super) bytes: usize,
-    /// Where it was stored, or why it was rejected.
+    /// Where the message was stored, or why it was rejected.
     pub(super) outcome: Result<Stored, &'static str>,
 }
 
-/// A transaction.
+/// A transaction command in the log, with its result.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Transacted {
     pub(super) index: u64,
-    /// Its result, or why it was rejected.
+    /// The transaction's result, or why it was rejected.
     pub(super) outcome: Result<Happened, &'static str>,
 }
 
 /// A transaction that took effect according to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Happened {
-    /// The version of its unique marker key.
+    /// The version of the unique KV key that the transaction wrote to identify itself.
     pub(super) version: u64,
-    /// Whether an earlier command had already applied it.
+    /// Whether an earlier command had already applied the transaction.
     pub(super) duplicate: bool,
 }
 
@@ -52,7 +52,7 @@ pub(super) struct Happened {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Stored {
     pub(super) position: u64,
-    /// Whether an earlier command had already stored it.
+    /// Whether an earlier command had already stored the message.
     pub(super) duplicate: bool,
     /// Whether the position really holds this message.
     pub(super) is_there: bool,
@@ -65,8 +65,8 @@ pub(super) struct Settled {
     /// The outcome in its wire encoding.
     pub(super) outcome: i32,
     pub(super) delay_ms: u64,
-    /// Why it was rejected, if it was. The outer `None` means unknown: the command named the
-    /// message twice, and only one was rejected.
+    /// Why settling this message was rejected, if it was. The outer `None` means unknown: the
+    /// command named the message twice, and only one of the two was rejected.
     pub(super) refusal: Option<Option<&'static str>>,
 }
 
@@ -78,11 +78,11 @@ pub(super) struct Leased {
     pub(super) position: u64,
     pub(super) attempt: u32,
     pub(super) body: Option<u64>,
-    /// How long it lasts by replicated time, unless it is extended.
+    /// The lease's duration in replicated time, unless it is extended.
     pub(super) lasts_ms: u64,
 }
 
-/// A command and the answer that the model gave.
+/// A committed command, with the reference model's result for it.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Done<C> {
     pub(super) index: u64,
@@ -132,7 +132,8 @@ impl LogEffects {
         }
     }
 
-    /// Whether a command may concern this namespace. Sessions name theirs only when they begin.
+    /// Whether a command may concern this namespace. A session's commands name the namespace only
+    /// when the session opens.
     fn concerns(&self, op: &Op) -> bool {
         let namespace = match op {
             Op::OpenProducer(command) => Some(command.namespace.as_str()),
@@ -144,10 +145,11 @@ impl LogEffects {
         namespace.is_none_or(|namespace| stored(namespace) == self.namespace)
     }
 
-    /// Indexes an entry that the model has just applied with these results.
+    /// Indexes a log entry that the reference model has just applied. `answers` holds its results.
     pub(super) fn add(&mut self, index: u64, entry: &Batch, answers: &[Outcome], naive: &Naive) {
         for (command, outcome) in entry.commands.iter().zip(answers) {
-            // A command whose user changed in the meantime had no effect, and its client retries.
+            // Skip commands sent with outdated credentials: they had no effect, and their clients
+            // retry.
             if let Some(op) = command
                 .op
                 .as_ref()
@@ -262,7 +264,8 @@ impl LogEffects {
             | Op::PutNamespace(_)
             | Op::RecordAudit(_)
             | Op::RaiseVersion(_) => {}
-            // The replay against the model checks these.
+            // These commands need no index, because the replay against the reference model checks
+            // them.
             Op::Publish(_)
             | Op::UpdateQueue(_)
             | Op::Purge(_)
@@ -280,11 +283,11 @@ impl LogEffects {
             | Op::RemoveExchange(_)
             | Op::SetSubOptions(_)
             | Op::Bind(_) => {}
-            // The `relays` check covers these.
+            // `relays.rs` checks these commands.
             Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {}
-            // The replay compares the rows at a release.
+            // The log replay checks shard splits, by comparing the moved rows in both shards.
             Op::Import(_) | Op::EndSplit(_) => {}
-            // Only a drill has Kafka clients.
+            // Only scripted drills send these Kafka commands, so they need no index.
             Op::CreateLog(_) | Op::UpdateLog(_) | Op::Append(_) | Op::Mark(_) | Op::TrimLog(_) => {}
         }
     }
@@ -486,7 +489,7 @@ pub(super) fn body(encoded: &Bytes) -> Option<(u64, usize)> {
     Some((u64::from_le_bytes(*number), body.len()))
 }
 
-/// The name of a refusal on the wire.
+/// The reason code that clients receive for a refusal.
 pub(super) fn reason(refusal: &Refusal) -> &'static str {
     match refusal {
         Refusal::Invalid { .. } => "INVALID",

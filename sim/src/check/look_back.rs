@@ -26,8 +26,8 @@ impl Checker {
                 .find_map(|group| group.lost_at);
             events.retain(|event| lost_at.is_none_or(|lost_at| event.at < lost_at));
         }
-        // A witness is an index of one log, so that check ends when a namespace first moves. The
-        // model and the other checks follow it to its new shard.
+        // The linearizability check orders operations by one shard's log, so it stops when a
+        // namespace first moves. The other checks follow the namespace to its new shard.
         let mut unmoved = sites.clone();
         for (site, events) in &mut unmoved {
             if let Some((_, left_at)) = self.moved.get(&**site) {
@@ -84,7 +84,7 @@ impl Checker {
     fn check_across_shards(&mut self, events: &[Event]) {
         self.shortages.check(events, &mut self.report);
         backups::check_readable(events, &mut self.report);
-        // Only a shard's most recent group has served clients.
+        // If a shard has had several Raft groups, only the most recent one has served clients.
         let mut groups = Vec::from_iter(&self.groups);
         groups.sort_by_key(|(_, group)| group.log.get(group.log.first()).map(|entry| entry.at));
         let logs = groups
@@ -107,8 +107,8 @@ impl Checker {
 }
 
 impl GroupLog {
-    /// The queues and positions that the model has parked in the default subscriptions of a
-    /// namespace or partition.
+    /// The queue and position of each parked message in the default subscriptions of a namespace or
+    /// partition, according to the reference model.
     fn parked_positions(&self, site: &str) -> Vec<(String, u64)> {
         let mut found = Vec::new();
         for (path, queue) in &self.replay.naive.queues {

@@ -59,7 +59,7 @@ use crate::violation::Violation;
 use crate::world::{Hosted, World};
 use groups::Group;
 
-/// How much was checked.
+/// Statistics on how much the checks of a run examined.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct CheckStats {
     /// What the checks examined, which decides whether coverage is sufficient.
@@ -70,17 +70,17 @@ pub(crate) struct CheckStats {
     pub(crate) rows_most: u64,
     /// Whether the log has entries of more than one format version.
     pub(crate) upgraded: bool,
-    /// Applications of an entry by a node that were compared.
+    /// How often a node's applied entry was compared with the committed log.
     pub(crate) applied: u64,
     /// How often a node skipped ahead by installing a snapshot.
     pub(crate) jumps: u64,
     /// State scans that failed because of disk damage.
     pub(crate) unreadable: u64,
-    /// The number of violations, including those that were not kept.
+    /// The number of violations found, including those left out of the report.
     pub(crate) violations: u64,
 }
 
-/// Ticks between comparisons of queue definitions.
+/// Ticks between checks that all partitions of a queue have the same definition.
 const DEFINITIONS_EVERY: u128 = 50;
 
 /// All checks of one run.
@@ -93,9 +93,11 @@ pub(crate) struct Checker {
     forked: BTreeMap<u32, shard::Forked>,
     monitors: BTreeMap<Group, shard::Monitors>,
     relays: relays::Relays,
-    /// For each namespace that a split has moved: its first shard, and when it left that.
+    /// For each namespace that a shard split has moved: its original shard, and when it left that
+    /// shard.
     moved: BTreeMap<String, (u32, Duration)>,
-    /// Set while the cluster has data shards and none is being recovered.
+    /// The checks of cluster metadata. Set while the cluster has data shards and none is being
+    /// recovered.
     pub(crate) catalogue: Option<Invariants>,
     shortages: free_space::Shortages,
     report: report::Report,
@@ -190,8 +192,8 @@ impl Checker {
         self.report.shard = 0;
     }
 
-    /// Moves what a namespace has copied and scheduled to its new shard, so that the checks of
-    /// those span the split.
+    /// After a shard split, moves a namespace's records of copied and scheduled messages to its new
+    /// shard, so that duplicates across the split are detected.
     fn transfer_records(&mut self, namespace: String, source: Group, target: Group) {
         let source = self.groups.get_mut(&source);
         let Some(from) = source.and_then(|group| group.replay.facts.get_mut(&namespace)) else {
@@ -206,7 +208,7 @@ impl Checker {
         to.scheduled = scheduled;
     }
 
-    /// Replays the new entries of every log on its model.
+    /// Replays each shard's new log entries on its reference model.
     fn replay(&mut self, at: Duration) {
         let mut movements = Vec::new();
         let mut released: Vec<(Group, replay::Released)> = Vec::new();
@@ -222,7 +224,8 @@ impl Checker {
                 }
                 released.push((id, one));
             }
-            // A target comes after its source, and cannot become active in the tick of the release.
+            // A split's target shard is replayed after its source, and cannot become active in the
+            // same tick in which the source releases the namespaces.
             for (source, one) in released.extract_if(.., |(_, it)| it.split.target == shard) {
                 transfers.extend(one.split.names().map(|name| (name.to_owned(), source, id)));
                 group.replay.receive(one, at, &mut self.report);

@@ -18,7 +18,8 @@ const CHECK: &str = "permitted";
 struct Users {
     all: BTreeMap<String, (u64, u64, User)>,
     last_id: u64,
-    /// In a data shard: every version of a user that it has copied, by id and revision.
+    /// Only in a data shard: every version of a user that the shard has copied from shard 0, by id
+    /// and revision.
     copies: BTreeMap<(u64, u64), (String, User)>,
 }
 

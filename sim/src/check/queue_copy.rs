@@ -13,7 +13,7 @@ use crate::workload::{COPIED, COPIES};
 
 const CHECK: &str = "copied-once";
 
-/// The bodies in both queues, in the order of the log.
+/// The message bodies in the source queue and in its copy, in log order.
 #[derive(Debug, Default)]
 pub(super) struct Copied {
     originals: Vec<Bytes>,
@@ -36,7 +36,7 @@ impl Copied {
         }
     }
 
-    /// Returns how many messages were copied.
+    /// Checks that the copy is a prefix of the source queue. Returns how many messages were copied.
     pub(super) fn check(&self, at: Duration, report: &mut Report) -> u64 {
         let pairs = self.copies.iter().enumerate();
         let wrong = pairs.map(|(nth, copy)| (nth, copy, self.originals.get(nth)));

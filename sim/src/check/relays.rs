@@ -1,5 +1,6 @@
-//! Checks what no single shard can: a partition takes each relayed message once and unchanged, its
-//! source keeps it until then, and all partitions of a queue have the same definition.
+//! Checks invariants that span shards: a partition accepts each message relayed to it once and
+//! unchanged, the source partition keeps the message until then, and all partitions of a queue have
+//! the same definition.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,14 +16,14 @@ use super::report::Report;
 const ONCE: &str = "relayed-once";
 const DEFINITIONS: &str = "same-definition";
 
-/// An entry of a shard's log.
+/// Identifies a log entry by shard and index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) shard: u32,
     pub(super) index: u64,
 }
 
-/// A message on its way to one partition.
+/// Identifies a message that is being relayed to another partition.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 struct Trip {
     namespace: String,
@@ -84,7 +85,7 @@ impl Relays {
         at: Duration,
         report: &mut Report,
     ) {
-        // Shards are replayed one after another, so restore the causal order.
+        // Shards are replayed one after another, so sort each message's send before its receipt.
         movements.sort_by_key(|(_, movement)| match movement {
             Movement::Sent { .. } => 0,
             Movement::Taken { .. } => 1,
@@ -181,8 +182,8 @@ impl Relays {
     }
 }
 
-/// Checks that every partition has exactly partition 0's definitions, once none is in transit.
-/// Returns how many were compared.
+/// Checks that every partition has the same queue definitions as partition 0, once no definition is
+/// being relayed. Returns how many were compared.
 pub(super) fn check_definitions_match(models: &[&Naive], at: Duration, report: &mut Report) -> u64 {
     let model_of = |namespace: &str| {
         let holds = |model: &&&Naive| match stored(namespace) {

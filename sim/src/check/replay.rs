@@ -26,8 +26,8 @@ const INVARIANT: &str = "invariant";
 const REFERENCE: &str = "reference";
 const WORK: &str = "work";
 
-/// Each entry earns a budget of this many rows for full state scans, which keeps their cost linear
-/// in the length of the log.
+/// Each replayed entry adds this many rows to the budget for full state scans, which keeps their
+/// total cost linear in the length of the log.
 const ROWS_PER_ENTRY: u64 = 256;
 
 /// The in-memory state machine and the reference model that replay the log.
@@ -36,13 +36,14 @@ pub(super) struct Replay {
     pub(super) shard: u32,
     store: MemoryStore,
     pub(super) naive: Naive,
-    /// By namespace or partition.
+    /// The effects of the replayed entries, by namespace or partition.
     pub(super) facts: BTreeMap<String, LogEffects>,
-    /// The hints that the model needs to replay each entry again, by index.
+    /// By log index: the hints that the reference model needs to replay that entry a second time.
     pub(super) hints: BTreeMap<u64, Hints>,
-    /// Relay activity since this was last drained, with the index of each entry.
+    /// Messages relayed between partitions since this list was last drained, each with its log
+    /// index.
     pub(super) movements: Vec<(u64, Movement)>,
-    /// The releases since this was last drained.
+    /// The namespaces that this shard has handed over in splits since this list was last drained.
     pub(super) released: Vec<Released>,
     /// The next index to replay.
     next: Option<u64>,
@@ -50,7 +51,7 @@ pub(super) struct Replay {
     /// Set once the model cannot predict the state machine: they disagreed, or the log went beyond
     /// what is modelled.
     diverged: bool,
-    /// The last index that the model followed before it diverged.
+    /// The last log index at which the reference model still matched the state machine.
     followed: u64,
     pub(super) entries: u64,
     pub(super) scans: u64,
@@ -58,12 +59,12 @@ pub(super) struct Replay {
     pub(super) versions: std::collections::BTreeSet<u32>,
 }
 
-/// What the source of a split had when it released its namespaces.
+/// The state of a split's source shard at the moment it handed over the moving namespaces.
 pub(super) struct Released {
     pub(super) split: Split,
     pub(super) at: Duration,
     rows: MemoryStore,
-    /// The model of those namespaces.
+    /// The reference model's state for the moving namespaces.
     model: Box<Naive>,
 }
 
@@ -73,8 +74,8 @@ fn is_release(batch: &Batch) -> bool {
 }
 
 impl Replay {
-    /// Checks that this target has imported exactly what its source has released, and gives the
-    /// model what it needs to take over.
+    /// Checks that this shard, the target of a split, has imported exactly the rows that the source
+    /// shard released. Then passes the moved namespaces to this shard's reference model.
     pub(super) fn receive(&mut self, released: Released, at: Duration, report: &mut Report) {
         if let Err(problem) = check::check_import(&released.rows, &self.store, &released.split) {
             report.safety("P10", "split", at, problem);
@@ -127,8 +128,8 @@ impl Replay {
                 format!("after entry {index}: {problem}"),
             );
         }
-        // Data that awaits a sweep by later ticks is still stored, so tell the model about it
-        // first.
+        // Deleted data stays in the store until later ticks sweep it, so first tell the reference
+        // model what is still there.
         let same = compare::note_sweeps(&self.store, &mut self.naive).and_then(|()| {
             match &self.naive.splitting {
                 splitting if splitting.importing.is_some() => Ok(()),
@@ -184,7 +185,8 @@ impl Replay {
         self.naive.splitting.is_release_postponed = applied.replies == [Err(Refusal::Postponed)];
         let hints = Hints::of(&applied);
         let answers = self.naive.follow_with(&batch, &hints);
-        // A pending sweep is due immediately, however many ticks it takes.
+        // Tell the reference model about unfinished sweeps of deleted data. Each is due at once,
+        // however many ticks it takes.
         let same = compare::answers(&applied, &answers, &self.naive)
             .and_then(|()| compare::note_sweeps(&self.store, &mut self.naive))
             .and_then(|()| compare::deadline(&applied, &self.naive))
@@ -245,14 +247,14 @@ impl Replay {
         self.followed + 1
     }
 
-    /// Whether `facts` covers the whole log.
+    /// Whether the reference model has followed the whole log, so that `facts` is complete.
     pub(super) fn is_complete(&self, log: &CommittedLog) -> bool {
         !self.diverged && self.next() == log.end()
     }
 }
 
-/// The most rows that applying an entry may touch: its budget before it defers work, its commands,
-/// and the work that it has already begun.
+/// The most rows that applying a log entry may touch: the budget after which it defers work, plus
+/// its own commands, plus the work that it has already begun.
 fn rows_max() -> u64 {
     quorate_simpoint::entry_rows(ENTRY_ROWS) + ENTRY_WEIGHT + ENTRY_ROWS
 }
@@ -320,7 +322,7 @@ mod tests {
         let mut written = sample_log();
         let mut replay = Replay::default();
         failed_checks(&mut written, &mut replay);
-        // The machine has forgotten a queue that the model knows.
+        // Make the state machine forget a queue that the reference model still has.
         replay.store = MemoryStore::new();
         written.entry(Duration::from_millis(3), vec![create("p")]);
         let found = failed_checks(&mut written, &mut replay);

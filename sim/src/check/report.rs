@@ -77,7 +77,7 @@ impl Report {
         &self.violations
     }
 
-    /// The number of violations, including those that were not kept.
+    /// The number of violations found, including those left out of the report.
     pub(super) fn violation_count(&self) -> u64 {
         self.found.values().sum()
     }

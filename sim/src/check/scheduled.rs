@@ -47,7 +47,7 @@ impl Scheduled {
     }
 }
 
-/// What a transaction publishes to a queue.
+/// The messages that a transaction publishes to one queue.
 pub(super) fn messages(publish: &PublishTo) -> impl Iterator<Item = Message> {
     let mut begin = 0;
     publish.lengths.iter().filter_map(move |length| {

@@ -10,8 +10,8 @@ use super::report::Report;
 use crate::world::{Hosted, World};
 
 const CHECK: &str = "standing-leader";
-/// Covers five seconds for the log to count as stalled, and up to two attempts to transfer
-/// leadership.
+/// Deadline for a stalled leader to step down: five seconds to detect the stall, and up to two
+/// attempts to transfer leadership.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A leader's log that is waiting for its disk.
@@ -23,7 +23,7 @@ struct PendingWrite {
     others: Option<Option<LogId>>,
 }
 
-/// The leaders whose logs are waiting, by node.
+/// The leaders with a pending log write, by node.
 #[derive(Default)]
 pub(super) struct StalledLeader(BTreeMap<usize, PendingWrite>);
 

@@ -168,7 +168,8 @@ impl Watch {
                 self.unreadable += 1;
                 return;
             }
-            // The storage layer reports a damaged row, and the node then exits.
+            // Do not report a damaged row here: the storage layer reports it, and the node then
+            // exits.
             (Ok(_), Err(problem)) if problem.starts_with("the state store failed") => {
                 self.unreadable += 1;
                 return;
@@ -178,7 +179,8 @@ impl Watch {
                 return report.safety("P10", INVARIANT, at, what);
             }
         };
-        // An importing shard serves nothing, and replaces its own time with that of its source.
+        // While a split's target shard imports rows, it serves nothing and adopts the source
+        // shard's time, so its time may go back.
         if split::is_importing(&state).unwrap_or(false) {
             self.time_ms.remove(&node);
         } else {

@@ -31,7 +31,8 @@ pub(super) struct Args {
     trace: bool,
 }
 
-/// The drills, and two deprecated names that stand for a run on a layout.
+/// Accepts the drill names, and two deprecated names that start an ordinary run with a fixed shard
+/// layout.
 fn drill_name_parser() -> PossibleValuesParser {
     let drills = Drill::value_variants()
         .iter()

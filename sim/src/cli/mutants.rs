@@ -98,11 +98,11 @@ impl Recipe {
     }
 }
 
-/// A bug's row of the table.
+/// One planted bug's row in the results table.
 #[derive(Default)]
 struct Row {
     seeds: u64,
-    /// Seeds that reached the bug's hook.
+    /// How many seeds executed the planted bug.
     met: u64,
     caught: u64,
     first: Option<u64>,

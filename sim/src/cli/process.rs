@@ -24,9 +24,10 @@ pub(super) struct Task {
     pub(super) without: Vec<usize>,
     pub(super) bug: Option<Bug>,
     pub(super) calm: bool,
-    /// The parent directory of its disks. The subdirectory's name depends only on the seed.
+    /// The parent directory of the run's simulated disks. The subdirectory's name depends only on
+    /// the seed.
     pub(super) scratch: PathBuf,
-    /// Where its output goes.
+    /// The file that receives the process's output.
     pub(super) output: PathBuf,
     /// The wall-clock time after which the process is killed.
     pub(super) limit: Duration,
@@ -130,7 +131,7 @@ impl Running {
     }
 }
 
-/// A process that has ended.
+/// The result of a child process that has ended.
 pub(super) struct TaskResult {
     pub(super) task: Task,
     pub(super) summary: Summary,

@@ -49,7 +49,7 @@ pub(super) struct Args {
     dir: Option<PathBuf>,
 }
 
-/// Runs a seed on a layout, for the deprecated drills `shards` and `partitions`.
+/// Runs a seed with a fixed shard layout, for the deprecated drills `shards` and `partitions`.
 pub(super) fn run_on_layout(layout: &str, seed: u64, plant: Option<Bug>, trace: bool) -> ExitCode {
     eprintln!("quorate-sim: this drill is deprecated; use `run --profile layout={layout}`");
     let profile = match format!("layout={layout}").parse() {

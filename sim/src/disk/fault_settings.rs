@@ -8,17 +8,17 @@ use super::Loss;
 pub(crate) struct Failure {
     /// The disk operation at which it happens, counted from 0 since the mount.
     pub(crate) op: u64,
-    /// Whether that operation completes first. Only then can a write be durable although its
-    /// callbacks never have an effect outside the process.
+    /// Whether the disk operation completes before the failure. Only then can a write become
+    /// durable without the node ever acknowledging it.
     pub(crate) after: bool,
     /// What happens to unsynced writes.
     pub(crate) loss: Loss,
 }
 
 impl Failure {
-    /// Whether the power fails at the next operation, which follows `ops` others. Half of the
-    /// tearing failures wait for a log batch. Batches are almost the only synchronous writes, and a
-    /// random operation would rarely be one.
+    /// Whether the failure happens at the next disk operation, given that `ops` have completed.
+    /// Half of the torn-write failures wait for a log batch, because batches are almost the only
+    /// synchronous writes and a random operation would rarely be one.
     pub(super) fn is_at(self, ops: u64, is_batch: bool) -> bool {
         let waits = self.loss == Loss::Torn && self.op.is_multiple_of(2) && !is_batch;
         !self.after && ops >= self.op && !waits
@@ -35,10 +35,10 @@ const FOOTER_BYTES: usize = 56;
 /// The three writes, in order, with which the log switches to a recycled segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Turn {
-    /// Zeroes the first batch of the segment's previous use.
+    /// Zeroes the first batch left from the segment's previous use.
     Erase,
     FirstBatch,
-    /// Ends the previous segment.
+    /// Writes the summary that closes the previous log segment.
     Summary,
 }
 
@@ -68,7 +68,8 @@ pub(crate) struct DiskFaults {
     /// How many of the next writes land at the wrong offset in their file. In LMDB pages, only the
     /// values do.
     pub(crate) misdirect_writes: u32,
-    /// The next write of each of these kinds is acknowledged but never stored.
+    /// The kinds of write to lose when the log next switches to a recycled segment. Each is
+    /// acknowledged but never stored.
     pub(crate) lose_at_turn: Vec<Turn>,
 }
 

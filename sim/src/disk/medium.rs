@@ -26,7 +26,7 @@ pub(crate) struct Medium {
     pub(super) names: BTreeMap<Inode, BTreeMap<OsString, Inode>>,
     pub(crate) trouble: DiskFaults,
     pub(crate) work: Work,
-    /// Set once the power is off. Later writes do not count, and nothing may leave the host.
+    /// Set once the power is off. Later writes are discarded, and the host may send nothing.
     pub(crate) dead: Arc<AtomicBool>,
     /// The disk's free space.
     pub(crate) space: Arc<Space>,
@@ -113,8 +113,8 @@ impl Medium {
     }
 
     /// Call after an operation has been counted, since the power may be due to fail now. The write
-    /// reaches the real file only after this returns, so the image is taken later. No other write
-    /// is accepted meanwhile.
+    /// reaches the real file only after this returns, so the crash image is taken later. No other
+    /// write is accepted meanwhile.
     fn after_op(&mut self) {
         if let Some(Failure {
             op,
@@ -192,7 +192,8 @@ impl Medium {
         );
     }
 
-    /// Gives a new inode number to whatever had `inode`, except the entry named `now`.
+    /// Gives a fresh inode number to the file or directory that had `inode`. The directory entry
+    /// named `now` keeps the old number.
     fn renumber(&mut self, now: Option<&OsString>, inode: Inode) {
         let number = Inode::MAX - self.renumbered;
         self.renumbered += 1;
@@ -313,8 +314,8 @@ impl Medium {
             .extend(sectors.map(|(sector, at)| Change::Put(at, sector.to_vec())));
     }
 
-    /// The changes that result from a lost or misdirected write. In an LMDB page, everything but
-    /// the values is written correctly.
+    /// Returns what actually reaches the disk when a write is lost or misdirected. In an LMDB page,
+    /// everything but the values is written correctly.
     fn corrupt_write(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         let whole = || Change::Put(offset, bytes.to_vec());
         let is_lmdb = stat.st_size as usize > 2 * 4096;
@@ -357,8 +358,9 @@ impl Medium {
         changes
     }
 
-    /// The changes that result from a lost or misdirected log batch. The last batch is written
-    /// after all when the power fails, because a node could not detect its loss.
+    /// Returns what actually reaches the disk when a log batch is lost or misdirected. If the power
+    /// fails before another batch follows, this one is written after all, because a node cannot
+    /// detect the loss of its last batch.
     fn withhold_log_batch(&mut self, stat: &libc::stat, bytes: &[u8], offset: u64) -> Vec<Change> {
         self.work.lies += 1;
         self.withheld = Some((stat.st_ino, Change::Put(offset, bytes.to_vec())));
@@ -419,8 +421,8 @@ impl Medium {
         } else {
             let content = self.content(fd, &stat);
             if fails {
-                // The pages are marked clean and never written. The length is in the journal, so it
-                // is retried.
+                // After a failed sync, dirty pages are marked clean and never written. Only a
+                // change of length is retried, because the file system journals it.
                 content
                     .pending
                     .retain(|change| matches!(change, Change::Resize(_)));

@@ -31,12 +31,12 @@ use std::rc::Rc;
 
 use crate::interpose::Hook;
 
-/// What a disk did, for the trace and the report.
+/// Counts of a disk's operations, for the trace and the report.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Work {
-    /// Writes.
+    /// The number of writes.
     pub writes: u64,
-    /// Syncs.
+    /// The number of syncs.
     pub syncs: u64,
     /// Writes that were cut short because the disk was full.
     pub short_writes: u64,

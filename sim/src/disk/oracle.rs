@@ -34,7 +34,7 @@ struct FileHistory {
     torn: Option<Step>,
     /// The file's current name.
     name: String,
-    /// Its name when the directory was synced last, if it had one.
+    /// The file's name at the last sync of its directory, if it existed then.
     synced_name: Option<String>,
 }
 
@@ -91,7 +91,7 @@ impl FileHistory {
         file
     }
 
-    /// Every content that a sector ever had, zeros included.
+    /// All contents that a sector has ever had, including zeros.
     fn sector_history(&self, number: usize) -> Vec<Vec<u8>> {
         let mut had = vec![vec![0; SECTOR]];
         for step in self.steps.iter().chain(&self.torn) {
@@ -293,7 +293,8 @@ pub fn against_naive(seed: u64, dir: &Path) -> Result<u64, String> {
     };
     for _ in 0..rng.between(1, 120) {
         acts += 1;
-        // A failed operation is not recorded. One that completed just before the power failed is.
+        // The model records an operation that completed just before the power failed, but not one
+        // that failed.
         let done = bench.random_op();
         let lost = medium.borrow().power_loss().is_some();
         if let (Err(e), false) = (&done, lost) {

@@ -127,8 +127,8 @@ pub(super) fn values_in_write(bytes: &[u8]) -> Vec<Range<usize>> {
         return Vec::new();
     }
     if flags & OVERFLOW != 0 {
-        // A free list starts with its length, which is small. A row starts with a checksum, and a
-        // record with its magic bytes.
+        // Recognize LMDB's free list by its first word, a small length. Quorate's values start with
+        // a checksum or with magic bytes.
         let is_list = u64_at(bytes, HEADER).is_none_or(|first| first < 1 << 32);
         return if is_list {
             Vec::new()

@@ -26,7 +26,7 @@ const FOREIGN: &str = "00-2001-01-01T00_00_00.000Z.backup";
 #[derive(Default)]
 struct Folder {
     files: Mutex<BTreeMap<String, Vec<Bytes>>>,
-    /// How many backups were stored, and how many were rejected.
+    /// How many backups the folder has stored, and how many it has rejected.
     counts: Mutex<(u32, u32)>,
     is_down: Mutex<bool>,
 }

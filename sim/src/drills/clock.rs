@@ -13,7 +13,7 @@ const OFF_MS_MAX: u64 = 10_000;
 
 pub(super) fn run(stage: &mut Stage) -> Outcome {
     for (days, wrong) in (1..=9).zip(NODES.cycle()) {
-        // The outage took a day.
+        // Each round simulates a one-day outage, after which one node's clock is off by a year.
         let error_days = if days <= 6 { 365 } else { -365 };
         for node in NODES {
             stage.world.crash(node, Loss::Unsynced);

@@ -18,6 +18,6 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         }
         stage.heal()?;
     }
-    // More work makes the log purge the entries that it held during compaction.
+    // Process more orders, so that the log purges the entries that it retained during compaction.
     stage.work(50)
 }

@@ -12,9 +12,9 @@ use tokio::time::sleep;
 use super::harness::{NODES, OPERATOR, Outcome, Stage, ms};
 
 const QUEUE: &str = "cut-off";
-/// How long the consumer may need to reach the successor.
+/// Deadline for the consumer to reach the new leader.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Much longer than the session timeout.
+/// How long the cluster has no majority. Much longer than the consumer's session timeout.
 const OUTAGE: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,7 +41,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     let books = Rc::clone(&stage.books);
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.assign(OPERATOR, move |client| {
-        // On the consumer's own client, a publish would reveal the new leader.
+        // Publish from a second client: on the consumer's own, a publish would reveal the new
+        // leader.
         let publisher = host.builders()().build().expect("valid settings");
         let step = Rc::clone(&progress);
         let books = Rc::clone(&books);

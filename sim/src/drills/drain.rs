@@ -11,7 +11,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     })?;
     for _ in 0..4 {
         stage.heal()?;
-        // It may have had the longest log, in which case it must first win an election.
+        // The drained node may have had the longest log and won the election. Give it time to hand
+        // over.
         if stage.leader()? == drained {
             stage.wait(ms(6000))?;
         }

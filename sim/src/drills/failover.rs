@@ -33,7 +33,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     producer_after_silence(stage)
 }
 
-/// A producer's stream notices a silent leader by itself, and finds the next one.
+/// Checks that a producer's stream notices a silent leader by itself, and finds the next one.
 fn producer_after_silence(stage: &mut Stage) -> Outcome {
     stage.operator_call("create a queue", async |client| {
         client
@@ -65,7 +65,7 @@ fn producer_after_silence(stage: &mut Stage) -> Outcome {
         let before = receipts.get();
         stage.kept_down.insert(old);
         stage.world.crash(old, Loss::Unsynced);
-        // One receipt may already have been in flight.
+        // Wait for two receipts, because one from the old leader may already have been in flight.
         stage.until("receipts from the next leader", |_| {
             receipts.get() > before + 1
         })?;

@@ -24,13 +24,13 @@ use crate::world::{Cause, ClientHost, DiskSpeed, Phase, World, WorldOptions};
 
 /// The members of shard 0.
 pub(super) const NODES: Range<usize> = 0..3;
-/// The hosts of the two clients.
+/// The indexes of the two client hosts: one for the workload and one for the operator.
 pub(super) const LOAD: usize = 0;
 pub(super) const OPERATOR: usize = 1;
-/// The timeout of every wait.
+/// The timeout whenever a drill waits for a condition.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// About twenty orders fill the log.
+/// The Raft log's size limit. About twenty of the workload's orders fill it.
 const LOG_BYTES: u64 = 128 << 10;
 
 /// A result whose error is a human-readable description.
@@ -40,16 +40,16 @@ pub(super) const fn ms(milliseconds: u64) -> Duration {
     Duration::from_millis(milliseconds)
 }
 
-/// What a drill's cluster is made of.
+/// The nodes and settings of a drill's cluster.
 #[derive(Clone, Copy)]
 pub(super) struct Shape {
-    /// Nodes beyond [`NODES`]. They are down until the drill lets them start.
+    /// The number of nodes in addition to [`NODES`]. They stay down until the drill starts them.
     pub data_nodes: usize,
     /// The format version that the members of shard 0 begin with.
     pub format: u32,
-    /// There are zones, and only [`NODES`] are members of shard 0.
+    /// Whether the nodes have zones, and only [`NODES`] are members of shard 0.
     pub is_sharded: bool,
-    /// Data nodes replace the members of shard 0 that are lost.
+    /// Whether data nodes automatically replace lost members of shard 0.
     pub keeps_voters: bool,
 }
 
@@ -79,7 +79,8 @@ pub(super) struct Stage {
 
 type Load = Box<dyn Fn(Client) -> LocalBoxFuture<'static, ()>>;
 
-/// Further clients on the host [`LOAD`]. They share it because each host makes every step slower.
+/// Additional clients on the host [`LOAD`]. They share one host, because each extra host slows down
+/// the simulation.
 #[derive(Default)]
 struct Loads {
     all: RefCell<Vec<Load>>,
@@ -181,7 +182,8 @@ impl Stage {
         for node in 0..self.world.nodes.len() {
             let host = &self.world.nodes[node];
             match host.phase() {
-                // Only a drill removes a data node, and it clears the disk afterwards.
+                // Any exit is a failure, except that of a data node that the drill removed: the
+                // drill then clears its disk.
                 Phase::Ended(ended) if ended.cause != Cause::Removed || NODES.contains(&node) => {
                     return Err(format!("{} exited: {}", host.name(), ended.says));
                 }
@@ -242,7 +244,7 @@ impl Stage {
         self.until("a fixed delay", |stage| stage.world.elapsed() >= end)
     }
 
-    /// Waits until `orders` more orders are settled.
+    /// Waits until the workload has processed `orders` more orders.
     pub fn work(&mut self, orders: u64) -> Outcome {
         let goal = self.books.published.get() + orders;
         self.until("more orders are settled", |stage| {

@@ -24,7 +24,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
             stage.wait(ms(500))?;
         }
         stage.world.crash(node, Loss::Unsynced);
-        // The leader may soon send another snapshot, which would hide the loss.
+        // Check right after the restart: the leader may soon send another snapshot, which would
+        // hide any lost rows.
         stage.until("the node restarts", |stage| {
             stage.world.nodes[node].shard().is_some()
         })?;
@@ -42,7 +43,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     Ok(())
 }
 
-/// The names of a node's state directories. A snapshot's ends in `.new` until it is activated.
+/// The names of a node's state directories. That of a received snapshot ends in `.new` until it is
+/// activated.
 fn state_directories(stage: &Stage, node: usize) -> BTreeSet<String> {
     let entries = std::fs::read_dir(stage.world.nodes[node].root())
         .into_iter()

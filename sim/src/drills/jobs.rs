@@ -27,7 +27,7 @@ const INTERVAL_MS: u64 = 250;
 const BURST: u32 = 4;
 const ROUNDS_MAX: u32 = 200;
 
-/// What the clients saw. It survives when they are killed.
+/// What the clients have observed. It outlives the client processes.
 #[derive(Default)]
 struct History {
     attempts: RefCell<BTreeMap<u32, u32>>,
@@ -133,7 +133,8 @@ async fn prepare(client: Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Stores its lease token as the result and in a key, so that the two can be compared.
+/// Handles a job by storing its lease token both as the job's result and in a KV key, so that the
+/// two can be compared.
 async fn handle(job: Job<u32>) -> Handled {
     match job.value % 5 {
         0 => return Settle::park("no address").into(),

@@ -71,7 +71,7 @@ pub(crate) enum Drill {
     Relocate,
     /// A rolling upgrade, a rollback, and a second upgrade that is finalized.
     Upgrade,
-    /// Restarts of all nodes, one of them a year ahead.
+    /// Restarts of all nodes, one of them with its clock off by a year.
     Clock,
     /// A snapshot over a link that breaks again and again.
     Snapshot,
@@ -81,7 +81,7 @@ pub(crate) enum Drill {
     Stale,
     /// AMQP confirms and transactions, while leaders and the gateway die.
     Amqp,
-    /// The same with STOMP's receipts and transactions.
+    /// STOMP receipts and transactions, while leaders and the gateway die.
     Stomp,
     /// MQTT's QoS 2 and wills, while leaders and the gateway die.
     Mqtt,
@@ -90,7 +90,7 @@ pub(crate) enum Drill {
     Conservation,
     /// Rate limits, statuses and a fan-in, while leaders and workers die.
     Jobs,
-    /// Signals overtake a start that waits at the quota, while leaders crash.
+    /// Signals overtake a workflow start that a quota blocks, while leaders crash.
     Overtaking,
     /// Revocations, moves, upgrades and outages that depend on a shard's copy of the catalogue.
     Catalogue,
@@ -100,7 +100,7 @@ pub(crate) enum Drill {
     Split,
     /// A queue with a backlog gets partitions, while nodes lose power.
     Partitioning,
-    /// One namespace has ten times the traffic of the others, and the layout settles.
+    /// One namespace has ten times the traffic of the others, and replica balancing must settle.
     Balance,
     /// The recovery of a data shard and of shard 0, and the restore of all shards.
     ShardLoss,

@@ -33,7 +33,8 @@ pub(super) struct OrderLedger {
     version: Cell<u64>,
 }
 
-/// An order's body, which is large enough to be stored in the log instead of the state.
+/// An order's body, which is large enough to stay in the Raft log instead of being copied into the
+/// state machine.
 pub(super) fn body(number: u64) -> Bytes {
     format!("{number:08}").repeat(256).into()
 }
@@ -57,7 +58,7 @@ pub(super) async fn open(client: Client) -> Result<(), Error> {
     client.queues().create("archive", last).await.map(drop)
 }
 
-/// All bodies of a queue.
+/// Reads the bodies of all messages in a queue.
 pub(super) async fn bodies(client: &Client, queue: &str) -> Result<Vec<Bytes>, Error> {
     let mut reader = client.queues().read(queue, Start::Earliest, 0, false);
     let mut all = Vec::new();

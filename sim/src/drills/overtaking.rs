@@ -1,5 +1,5 @@
-//! Tests that relayed signals overtake a workflow start that is blocked by the byte quota, once and
-//! in order, although responses are lost and leaders crash.
+//! Tests that signals relayed between partitions overtake a workflow start that the byte quota
+//! blocks. They must arrive once and in order, although responses are lost and leaders crash.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::plan::Profile;
 
 const NAMESPACE: &str = "runs";
 const SIGNALS: u32 = 40;
-/// Long enough for a commit to outlast an election, because a repeated one would signal twice.
+/// The call timeout. A commit must outlast an election, because repeating it would signal twice.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) fn hooks() -> Profile {
@@ -58,7 +58,7 @@ async fn set_up(client: Client) -> Result<(), Error> {
     all.commit().await.map(drop)
 }
 
-/// The values of the signals in the journal of `a`, once there are enough.
+/// The signal values in the journal of the workflow run `a`, once enough have arrived.
 async fn received_signals(client: Client) -> Result<Vec<String>, Error> {
     let timeline = workflow(&client).show("a").await?.timeline;
     let signals = timeline.into_iter().filter(|entry| entry.is_unread);

@@ -49,7 +49,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
                 stage.operator_call_for(survivor, "recover", async |client, name| {
                     match client.cluster().recover(&name).await {
                         // An earlier attempt succeeded but its response was lost, so the node is
-                        // now a majority.
+                        // already a majority on its own.
                         Err(error) if error.reason() == Some(&Reason::MemberUnfit) => Ok(()),
                         answer => answer,
                     }

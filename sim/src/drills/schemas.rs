@@ -1,5 +1,6 @@
-//! Tests that racing registrations never share an id or a version, while leaders crash and callers
-//! give up. Then tests that no invalid body passes a queue's rule while that changes.
+//! Tests that concurrent schema registrations never share an id or a version, while leaders crash
+//! and callers give up. Then tests that a queue accepts no invalid message while its schema is
+//! being switched on and off.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +47,8 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     change_rules(stage)
 }
 
-/// The rule comes with a short time to live, so a body that passes it expires.
+/// Switches a queue's schema on and off while clients publish invalid messages. The schema is set
+/// together with a 1 ms TTL, so a message that wrongly passes it shows up as expired.
 fn change_rules(stage: &mut Stage) -> Outcome {
     let id = stage.operator_call("create a queue", async |client| {
         client
@@ -125,7 +127,8 @@ async fn race(client: Client, racer: u64, confirmed: Confirmed) {
     let schemas = client.schemas();
     for nth in 0..40 {
         let schema = schema(racer, nth);
-        // A caller that gives up leaves its write in flight, while the next one reads.
+        // Abandon a registration early, so that its write is still in flight when the next attempt
+        // reads.
         let _ = tokio::time::timeout(ms(1 + nth), schemas.register(SUBJECT, &schema)).await;
         let version = loop {
             match schemas.register(SUBJECT, &schema).await {

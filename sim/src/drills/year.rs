@@ -18,7 +18,7 @@ use crate::interpose::heap_bytes;
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const MONTH_DAYS: u64 = 30;
 const ORDERS_A_DAY: u64 = 12;
-/// The days until a reminder is due and a note expires.
+/// The days until a reminder (a delayed message) is due and a note (a message with a TTL) expires.
 const KEPT_DAYS: u64 = 20;
 
 pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
@@ -87,7 +87,8 @@ pub(super) fn run(stage: &mut Stage, days: u64) -> Outcome<String> {
     Ok(table)
 }
 
-/// Leaves a reminder and a note, takes the reminder that is due, and counts what is left of both.
+/// Publishes a delayed reminder and an expiring note, consumes the reminder that is due, and counts
+/// how many of each remain.
 async fn daily_tasks(client: Client, day: u64) -> Result<Outcome, Error> {
     let reminders = client.raw_queue("reminders");
     let note = format!("note/{day}");

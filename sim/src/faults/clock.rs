@@ -3,7 +3,7 @@
 use super::{FaultContext, Injector};
 use crate::plan::ClockFault;
 
-/// See [`ClockFault`].
+/// A fault of one node's wall clock: a jump, drift or oscillation. See [`ClockFault`].
 pub(super) struct Clock {
     node: usize,
     what: ClockFault,

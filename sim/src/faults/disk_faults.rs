@@ -17,13 +17,13 @@ use crate::probe::Points;
 use crate::world::{ClientHost, World};
 
 const MIB: u64 = 1 << 20;
-/// Length of a body.
+/// The length of each message body.
 const BYTES: usize = 64 << 10;
 /// The log's size limit.
 const LOG_BYTES_MAX: u64 = MIB;
-/// How long a log write may block before the log counts as stalled. If the log also accepts no more
-/// entries, another node must lead within `BLOCKED_MAX`: a tenth of this, plus the time for a
-/// leadership transfer.
+/// How long a log write may block before the log counts as stalled. If the log's write queue is
+/// also full, another node must lead within `BLOCKED_MAX`, which is a tenth of `STALL` plus the
+/// time for a leadership transfer.
 const STALL: Duration = Duration::from_secs(5);
 const BLOCKED_MAX: Duration = Duration::from_millis(1500);
 /// How long the disk fault lasts.
@@ -39,10 +39,10 @@ pub enum Ill {
     LeaderBlocked,
     /// A follower's disk hangs, and the leader's log must stay within its limit.
     FollowerHangs,
-    /// A follower has only its reserve left, and replication must not fill its disk.
+    /// A follower's free space is down to its disk reserve, and replication must not fill its disk.
     FollowerFull,
-    /// Both followers have little more than their reserves, and the leader must reject publishes in
-    /// time.
+    /// Both followers have little more free space than their disk reserve, and the leader must
+    /// reject publishes in time.
     FollowersFull,
 }
 
@@ -116,9 +116,9 @@ impl Ill {
 struct Observations {
     /// The leader when the fault began.
     led: usize,
-    /// How long that node remained the leader.
+    /// How long the original leader kept its leadership.
     led_for: Option<Duration>,
-    /// The peak size of that node's log, in bytes.
+    /// The peak size of the original leader's log, in bytes.
     most: u64,
     /// The follower's free bytes.
     left: u64,

@@ -14,7 +14,7 @@ use crate::plan::{Kind, Plan};
 use crate::probe::Points;
 use crate::world::{Cause, ClientHost, Phase, World};
 
-/// The timeout of every wait.
+/// The timeout whenever the test waits for a condition.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn publish(host: Rc<ClientHost>) {
@@ -73,7 +73,7 @@ pub fn run(leads: bool, unseen: bool, dir: &Path) -> Result<String, String> {
     let astray = Rc::new(Cell::new(None));
     let who = Rc::clone(&astray);
     let hosts = world.nodes.clone();
-    // The planted bug makes applying depend on this clock, which differs on one node.
+    // The planted bug makes the state machine read this clock, which differs on one node.
     let clock_ms = move || {
         1 + u64::from(
             who.get()

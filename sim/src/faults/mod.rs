@@ -21,7 +21,7 @@ pub mod smoke;
 pub mod spared;
 pub mod unanswered;
 
-// Aliases for module names that have been released.
+// These modules were released under other names, which must keep working.
 #[doc(hidden)]
 pub use {disk_faults as ill, divergence as astray};
 
@@ -45,7 +45,7 @@ pub(crate) struct FaultContext<'a> {
     pub(crate) requests: &'a mut Vec<Request>,
     /// The fault's own random number generator.
     pub(crate) rng: &'a mut Rng,
-    /// The fault's number.
+    /// The fault's number in the plan.
     pub(crate) number: usize,
     /// The plan, which holds the normal settings to restore.
     pub(crate) plan: &'a Plan,
@@ -363,7 +363,7 @@ impl Faults {
         std::mem::take(&mut self.requests)
     }
 
-    /// The record of outages, for callers that cause ones outside the plan.
+    /// The record of node outages, for callers that stop nodes outside the fault plan.
     pub(crate) fn outages(&mut self) -> &mut Outages {
         &mut self.ledger
     }
@@ -379,7 +379,7 @@ impl Faults {
         self.ledger.may_stay_down(node)
     }
 
-    /// How often each kind has happened, by name.
+    /// How often each kind of fault was injected, by name.
     pub(crate) fn stats(&self) -> BTreeMap<&'static str, u64> {
         self.counts.clone()
     }

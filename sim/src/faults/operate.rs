@@ -1,4 +1,4 @@
-//! Operator actions among the faults. Those that are API calls go to the
+//! Operator actions that are scheduled like faults. Those that are API calls are passed to the
 //! [operator](crate::operator).
 
 use super::{FaultContext, Injector};
@@ -10,7 +10,7 @@ use crate::world::World;
 /// An action for the operator to begin or end.
 pub(crate) struct Request {
     pub(crate) action: Action,
-    /// The number of its fault.
+    /// The action's number in the fault plan.
     pub(crate) number: usize,
     /// The generator for the action's random choices. `None` ends the action.
     pub(crate) rng: Option<Rng>,
@@ -63,8 +63,8 @@ impl Injector for StopShard {
     }
 }
 
-/// A bare majority of a shard's nodes: those that hold the fewest replicas, and data nodes before
-/// members.
+/// Picks a bare majority of a shard's nodes. Prefers data nodes to members of shard 0, and then the
+/// nodes with the fewest replicas.
 pub(crate) fn majority_of(world: &World, shard: u32) -> Vec<usize> {
     let replicas = world.replicas();
     let mut nodes = world.hosts_of(shard);

@@ -92,7 +92,8 @@ impl Outages {
         self.excused_starts.insert(node);
     }
 
-    /// Requires this process to exit, at the latest soon after the faults are healed.
+    /// Requires the given process of a node to exit, at the latest soon after the faults are
+    /// healed.
     pub(crate) fn require_exit(&mut self, node: usize, life: u32) {
         self.must_exit.insert((node, life));
     }
@@ -158,7 +159,7 @@ impl Outages {
     /// Whether the node was damaged and has reported that. A node that exited for another reason,
     /// such as a full disk, is restarted.
     pub(super) fn may_stay_down(&self, node: usize) -> bool {
-        // A node whose data was set aside can be restarted.
+        // A node that has moved its damaged data aside can be restarted, so it may not stay down.
         let reports_damage = |cause| is_disk_damage(cause) && cause != Cause::SetAside;
         self.is_damaged(node)
             && matches!(&self.seen[node], Phase::Ended(ended) if reports_damage(ended.cause))

@@ -24,28 +24,28 @@ const LOG_BYTES_MAX: u64 = 8 << 20;
 /// After this many entries, the log has been purged twice and is recycling segments.
 const ENTRIES_BEFORE: u64 = 400;
 
-/// Which write is lost besides the first batch.
+/// Which other write is lost along with the first batch of a reused log segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lost {
-    /// The segment keeps the first batch of its previous use.
+    /// The erase is lost, so the segment keeps the first batch of its previous use.
     Erase,
-    /// The previous segment does not record that the log continues.
+    /// The summary is lost, so the previous segment does not record that the log continues.
     Summary,
 }
 
 /// The result of the node's next start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// It exits and reports damage.
+    /// The node exits and reports damage.
     Refused,
-    /// It runs, without records that were acknowledged.
+    /// The node runs, but lacks records that it had acknowledged.
     Shorter,
-    /// It runs with all records: nothing was lost.
+    /// The node runs with all records: nothing was lost.
     Whole,
 }
 
-/// Makes a single node lose the writes, and then cuts its power. With `unseen`, the remaining
-/// safeguard is disabled.
+/// Makes a single node lose the first batch of a reused log segment and the write `lost`, and then
+/// cuts its power. With `unseen`, the remaining safeguard is disabled.
 ///
 /// # Errors
 /// If the run does not get that far.

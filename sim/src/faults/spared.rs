@@ -19,22 +19,22 @@ use crate::world::{DISK_RESERVE_BYTES, World, WorldOptions};
 
 const MIB: u64 = 1 << 20;
 
-/// What happens to the follower.
+/// The scenario for a follower that is low on disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spared {
     /// The follower was down, and lacks more data than fits on its disk. All that data could arrive
     /// between two heartbeats.
     Behind,
-    /// It lags as in `Behind`, and the leader needs either it or the other follower, which is
-    /// nearly full.
+    /// The follower lags as in `Behind`, and the leader's majority needs either this follower or
+    /// the other one, whose disk is nearly full.
     Needed,
     /// Leadership moves to a node that never sends the follower an entry.
     NewLeader,
 }
 
 impl Spared {
-    /// Free pages in the state count as free space. So where the other follower must be nearly
-    /// full, the reserve is well above their size.
+    /// The nodes' disk reserve. Free pages in the state database count as free space, so if the
+    /// other follower must be nearly full, the reserve has to be well above their size.
     fn reserve_bytes(self) -> u64 {
         if self == Spared::Needed {
             2 * DISK_RESERVE_BYTES
@@ -56,7 +56,8 @@ pub fn run(spared: Spared, unseen: bool, dir: &Path) -> Result<String, String> {
     // Use a high log size limit, so that no purge makes the follower need a snapshot.
     plan.raft.log_bytes_max = 512 * MIB;
     if spared != Spared::NewLeader {
-        // Simulated links and disks need a second for what fast ones carry between two heartbeats.
+        // Use long heartbeat intervals: simulated links and disks need a second for the data that
+        // fast real ones carry between two heartbeats.
         plan.raft.heartbeat_ms = 1000;
         plan.raft.election_ms_min = 2000;
         plan.raft.election_ms_max = 3000;
@@ -142,8 +143,8 @@ fn run_new_leader(world: &mut World, led: usize, follower: usize) -> Result<Stri
     until(world, "a snapshot from the first leader", |world| {
         purged(world).is_some()
     })?;
-    // Stall the follower, so that it answers no log probe that the new leader sends before it has
-    // the follower's disk report.
+    // Stall the follower's disk, so that the new leader learns of its low disk space before the
+    // follower answers any log probe.
     world.nodes[follower].stall_disk(true);
     // The leader steps down because it is low on disk space.
     world.nodes[led].space.limit_free_bytes(10 * MIB);

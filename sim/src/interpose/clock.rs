@@ -48,7 +48,7 @@ pub unsafe fn clock_gettime(clock: c_int, time: *mut c_void) -> c_int {
         libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => EPOCH_S,
         _ => 1000,
     };
-    // Safety: the caller gives a timespec.
+    // Safety: the caller passes a valid pointer to a timespec.
     unsafe {
         time.cast::<libc::timespec>().write(libc::timespec {
             tv_sec: (since_s + ns / 1_000_000_000) as i64,

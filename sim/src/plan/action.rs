@@ -9,7 +9,7 @@ pub(crate) enum Action {
     Recreate,
     /// Raises the partition count of the queue that workflows publish to.
     Raise,
-    /// Stops consuming one partition of the same queue, which then fills up.
+    /// Stops consuming one partition of the queue that workflows publish to, so that it fills up.
     Stall,
     /// Moves a replica to another node.
     MoveReplica,
@@ -50,7 +50,7 @@ impl Action {
             Self::Recreate | Self::Stall => layout.has_flows,
             Self::Raise => layout.has_flows && layout.partitions > 0,
             Self::MoveReplica | Self::StopShard | Self::AddShard => layout.is_sharded(),
-            // The other endings need to know which shard has which partition.
+            // The other endings rely on partitions staying in their shards, so they exclude splits.
             Self::Split => {
                 layout.is_sharded() && matches!(layout.ending, Ending::Calm | Ending::Full)
             }

@@ -29,8 +29,8 @@ pub(crate) enum Shape {
     Ring,
     /// Two halves, and one node that reaches both.
     Bridge { bridge: usize, half: Vec<usize> },
-    /// All nodes reach only this one. Only that node could be elected, and the old leader's
-    /// heartbeats keep it from starting an election.
+    /// Every node reaches only the target node. Only the target could win an election, but the old
+    /// leader's heartbeats keep it from starting one.
     Star(Target),
     /// Drops everything that one node sends.
     Mute(Target),
@@ -75,7 +75,7 @@ pub(crate) enum Damage {
     Stale,
 }
 
-/// A fault.
+/// A fault to inject, with its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// Drops this many messages per million.
@@ -256,7 +256,7 @@ pub enum Kind {
     Move,
 }
 
-// Renaming the variants would break programs that import them.
+// Clearer names for some variants. Renaming the variants would break programs that import them.
 #[expect(deprecated, non_upper_case_globals)]
 impl Kind {
     /// Messages overtake one another across connections.
@@ -349,7 +349,7 @@ impl Kind {
         }
     }
 
-    /// Whether it can destroy data that a node has made durable.
+    /// Whether this kind of fault can destroy data that a node has made durable.
     pub(crate) fn can_destroy_data(self) -> bool {
         matches!(
             self,
@@ -428,10 +428,10 @@ impl fmt::Display for Fault {
 /// A fault with its start and end times.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Scheduled {
-    /// Its number in the plan, which stays the same when others are left out. It seeds the fault's
-    /// random choices.
+    /// The fault's number in the plan, which stays the same when other faults are left out. It
+    /// seeds the fault's random choices.
     pub(crate) number: usize,
-    /// Measured from the start of the fault schedule.
+    /// When the fault begins, measured from the start of the fault schedule.
     pub(crate) at: Duration,
     pub(crate) until: Duration,
     pub(crate) fault: Fault,

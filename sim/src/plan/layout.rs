@@ -19,10 +19,11 @@ pub(crate) enum Spread {
     Partitions,
 }
 
-/// What happens when the faults are healed, while the clients keep working.
+/// The scenario that ends a run: it starts once the faults are healed, while the clients keep
+/// working.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Ending {
-    /// Nothing.
+    /// No further failure.
     #[default]
     Calm,
     /// One partition of a queue stays full.
@@ -51,7 +52,7 @@ pub(crate) struct Layout {
     pub(crate) namespaces: Vec<&'static str>,
     /// The first namespace's partition count; 0 means unpartitioned.
     pub(crate) partitions: u32,
-    /// The number of shards that those partitions use.
+    /// The number of shards over which the partitions are spread.
     pub(crate) shards: u32,
     /// Whether the nodes beyond the third are data nodes.
     pub(crate) has_data_nodes: bool,
@@ -59,7 +60,8 @@ pub(crate) struct Layout {
     pub(crate) tight: Option<Tight>,
     /// Whether clients run [workflows](crate::workload::flows) in the first namespace.
     pub(crate) has_flows: bool,
-    /// Whether they also use [durable ones](crate::workload::runs), if the format has them.
+    /// Whether clients also run [durable workflows](crate::workload::runs), if the format version
+    /// supports them.
     pub(crate) has_runs: bool,
     pub(crate) ending: Ending,
 }
@@ -93,7 +95,8 @@ impl Layout {
             profile.layout.unwrap_or(drawn),
             &mut Rng::new(seed, "layout"),
         );
-        // Every third seed is an upgrade, and with one shard it starts from any version.
+        // Every third seed runs an upgrade, which with one shard may start from any old version.
+        // Such seeds get no random quotas or ending.
         let draws = !profile.plain && (layout.is_sharded() || !seed.is_multiple_of(3));
         let rng = &mut Rng::new(seed, "layout/quotas");
         let drawn = rng.percent(30) && draws;
@@ -165,7 +168,7 @@ impl Layout {
         self.is_sharded() || self.tight.is_some() || self.has_flows
     }
 
-    /// The fewest nodes with which the ending is possible.
+    /// The fewest nodes that this layout's end-of-run scenario needs.
     pub(crate) fn nodes_min(&self) -> usize {
         match self.ending {
             Ending::Calm | Ending::Full => 1,

@@ -35,7 +35,7 @@ const CLOCK_APART_MS_MAX: u64 = 500;
 const LEAD_IN: Duration = Duration::from_millis(500);
 /// The upper bound on the mean interval between faults of one kind.
 const EVERY_MS_MAX: u64 = 16_000;
-/// The upper bound for faults that were requested explicitly.
+/// The upper bound on the mean interval between faults of a kind that was requested explicitly.
 const EVERY_MS_OFTEN: u64 = 3000;
 /// A disk hangs for this long at most.
 const LONGEST_HANG_MS: u64 = 120_000;
@@ -51,7 +51,7 @@ const MIB: u64 = 1 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Plan {
     pub(crate) seed: u64,
-    /// How long faults happen.
+    /// The length of the period in which faults are injected.
     pub(crate) duration: Duration,
     pub(crate) nodes: usize,
     pub(crate) layout: Layout,
@@ -74,7 +74,7 @@ pub(crate) struct Plan {
     /// The only nodes that may be damaged. They are always a minority, so that committed data
     /// survives.
     pub(crate) damageable: Vec<usize>,
-    /// Sorted by start time.
+    /// The faults to inject, sorted by start time.
     pub(crate) faults: Vec<Scheduled>,
 }
 
@@ -152,15 +152,16 @@ impl Plan {
     }
 
     fn set_layout(&mut self, layout: Layout) {
-        // A data shard has three replicas, however large the cluster is.
+        // A data shard has three replicas however large the cluster is, so only one node may be
+        // damaged.
         if layout.is_sharded() {
             self.damageable.truncate(1);
         }
         self.layout = layout;
     }
 
-    /// Schedules one upgrade that spans most of the run, since a randomly drawn one often ends
-    /// before its last node.
+    /// Draws the faults, including one rolling upgrade that spans most of the run. An upgrade of
+    /// random length would often end before its last node.
     fn draw_faults_around_an_upgrade(&mut self) {
         self.kinds.retain(|kind| {
             !matches!(kind, Kind::Upgrade | Kind::Remove) && !kind.can_destroy_data()
@@ -230,7 +231,7 @@ impl Plan {
                     16_000
                 },
             );
-            // No other node can be elected in less time.
+            // Deposing a leader must last at least a second, so that another node can be elected.
             let shortest = if kind == Kind::Depose { 1000 } else { 20 };
             let (shortest, longest) = profile
                 .lasts_ms
@@ -260,7 +261,8 @@ impl Plan {
             }
         }
         drawn.extend(self.draw_actions(profile));
-        // The sort is stable, and the start times within one kind only increase.
+        // Sorting keeps the order within each kind: the sort is stable, and one kind's start times
+        // only increase.
         drawn.sort_by_key(|(at, _, fault)| (*at, fault.kind()));
         let numbered = drawn.into_iter().enumerate();
         self.faults = numbered
@@ -362,12 +364,13 @@ impl Plan {
         self.first_version() >= JOINS_VERSION
     }
 
-    /// Whether clients use durable workflows, which an older format lacks.
+    /// Whether clients use durable workflows, which older format versions do not support.
     pub(crate) fn has_runs(&self) -> bool {
         self.layout.has_runs && self.first_version() >= WORKFLOWS_VERSION
     }
 
-    /// The format version that the cluster starts with. An upgrade may start from any.
+    /// The format version that the cluster starts with. A run with an upgrade may start from any
+    /// version.
     fn first_version(&self) -> u32 {
         let Versions {
             reads_from, writes, ..
@@ -463,8 +466,8 @@ fn draw_raft_settings(rng: &mut Rng) -> quorate_raft::Settings {
     let election_ms_max = rng.between(election_ms_min + 100, 1500);
     let log_bytes_max = match rng.below(3) {
         0 => 64 << 20,
-        // A run writes a few MiB, at least a block per entry. With a lower limit than that,
-        // returning followers need snapshots.
+        // A run writes a few MiB of log, at least one block per entry. A lower size limit forces
+        // purges, so that returning followers need snapshots.
         _ => rng.magnitude(16 << 10, 2 << 20),
     };
     quorate_raft::Settings {
@@ -517,7 +520,7 @@ fn draw_unanswered_bytes_max(rng: &mut Rng) -> u64 {
     }
 }
 
-/// Draws a random subset of the kinds, which is empty for some seeds.
+/// Draws a random subset of the fault kinds, which is empty for some seeds.
 fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
     let percent = *rng.pick(&[0, 10, 20, 35, 35, 50, 50, 70, 100]);
     // Draw for every kind, so that excluding one does not change the others.
@@ -527,9 +530,9 @@ fn draw_fault_kinds(rng: &mut Rng) -> BTreeSet<Kind> {
         .collect()
 }
 
-/// Removes kinds that conflict. Only a minority may be damaged, and no node while members are being
-/// removed. Upgrades exclude faults that make a node rejoin, because a node with the old version
-/// would be rejected if the active version was raised in its absence.
+/// Removes fault kinds that conflict. Only a minority of nodes may be damaged, and none while
+/// members are being removed. Upgrades exclude faults that make a node rejoin, because a node with
+/// the old version would be rejected if the active version was raised in its absence.
 fn without_conflicts(seed: u64, nodes: usize, mut kinds: BTreeSet<Kind>) -> BTreeSet<Kind> {
     if kinds.contains(&Kind::Upgrade) {
         let has_conflict = kinds

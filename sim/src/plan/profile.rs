@@ -23,7 +23,7 @@ pub(crate) struct Profile {
     pub(crate) nodes: Option<u8>,
     #[arg(long, requires = "plain", value_delimiter = ',', value_parser = parse_kind)]
     pub(crate) faults: Vec<Kind>,
-    /// What operators do meanwhile.
+    /// The operator's actions during the faults.
     #[arg(long, requires = "plain", value_delimiter = ',')]
     pub(crate) actions: Vec<Action>,
     #[arg(long)]
@@ -36,7 +36,7 @@ pub(crate) struct Profile {
     /// The mean time between two faults of a kind.
     #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) every_ms: Option<u64>,
-    /// The longest fault. The shortest lasts half as long.
+    /// The longest duration of a fault. The shortest lasts half as long.
     #[arg(long, requires = "plain", value_parser = clap::value_parser!(u64).range(10..=60_000))]
     pub(crate) lasts_ms: Option<u64>,
     #[arg(long, requires = "faults", value_parser = parse_target)]
@@ -49,10 +49,10 @@ pub(crate) struct Profile {
     pub(crate) admit_kib: Option<u64>,
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) entry_rows: Option<u64>,
-    /// The slowest disk operation.
+    /// The highest latency of a disk operation.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(crate) disk_ms: Option<u64>,
-    /// The slowest network message.
+    /// The highest latency of a network message.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1000))]
     pub(crate) network_ms: Option<u64>,
     /// `buggify` hooks, each with the percentage of calls in which it fires.

@@ -1,6 +1,6 @@
-//! What happens to one shard or partition after the faults are healed, while the clients keep
-//! working. Without other faults, the checks can demand progress, and know exactly which data an
-//! operator has given up.
+//! End-of-run scenarios, in which one shard or partition fails after the other faults are healed,
+//! while the clients keep working. With no other faults, the checks can demand progress, and know
+//! exactly which data an operator has given up.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -15,15 +15,16 @@ use crate::plan::Ending;
 use crate::seed::Rng;
 use crate::world::NEXT;
 
-/// Deadline for work between healthy partitions.
+/// Deadline for work that involves only healthy partitions.
 const PROGRESS_MAX: Duration = Duration::from_secs(10);
 /// Time allowed for the elections that follow when nodes stop.
 const FAILOVER: Duration = Duration::from_secs(3);
-/// About this much work is lost with a shard.
+/// How long clients keep writing data that the shard's recovery or restore will lose.
 const LOST: Duration = Duration::from_secs(1);
 /// Clients work for this long on the repaired shard.
 const AFTER_REPAIR: Duration = Duration::from_secs(2);
-/// The fault number of the ending's stall. No real fault uses it.
+/// The fault number used to stall a partition's consumers at the end of a run. No real fault has
+/// this number.
 const STALL: usize = usize::MAX;
 
 /// The shard of each partition of the first namespace.
@@ -46,7 +47,7 @@ impl Run {
             return Ok(());
         }
         self.workload.stop_killing(&mut self.world);
-        // Otherwise a replica may move while the ending picks and stops its nodes.
+        // Pause balancing, or a replica might move while this scenario picks and stops its nodes.
         self.operator.pause_balancing(true);
         self.await_operator()?;
         self.await_members()?;
@@ -74,7 +75,8 @@ impl Run {
         self.await_operator()
     }
 
-    /// Older formats confirm an outbox as a whole, so one impaired partition delays the others.
+    /// Upgrades all nodes to the current format. In older formats, relayed messages are confirmed
+    /// for all target partitions together, so one impaired partition would delay the others.
     fn finish_the_upgrade(&mut self) -> Result<(), Stop> {
         let is_current = |run: &Self| {
             let replicas = run.world.replicas();
@@ -116,8 +118,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Stops a shard's majority, such that partition 0 and shard 0 keep theirs. Returns `false` if
-    /// that is impossible.
+    /// Stops a majority of one data shard's nodes, while partition 0 and shard 0 keep their
+    /// majorities. Returns `false` if that is impossible.
     fn stop_a_shard(&mut self, placement: &Placement, rng: &mut Rng) -> Result<bool, Stop> {
         let world = &self.world;
         let is_down = |shard: u32, stopped: &[usize]| {
@@ -179,7 +181,8 @@ impl Run {
         Ok(true)
     }
 
-    /// Recovers the shard from the first host, which lacks the last entries.
+    /// Recovers the shard from the replica on `hosts[0]`, which is stopped early so that it lacks
+    /// the last entries.
     fn recover(&mut self, shard: u32, hosts: &[usize]) -> Result<(), Stop> {
         let survivor = self.world.nodes[hosts[0]].name();
         self.begin_ending("recover-shard", format!("shard {shard} from {survivor}"));

@@ -44,7 +44,7 @@ const BUGGIFY_PERCENT: u64 = 60;
 /// How many history events to show around a violation.
 const SHOWN_EVENTS: usize = 40;
 
-/// What to run.
+/// The options of one simulation run.
 #[derive(Debug, Clone)]
 pub struct RunOptions {
     /// Determines everything in the run.
@@ -57,7 +57,7 @@ pub struct RunOptions {
     pub odd: bool,
     /// Whether [`Finished::excerpt`] is the whole history.
     pub whole_history: bool,
-    /// A bug that is planted in the product.
+    /// A deliberate bug to enable in Quorate, to test that the checks detect it.
     pub bug: Option<Bug>,
     /// The directory for the simulated disks. It must be empty, and the caller removes it.
     pub dir: PathBuf,
@@ -66,7 +66,7 @@ pub struct RunOptions {
 /// A run that has ended.
 #[derive(Debug)]
 pub struct Finished {
-    /// Its figures and verdict.
+    /// The run's statistics and verdict.
     pub summary: Summary,
     /// The run's plan, with one line per fault.
     pub plan: String,
@@ -118,7 +118,7 @@ struct Run {
     operator: Operator,
     workload: Workload,
     book: Book,
-    /// The name of the ending, once it has begun.
+    /// The name of the end-of-run scenario, once it has begun.
     ending: Option<&'static str>,
     late: Vec<Violation>,
     trace: Rc<RefCell<XxHash3_64>>,
@@ -224,8 +224,8 @@ impl Run {
         self.until(most, "agreement", compared, |run| {
             run.are_nodes_running() && settled::are_digests_confirmed(&run.world)
         })?;
-        // The leader may have written more entries during these waits, and the last checks compare
-        // all nodes.
+        // Wait for convergence again: the leader may have written more entries meanwhile, and the
+        // final checks compare all nodes.
         self.until(most, "convergence", same, is_same)?;
         self.late.append(&mut self.faults.violations(&self.world));
         self.check_client_stats();
@@ -233,8 +233,8 @@ impl Run {
         Ok(())
     }
 
-    /// Prepares the layout. No fault starts meanwhile, because the plan's time begins with the
-    /// first `Faults::step`.
+    /// Creates the run's shards, namespaces and partitions. No fault starts meanwhile, because the
+    /// fault schedule begins with the first `Faults::step`.
     fn set_up(&mut self) -> Result<(), Stop> {
         if !self.plan.layout.needs_setup() {
             return Ok(());

@@ -15,7 +15,7 @@ fn by_shard(world: &World) -> impl Iterator<Item = Vec<Hosted>> {
         .map(|shard| world.replicas_of(shard))
 }
 
-/// The replicas of each shard have applied the same entries.
+/// Whether the replicas of each shard have applied the same entries.
 pub(super) fn have_same_applied_index(world: &World) -> bool {
     by_shard(world).all(|replicas| {
         BTreeSet::from_iter(replicas.iter().map(|it| it.shard.state().applied().last)).len() == 1
@@ -48,7 +48,8 @@ pub(super) fn has_members(world: &World) -> bool {
     by_shard(world).all(are_voters) && world.catalogue().layout.shards.iter().all(is_placed)
 }
 
-/// Whether each data shard can lose a disk. A shard may form with a majority of its replicas.
+/// Whether each data shard has all its replicas, so that it can survive a lost disk. A shard may
+/// form with only a majority of them.
 pub(super) fn has_all_replicas(world: &World) -> bool {
     let wanted = world.nodes.len().min(Sharding::default().replicas);
     let is_complete = |entry: &ShardEntry| entry.nodes.len() >= wanted;
@@ -72,8 +73,8 @@ pub(super) fn are_digests_confirmed(world: &World) -> bool {
     })
 }
 
-/// The outboxes that are not empty. A message that was accepted for a missing queue waits for that
-/// queue.
+/// The outboxes that still hold messages for other partitions. Messages that wait for a missing
+/// queue count only if `lasts` is true for that queue.
 pub(super) fn in_transit(world: &World, lasts: impl Fn(&str) -> bool) -> Vec<Outbound> {
     let leaders =
         by_shard(world).filter_map(|replicas| Some(find_leader(&replicas)?.shard.clone()));

@@ -8,7 +8,7 @@ use crate::workload::flows;
 
 /// Deadline after healing for every recoverable node to serve.
 const CONVERGE_MAX: Duration = Duration::from_secs(30);
-/// Deadline after the drain for all nodes to have applied the same entries.
+/// Deadline for all nodes to have applied the same entries, once the queues are drained.
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 /// Replaces `SETTLE_MAX` if there are data shards, whose replicas may have to be replaced first.
 const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
@@ -16,7 +16,7 @@ const SHARDS_SETTLE_MAX: Duration = Duration::from_secs(90);
 const OPERATOR_MAX: Duration = Duration::from_secs(60);
 /// Deadline for the next workflow to finish, while any is unfinished.
 const FLOW_MAX: Duration = Duration::from_secs(20);
-/// Conditions that take long to evaluate are evaluated this often.
+/// How often to evaluate wait conditions that are expensive to compute.
 const EVALUATE_EVERY: Duration = Duration::from_millis(100);
 
 impl Run {
@@ -26,8 +26,8 @@ impl Run {
             if self.world.elapsed() >= OPERATOR_MAX {
                 return Err(self.timed_out("setup", "the layout is not ready".into()));
             }
-            // Hooks are faults: if most responses are lost, a request of several entries rarely
-            // ends.
+            // Turn off the `buggify` hooks if setup is slow: when they drop most responses, a
+            // request that spans several log entries rarely completes.
             if self.world.elapsed() >= OPERATOR_MAX / 2 {
                 has_paused_hooks |= self.points.enable_hooks(false);
             }
@@ -71,7 +71,7 @@ impl Run {
         self.until(self.settle_max(), "members", whole, has_members)
     }
 
-    /// Waits for the workflows that have begun.
+    /// Waits until the workflows that have already begun are finished.
     pub(super) fn catch_up(&mut self) -> Result<(), Stop> {
         let now = self.world.elapsed();
         loop {
@@ -124,7 +124,7 @@ impl Run {
         Ok(())
     }
 
-    /// Runs until `overdue` returns nothing. Reports what it returns on timeout.
+    /// Runs until `overdue` returns no violations. On timeout, reports those that remain.
     pub(super) fn until_none(
         &mut self,
         most: Duration,

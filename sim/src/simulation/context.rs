@@ -26,7 +26,7 @@ pub struct Context {
     pub(super) crash: Rc<Cell<Option<Duration>>>,
 }
 
-/// Decides at which visits of a crash point a program is killed.
+/// Decides whether a program is killed when it reaches a crash point.
 pub(super) struct CrashPoints {
     pub seed: u64,
     pub percent: u64,
@@ -36,8 +36,8 @@ pub(super) struct CrashPoints {
 }
 
 impl CrashPoints {
-    /// Decides whether this visit crashes the program. Each visit has its own randomness, so that
-    /// leaving out one crash does not change the others.
+    /// Decides whether to kill the program at this crash point, and returns its downtime if so.
+    /// Each call has its own randomness, so that leaving out one crash does not change the others.
     fn visit(&self, name: &str) -> Option<Duration> {
         let nth = *self
             .visits

@@ -40,7 +40,8 @@ pub struct Explorer {
     minimises: bool,
 }
 
-/// A seed's process. Its output goes to a file, because a full pipe would block it.
+/// The child process that runs one seed. Its output goes to a file, because a full pipe would block
+/// it.
 struct Running {
     seed: u64,
     child: Child,
@@ -252,8 +253,8 @@ fn run_one(
     test: impl FnOnce(u64) -> Result<(), Failure> + Send,
 ) -> io::Result<ExitCode> {
     let (outcome, faults) = on_a_fresh_thread(|| {
-        // An assertion after the simulation is a failure like any other. Its message has been
-        // printed.
+        // Treat a panic in the test, such as a failed assertion, like any other failure. Its
+        // message has already been printed.
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(seed)));
         let outcome = outcome.unwrap_or_else(|panic| {
             let text = panic

@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use crate::history::History;
 
-/// Lists the only faults to inject, separated by commas.
+/// The environment variable that lists the only faults to inject, separated by commas.
 pub(super) const FAULTS: &str = "QUORATE_SIM_FAULTS";
 
 thread_local! {
@@ -41,7 +41,7 @@ impl Record {
 
     /// Whether to inject a fault that the seed has drawn.
     pub(super) fn allows(&self, kind: &str, name: &str, number: u64) -> bool {
-        // The name appears in a list, and in a shell command.
+        // Sanitize the name, because it appears in a comma-separated list and in a shell command.
         let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
         let fault = format!("{kind}:{name}:{number}");
         let is_allowed = self.only.as_ref().is_none_or(|only| only.contains(&fault));

@@ -109,7 +109,7 @@ pub(crate) struct Cx {
     pub(crate) who: Who,
     pub(crate) shared: Rc<WorkloadState>,
     pub(crate) site: Site,
-    /// A client for the actor's site, meaning its namespace or partition.
+    /// A client for the actor's namespace or partition.
     pub(crate) client: Client,
     /// A client for the namespace `default`.
     pub(crate) root: Client,
@@ -121,8 +121,8 @@ pub(crate) struct Cx {
 }
 
 impl Cx {
-    /// Returns this actor at another site. Each site's history is checked separately, so it has
-    /// another identity there.
+    /// Returns this actor's context for another namespace or partition. The actor has another
+    /// identity there, because each one's history is checked separately.
     pub(crate) fn at(&self, site: Site) -> Self {
         let namespace = self
             .shared
@@ -153,13 +153,14 @@ impl Cx {
         }
     }
 
-    /// The same actor, at a site where reads show a single state.
+    /// Returns this actor's context for a single partition or unpartitioned namespace, where a read
+    /// reflects one log index.
     pub(crate) fn for_consistent_reads(&self) -> Self {
         self.at(self.shared.plan.exact(self.site))
     }
 
-    /// Creates a queue with the layout's number of partitions, but at most `most`. Only the replay
-    /// checks it.
+    /// Creates a queue with the namespace's number of partitions, but at most `most`. Only the log
+    /// replay checks this call.
     pub(crate) async fn create_spread(
         &self,
         name: &str,
@@ -279,8 +280,8 @@ pub(crate) fn classify_error(error: &Error) -> Answer {
     }
 }
 
-/// A timeout in which a pause of the client counts as at most one second. Work of several calls
-/// cannot begin its next call while it is paused.
+/// Like `timeout`, but a pause of the client process counts as at most one second, because `work`
+/// cannot begin its next call while the process is paused.
 async fn within_running_time<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
     let mut work = Box::pin(work);
     for _ in 0..limit.as_secs() {

@@ -57,7 +57,7 @@ struct Host {
     plan: HostPlan,
     rng: Rng,
     up: bool,
-    /// When it is next killed or restarted.
+    /// When the process is next killed or restarted.
     next: Option<Duration>,
 }
 
@@ -75,7 +75,8 @@ pub(crate) struct Workload {
 }
 
 impl Workload {
-    /// How many client hosts the world needs: the plan's and one that operates and drains.
+    /// How many client hosts the simulation needs: those in the plan, plus one for the operator and
+    /// the final drain.
     pub(crate) fn clients(plan: &WorkloadPlan) -> usize {
         plan.hosts.len() + 1
     }
@@ -110,7 +111,7 @@ impl Workload {
         }
     }
 
-    /// From now on all client processes run.
+    /// Stops killing client processes, so that all of them run from now on.
     pub(crate) fn stop_killing(&mut self, world: &mut World) {
         for id in 0..self.hosts.len() {
             self.hosts[id].next = None;
@@ -120,7 +121,7 @@ impl Workload {
         }
     }
 
-    /// The record of the workflows.
+    /// The record of the workflows' work items and their outcomes.
     pub(crate) fn book(&self) -> flows::Book {
         self.shared.book.clone()
     }

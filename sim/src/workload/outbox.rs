@@ -15,9 +15,9 @@ pub(crate) struct SentMessage {
 pub(crate) enum Fate {
     /// There was no response, or the outcome is unknown.
     Open,
-    /// It has a receipt.
+    /// The message was confirmed with a receipt.
     Stored,
-    /// It was rejected or never sent, so it used no sequence number.
+    /// The message was rejected or never sent, so it used no sequence number.
     Out,
 }
 
@@ -26,7 +26,7 @@ pub(crate) enum Fate {
 pub(crate) struct Outbox {
     /// `last_seq` when the session was last opened, or `None` if that is unknown.
     base: Option<u64>,
-    /// The messages sent since then.
+    /// The messages sent since the session was last opened.
     messages: Vec<(SentMessage, Fate)>,
 }
 

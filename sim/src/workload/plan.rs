@@ -20,7 +20,7 @@ const BULK_MESSAGES_MAX: u64 = 900;
 pub(crate) struct QueuePlan {
     pub(crate) name: String,
     pub(crate) total: bool,
-    /// The lease duration. 0 means the default, as it does for the backoff.
+    /// The lease duration. 0 means the default, here and in `backoff_ms`.
     pub(crate) lease_ms: u64,
     /// The first and the longest backoff.
     pub(crate) backoff_ms: (u64, u64),
@@ -31,7 +31,7 @@ pub(crate) struct QueuePlan {
 pub(crate) struct HostPlan {
     /// The range of the process's lifetimes, or `None` if it is never killed.
     pub(crate) lives_ms: Option<(u64, u64)>,
-    /// The range of its downtimes; 0 restarts it in the same tick.
+    /// The range of the process's downtimes. 0 means that it restarts in the same tick.
     pub(crate) down_ms: (u64, u64),
 }
 
@@ -70,7 +70,7 @@ pub(crate) enum Role {
     Flows(Duty),
 }
 
-/// See [`Role`].
+/// The settings of an actor that publishes to one queue. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct ProducerPlan {
     /// An index into the plan's queues.
@@ -95,7 +95,7 @@ pub(crate) struct ProducerPlan {
     pub(crate) reopen_percent: u64,
 }
 
-/// See [`Role`].
+/// The settings of an actor that consumes one queue. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct ConsumerPlan {
     /// An index into the plan's queues.
@@ -107,7 +107,7 @@ pub(crate) struct ConsumerPlan {
     /// The most deliveries that the consumer takes in one batch.
     pub(crate) hand: u64,
     pub(crate) mix: Mix,
-    /// How many batches it processes per session.
+    /// How many batches the consumer processes per session.
     pub(crate) stay: (u64, u64),
     /// The chance of abandoning a session instead of detaching.
     pub(crate) abandon_percent: u64,
@@ -128,13 +128,13 @@ pub(crate) struct Mix {
     pub(crate) never: u64,
 }
 
-/// See [`Role`].
+/// The settings of an actor that sends read-only requests. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct ReaderPlan {
     pub(crate) every_ms: (u64, u64),
 }
 
-/// See [`Role`].
+/// The settings of an actor that manages temporary queues and queries the cluster. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct AdminPlan {
     pub(crate) every_ms: (u64, u64),
@@ -142,7 +142,7 @@ pub(crate) struct AdminPlan {
     pub(crate) scratch: u64,
 }
 
-/// See [`Role`].
+/// The settings of an actor that exercises all queue features. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct AllFeaturesPlan {
     /// The actor's own queue, which nobody else uses.
@@ -150,41 +150,41 @@ pub(crate) struct AllFeaturesPlan {
     pub(crate) every_ms: (u64, u64),
 }
 
-/// See [`Role`].
+/// The settings of an actor that deletes and recreates queues. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct RecreatePlan {
     pub(crate) every_ms: (u64, u64),
     /// The chance of deleting a queue in each round.
     pub(crate) delete_percent: u64,
-    /// The most deliveries that it holds in order to settle them late.
+    /// The most deliveries that the actor holds in order to settle them late.
     pub(crate) keep: u64,
 }
 
-/// See [`Role`].
+/// The settings of an actor that sends large requests and runs bulk operations. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct BulkPlan {
     pub(crate) every_ms: (u64, u64),
-    /// How many messages are affected together.
+    /// How many messages one bulk operation affects.
     pub(crate) messages: u64,
-    /// The chance of sending large requests instead.
+    /// The chance of sending large requests instead of running a bulk operation.
     pub(crate) long_percent: u64,
     /// The most concurrent large requests, and the most large parts in each.
     pub(crate) long_max: u64,
 }
 
-/// See [`Role`].
+/// The settings of an actor that manages users and permissions. See [`Role`].
 #[derive(Debug, Clone)]
 pub(crate) struct UsersPlan {
     pub(crate) every_ms: (u64, u64),
 }
 
-/// See [`Role`].
+/// The settings of an actor that manages cron schedules. See [`Role`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct SchedulingPlan {
     pub(crate) every_ms: (u64, u64),
 }
 
-/// See [`Role`].
+/// The settings of an actor that copies one queue to another. See [`Role`].
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CopyingPlan {
     pub(crate) every_ms: (u64, u64),
@@ -249,8 +249,8 @@ impl WorkloadPlan {
             role,
         };
         let mut actors: Vec<ActorPlan> = roles.into_iter().map(place).collect();
-        // These use their own streams, forked after all others, so that they do not change a seed's
-        // other actors.
+        // These actors use their own random generators, forked after all others, so that they do
+        // not change a seed's other actors.
         actors.extend(draw_recreate_actors(&mut rng.fork(), hosts.len() as u64));
         actors.extend(draw_bulk_actor(&mut rng.fork(), hosts.len()));
         actors.extend(draw_users_actor(&mut rng.fork(), hosts.len()));
@@ -274,7 +274,7 @@ impl WorkloadPlan {
     }
 }
 
-/// Draws a reader, since a run without reads is inconclusive.
+/// Draws an actor that reads, since a run without reads is inconclusive.
 fn draw_reader(rng: &mut Rng, hosts: usize) -> ActorPlan {
     let role = Role::Reader(ReaderPlan {
         every_ms: draw_range(rng, 1000, 3000),
@@ -500,7 +500,7 @@ impl ConsumerPlan {
 }
 
 impl Mix {
-    /// Draws each share independently, and often leaves it at zero.
+    /// Draws the percentage of each consumer action independently, and often leaves it at zero.
     fn sample(rng: &mut Rng) -> Self {
         let mut share = |most| {
             if rng.percent(60) {

@@ -33,14 +33,14 @@ impl WorkloadPlan {
             plan.add(vec![Role::Flows(Duty::Submit), Role::Flows(Duty::Serve)]);
         }
         if plan.layout.has_runs {
-            // Each of two processes has a worker, so that runs move between them.
+            // Each of two client processes has a worker, so that workflow runs move between them.
             plan.add(vec![
                 Role::Flows(Duty::ServeRuns),
                 Role::Flows(Duty::SubmitRuns),
             ]);
         }
-        // The model cannot tell whether a forwarded copy fits: the quota counts the bytes of stored
-        // rows.
+        // Under a byte quota, no actor may forward messages: the reference model does not count
+        // stored bytes, so it cannot tell whether a forwarded copy fits.
         if plan.layout.limits_bytes() {
             let forwards = |role: &Role| {
                 matches!(
@@ -62,7 +62,8 @@ impl WorkloadPlan {
         plan
     }
 
-    /// One ordered and one unordered queue, each with a producer and a consumer, and one reader.
+    /// The minimal workload: one ordered and one unordered queue, each with a producer and a
+    /// consumer, and one reader.
     fn plain(rng: &mut Rng) -> Self {
         let queues = draw_queues(rng, 2);
         let hosts = vec![

@@ -7,7 +7,7 @@ use quorate_client::Client;
 use super::plan::{Role, WorkloadPlan};
 use crate::seed::Rng;
 
-/// Where an actor's calls run.
+/// The namespace or partition in which an actor's calls run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Site {
     pub(crate) namespace: &'static str,
@@ -30,7 +30,7 @@ impl Site {
         }
     }
 
-    /// Derives a client for this site from one for `default`.
+    /// Derives a client for this namespace or partition from a client for the namespace `default`.
     pub(crate) fn client(self, client: Client) -> Client {
         let whole = if self.namespace == "default" {
             client
@@ -53,8 +53,8 @@ impl fmt::Display for Site {
 }
 
 impl WorkloadPlan {
-    /// Where the messages of one of the plan's queues are. The history follows them by their
-    /// positions, so they all go to one partition.
+    /// The namespace and partition of the plan's `nth` queue. All its messages go to one partition,
+    /// because the history tracks them by position.
     pub(crate) fn site_of_queue(&self, nth: usize) -> Site {
         let namespaces = &self.layout.namespaces;
         let whole = Site::whole(namespaces[nth % namespaces.len()]);
@@ -67,7 +67,7 @@ impl WorkloadPlan {
     }
 
     pub(crate) fn site_of_actor(&self, nth: usize) -> Site {
-        // Actors of one role share their queues.
+        // Actors with the same role share their queues, so derive the namespace from the role.
         let any = |role: &str| {
             Site::whole(Rng::new(self.seed, role).pick::<&str>(&self.layout.namespaces))
         };
@@ -87,7 +87,8 @@ impl WorkloadPlan {
         }
     }
 
-    /// The same site for reads that must show one state, and not a sum over partitions.
+    /// Narrows a partitioned namespace to one partition, for reads that must reflect one log index
+    /// instead of a sum over partitions.
     pub(crate) fn exact(&self, site: Site) -> Site {
         if self.layout.partitions > 0 {
             site.at(site.partition.unwrap_or(0))
@@ -96,7 +97,7 @@ impl WorkloadPlan {
         }
     }
 
-    /// The sites of all namespaces and of the plan's queues.
+    /// Every namespace, and each partition that stores one of the plan's queues.
     pub(crate) fn sites(&self) -> Vec<Site> {
         let whole = self.layout.namespaces.iter().copied().map(Site::whole);
         let mut sites =
@@ -106,7 +107,7 @@ impl WorkloadPlan {
         sites
     }
 
-    /// The site of the plan's queue with this name.
+    /// The namespace and partition of the plan's queue with this name.
     pub(crate) fn find_queue(&self, name: &str) -> Option<Site> {
         self.queues
             .iter()

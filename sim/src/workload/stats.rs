@@ -5,16 +5,16 @@ use std::fmt;
 
 use crate::history::{Answer, Call, Event, How, What};
 
-/// Calls by verb and by answer.
+/// Counts of client calls, by operation and kind of response.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct WorkloadStats {
-    /// Counts by verb and kind of response; `none` counts calls without a response.
+    /// Counts by operation and kind of response. The kind `none` counts calls without a response.
     pub(crate) calls: BTreeMap<(&'static str, &'static str), u64>,
-    /// Messages that consumers received.
+    /// The number of messages that consumers received.
     pub(crate) deliveries: u64,
-    /// Deliveries with a corrupt body.
+    /// The number of deliveries with a corrupt body.
     pub(crate) damaged: u64,
-    /// Calls that outlasted the client's own timeouts.
+    /// The number of calls that outlasted the client's own timeouts.
     pub(crate) hung: u64,
 }
 
@@ -47,7 +47,7 @@ impl WorkloadStats {
         stats
     }
 
-    /// How many calls of a verb succeeded.
+    /// How many calls of an operation succeeded.
     pub(crate) fn success_count(&self, verb: &'static str) -> u64 {
         self.calls.get(&(verb, "ok")).copied().unwrap_or_default()
     }

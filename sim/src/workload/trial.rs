@@ -20,13 +20,13 @@ const FORMING: Duration = Duration::from_secs(3);
 /// Deadline for stopping and draining. It covers the longest lease and the actors' time to stop.
 const DRAINING: Duration = Duration::from_secs(120);
 
-/// The result of a trial.
+/// The result of one smoke test of the workload.
 pub struct Trial {
     /// A summary that is identical for two runs of the same seed.
     pub summary: String,
     /// What is wrong with the workload; empty if nothing is.
     pub problems: Vec<String>,
-    /// Successful calls, by verb.
+    /// The number of successful calls, by operation.
     pub done: BTreeMap<&'static str, u64>,
     /// Every event, one per line.
     pub history: String,

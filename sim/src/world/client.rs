@@ -24,7 +24,7 @@ pub(crate) const ROOT: &str = "root";
 /// A user with restricted permissions.
 pub(crate) const GUEST: &str = "guest";
 
-/// The token of a user, which is no secret here.
+/// A user's access token. It is predictable, since the simulation needs no secrecy.
 pub(crate) fn token_of(user: &str) -> quorate_client::Token {
     quorate_client::Token::new(user, [7; 32])
 }
@@ -33,7 +33,7 @@ pub(crate) fn token_of(user: &str) -> quorate_client::Token {
 pub(crate) struct ClientHost {
     id: usize,
     nodes: usize,
-    /// How many addresses a node may have.
+    /// How many addresses a node may have: more than one if faults can relocate it.
     places: usize,
     pub(crate) clock: Arc<HostClock>,
     reach: Arc<Reach>,
@@ -44,7 +44,7 @@ pub(crate) struct ClientHost {
     runtime: Cell<Option<tokio::runtime::Id>>,
     /// How many faults are pausing this host.
     paused: Cell<u32>,
-    /// Wakes the work when the pause ends.
+    /// Wakes the host's task when the pause ends.
     waker: RefCell<Option<Waker>>,
 }
 
@@ -99,7 +99,7 @@ impl ClientHost {
         client_name(self.id)
     }
 
-    /// Sets the work that the host runs from its next start on.
+    /// Sets the task that the host runs each time it starts from now on.
     pub(crate) fn assign<F: Future<Output = ()> + 'static>(&self, work: impl Fn() -> F + 'static) {
         *self.work.borrow_mut() = Some(Box::new(move || Box::pin(work())));
     }
@@ -113,7 +113,7 @@ impl ClientHost {
         self.runtime.get()
     }
 
-    /// How often its process was started.
+    /// How many times the host's process has started.
     pub(crate) fn start_count(&self) -> u32 {
         self.lives.get()
     }
@@ -123,7 +123,8 @@ impl ClientHost {
         self.rng.borrow_mut().fork()
     }
 
-    /// A client of the cluster. It knows some of the nodes.
+    /// Creates a client that knows the addresses of a random subset of the nodes, at least a
+    /// majority.
     pub(crate) fn connect(&self, timeout: Duration) -> Result<Client, quorate_client::Error> {
         self.connect_with(timeout, Seeded::new(self.rng()), ROOT)
     }
@@ -138,7 +139,8 @@ impl ClientHost {
         let mut rng = self.rng();
         let mut known: Vec<usize> = (0..self.nodes).collect();
         rng.shuffle(&mut known);
-        // Keep a majority, since a minority may be lost permanently.
+        // Give the client at least a majority of the nodes, since a minority may be lost
+        // permanently.
         known.truncate(rng.between(self.nodes as u64 / 2 + 1, self.nodes as u64) as usize);
         self.connect_to(known, timeout, random, user)
     }
@@ -177,7 +179,7 @@ impl ClientHost {
         }
     }
 
-    /// A bare connection to a node's client port.
+    /// Opens a raw connection to a node's client port.
     pub(crate) async fn dial(&self, node: usize) -> std::io::Result<quorate_client::BoxedIo> {
         self.dial_port(node, PORTS[0].0).await
     }

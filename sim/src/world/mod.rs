@@ -53,7 +53,7 @@ pub(crate) struct WorldOptions {
     /// Whether data nodes replace the members of shard 0 that are lost.
     pub(crate) keeps_voters: bool,
     pub(crate) clients: usize,
-    /// Where the disks are; made and removed by the caller.
+    /// The directory for the simulated disks. The caller creates and removes it.
     pub(crate) dir: PathBuf,
     /// Latency of a message between two hosts.
     pub(crate) latency: Latency,
@@ -72,7 +72,7 @@ pub(crate) struct WorldOptions {
     pub(crate) pods: bool,
     /// Whether nodes may restart with new addresses.
     pub(crate) nodes_move: bool,
-    /// The format versions of the program that the nodes begin with.
+    /// The format versions that the nodes' initial release reads and writes.
     pub(crate) program: quorate_machine::Versions,
 }
 
@@ -95,7 +95,7 @@ impl World {
             .tick_duration(TICK)
             .simulation_duration(Duration::from_secs(1 << 30))
             .tcp_capacity(1 << 20)
-            // turmoil never frees the port of a refused connection.
+            // Use a wide port range, because Turmoil never frees the port of a refused connection.
             .ephemeral_ports(10_000..=u16::MAX)
             .min_message_latency(options.latency.0)
             .max_message_latency(options.latency.1)
@@ -178,7 +178,7 @@ impl World {
             return;
         }
         match loss {
-            // Drops all tasks; the new main task only waits.
+            // Restarting the host drops all its tasks. Its new main task only idles.
             Loss::Nothing => self.sim.bounce(node.name()),
             Loss::Unsynced | Loss::Torn => {
                 self.net.power_off(&mut self.sim, id);
@@ -187,7 +187,7 @@ impl World {
         }
     }
 
-    /// Starts a client's work, and drops whatever it was running.
+    /// Starts a client's process, and drops any tasks that it was still running.
     pub(crate) fn start_client(&mut self, id: usize) {
         self.sim.bounce(self.clients[id].name());
     }

@@ -30,7 +30,7 @@ struct Link {
     cut_forward: u32,
     /// How many faults cut the opposite direction.
     cut_back: u32,
-    /// How many faults hold back its messages.
+    /// How many faults are holding back the link's messages.
     held: u32,
     /// Loss rates in messages per million, by fault number.
     losses: BTreeMap<usize, u32>,
@@ -198,7 +198,8 @@ impl Net {
         let off = self.off[a] || self.off[b];
         let there = link.cut_forward > 0 || off;
         let back = link.cut_back > 0 || off;
-        // Both branches also end a random loss that Turmoil has not repaired yet.
+        // Both `hold` and `release` also end any random link failure that Turmoil has not repaired
+        // yet.
         if link.held > 0 {
             sim.hold(first, second);
         } else {
@@ -210,7 +211,8 @@ impl Net {
         if back {
             sim.partition_oneway(second, first);
         }
-        // Repairing a random loss would also repair a cut.
+        // Disable random loss while the link is cut or held, because Turmoil's repair of a random
+        // failure would undo that too.
         let quiet = there || back || link.held > 0;
         let rate = link
             .losses

@@ -51,7 +51,7 @@ pub(crate) struct NodeHost {
     lives: Cell<u32>,
     /// The format versions of the release that runs from the next start on.
     program: Cell<Versions>,
-    /// The backup from which the node creates a cluster at later starts.
+    /// If set, the backup that the node restores when it creates a cluster at a later start.
     pub(crate) backup: RefCell<Option<Vec<Bytes>>>,
     /// A shard to restore from a backup before the next start.
     pub(crate) shard_backup: RefCell<Option<(u32, Vec<Bytes>)>>,
@@ -59,7 +59,7 @@ pub(crate) struct NodeHost {
     pub(crate) has_kafka: Cell<bool>,
     /// Whether the node serves the HTTP API from its next start on.
     pub(crate) has_http: Cell<bool>,
-    /// The backups that the node writes from its next start on.
+    /// The backup schedule that the node follows from its next start on.
     pub(crate) scheduled_backups: RefCell<Option<Schedule>>,
     /// The runtime of the current process.
     runtime: Cell<Option<tokio::runtime::Id>>,
@@ -120,7 +120,7 @@ impl NodeHost {
         })
     }
 
-    /// How many processes the host has had.
+    /// How many times the host's process has started.
     pub(crate) fn start_count(&self) -> u32 {
         self.lives.get()
     }
@@ -155,7 +155,7 @@ impl NodeHost {
         *self.phase.borrow() == Phase::Running
     }
 
-    /// Whether there is a process.
+    /// Whether the node has a process, even one that is still starting.
     pub(crate) fn is_up(&self) -> bool {
         matches!(*self.phase.borrow(), Phase::Starting | Phase::Running)
     }
@@ -208,7 +208,8 @@ impl NodeHost {
         }
     }
 
-    /// Whether the node still waits to join, and every address that it was given is out of date.
+    /// Whether the node still waits to join, and every peer address that it was given is out of
+    /// date.
     pub(crate) fn is_stranded(&self) -> bool {
         let listed = self.listed.borrow();
         let has_moved = |(id, port): &(usize, u16)| self.reach.ports(*id).1 != *port;
@@ -238,7 +239,7 @@ impl NodeHost {
         gate.is_log_stalled() || gate.is_disk_stalled()
     }
 
-    /// Whether its files cannot grow.
+    /// Whether the node's disk is full, so that its files cannot grow.
     pub(crate) fn is_full(&self) -> bool {
         self.space.left_bytes() == 0
     }
@@ -270,8 +271,8 @@ impl NodeHost {
         }
     }
 
-    /// Whether the process has lost power or exited. It runs until the end of the tick, but nothing
-    /// that it does counts.
+    /// Whether the process has lost power or exited. It runs until the end of the tick, but its
+    /// writes and messages are discarded.
     pub(crate) fn is_process_dead(&self) -> bool {
         self.gate.borrow().is_closed()
     }
@@ -301,7 +302,7 @@ impl NodeHost {
         true
     }
 
-    /// If the process died in this tick, returns what its disk loses.
+    /// If the process died in this tick, returns which unsynced writes its disk loses.
     pub(super) fn loss_if_dead(&self) -> Option<Loss> {
         if self.image.borrow().is_some() {
             return None;
@@ -330,9 +331,9 @@ impl NodeHost {
         let medium = self.medium();
         // Errors that follow a power failure are not the cause of the exit.
         let by_power = medium.borrow().power_loss().is_some();
-        // Keeps the earlier image if the power was already off.
+        // This keeps the earlier crash image if the power was already off.
         medium.borrow_mut().lose_power(loss);
-        // There is no image of a disk whose files were removed.
+        // A disk whose files were deleted has no crash image, so it restarts empty.
         *self.image.borrow_mut() = Some(medium.borrow_mut().take_image().unwrap_or_default());
         disks.unmount(&self.root());
         *self.service.borrow_mut() = None;
@@ -404,7 +405,7 @@ impl NodeHost {
             .as_ref()
             .is_err_and(|ended| ended.cause == Cause::Removed)
         {
-            // A disk error here shows up at the next start.
+            // Ignore a disk error here, because it shows up again at the next start.
             drop(pod::begin_anew(&config));
         }
         while ended

@@ -10,7 +10,7 @@ pub(crate) enum Order {
     HandOver(u32),
     /// Flushes every replica's state to disk.
     Flush,
-    /// Takes snapshots, which nobody fetches.
+    /// Makes the replicas build Raft snapshots, although no follower needs them.
     Snapshot,
     /// Removes the member with this name, if the node is the leader.
     Remove(String),
@@ -41,13 +41,13 @@ pub(super) async fn run_orders(service: Service, mut orders: mpsc::UnboundedRece
                     drop(shard.state().snapshot().await);
                 }
             }
-            // Ignore the result: it shows in the membership.
+            // Ignore the result: the checks see it in the membership.
             Order::Remove(name) => {
                 if let Ok(context) = service.admit_node(String::new()) {
                     drop(service.remove_member(&context, name).await);
                 }
             }
-            // Ignore the result: the request may be too early.
+            // Ignore the result: the request is rejected until all members support the new version.
             Order::Raise => {
                 if let Ok(context) = service.admit_node(String::new()) {
                     drop(service.raise_version(&context, 0).await);

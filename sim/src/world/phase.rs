@@ -27,19 +27,20 @@ pub(crate) struct Ended {
 /// The cause of a node's exit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Cause {
-    /// Its data is corrupt or belongs to another node.
+    /// The node's data is corrupt or belongs to another node.
     Damaged,
-    /// Its data was written by a newer release.
+    /// The node's data was written by a newer release.
     Later,
-    /// It was removed from the cluster.
+    /// The node was removed from the cluster.
     Removed,
-    /// It has set its data aside.
+    /// The node has moved its unusable data aside, in order to rejoin as a new member.
     SetAside,
-    /// Its state diverged from the other replicas'.
+    /// The node's state diverged from that of the other replicas.
     Differs,
-    /// A forced recovery was requested, so it continues alone from its next start.
+    /// A forced recovery was requested, so the node continues as the only member from its next
+    /// start.
     Recovers,
-    /// Anything else.
+    /// Any other cause.
     Other,
 }
 

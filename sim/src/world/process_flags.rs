@@ -63,7 +63,7 @@ impl Gate {
         self.log_stalled.load(Ordering::Relaxed)
     }
 
-    /// Whether nothing may leave the process any more.
+    /// Whether the process has lost power or exited, so that it may send nothing more.
     pub(crate) fn is_closed(&self) -> bool {
         self.is_dead() || self.has_aborted()
     }

@@ -17,7 +17,7 @@ use super::Gate;
 use crate::disk::Space;
 use crate::seed::Rng;
 
-/// The disk actor that writes the log.
+/// The name of the disk worker that writes the Raft log.
 const LOG_ACTOR: &str = "quorate-log";
 
 /// A disk's latency.
@@ -27,7 +27,7 @@ pub(crate) struct DiskSpeed {
     pub(crate) latency: (Duration, Duration),
 }
 
-/// Runs the disk actors of one node process.
+/// Runs the disk I/O workers of one node process.
 pub(super) struct SlowRunner {
     pub(super) speed: Arc<Mutex<DiskSpeed>>,
     pub(super) gate: Gate,
@@ -58,7 +58,8 @@ impl DiskRunner for SlowRunner {
     }
 }
 
-/// Delays an actor after each wake-up, so that work accumulates as it would on a real disk.
+/// Delays a disk I/O worker after each wake-up, so that work accumulates as it would on a real
+/// disk.
 struct Slow {
     actor: BoxFuture<'static, ()>,
     is_log: bool,

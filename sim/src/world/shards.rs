@@ -15,7 +15,7 @@ pub(crate) struct Hosted {
     pub(crate) shard: Shard,
 }
 
-/// The replica that claims to lead; the one of the latest term if several do.
+/// The replica that claims to be the leader. If several do, the one with the highest term.
 pub(crate) fn find_leader(replicas: &[Hosted]) -> Option<&Hosted> {
     let claims = replicas
         .iter()

@@ -6,7 +6,7 @@ use std::process::{Command, ExitCode, Output};
 
 use libtest_mimic::Trial;
 
-/// Names the scenario that this program is to run instead of the tests.
+/// The environment variable that names a scenario to run instead of the tests.
 const SCENARIO: &str = "QUORATE_SIM_SCENARIO";
 
 pub fn scenario() -> Option<String> {
@@ -91,12 +91,12 @@ pub fn test<T>(name: impl AsRef<str>, run: impl FnOnce() -> T + Send + 'static) 
     })
 }
 
-/// A test of the full tier.
+/// A slow test, which runs only in `cargo xtask full`.
 pub fn slow_test<T>(name: impl AsRef<str>, run: impl FnOnce() -> T + Send + 'static) -> Trial {
     test(name, run).with_ignored_flag(true)
 }
 
-/// The words of each line of a list in `sim/`, without its comments.
+/// Splits each line of a list file in `sim/` into words, and skips comments.
 pub fn listed(list: &'static str) -> impl Iterator<Item = Vec<&'static str>> {
     list.lines()
         .filter(|line| !line.is_empty() && !line.starts_with('#'))

@@ -17,7 +17,7 @@ pub fn tests() -> Vec<Trial> {
             "determinism::same_seed_gives_identical_output_in_long_simulations",
             || sim_ok("meta --seeds 0..10"),
         ),
-        // With 20 seeds, a sweep also fails if a check never had any input.
+        // With 20 or more seeds, a sweep also fails if one of its checks never examined anything.
         slow_test("sweep::twenty_seeds_pass_and_exercise_every_check", || {
             sim_ok("sweep --seeds 0..20 --seconds 30")
         }),
@@ -53,7 +53,7 @@ pub fn tests() -> Vec<Trial> {
             move || sim_ok(&more),
         ));
     }
-    // Six seeds in a row have every combination of exchanges and an upgrade.
+    // Six consecutive seeds cover every combination of using exchanges and running an upgrade.
     for seed in 0..6 {
         let args = format!("run --seed {seed} --seconds 20");
         tests.push(test(

@@ -118,7 +118,7 @@ pub fn tests() -> Vec<Trial> {
     tests
 }
 
-/// The planted bug ends each run early.
+/// Plants a bug only to make each run end early, with a report that names its layout.
 fn deprecated_names_run_a_layout() {
     for (name, layout) in [
         ("shards", "layout=data-shards"),
@@ -134,7 +134,7 @@ fn deprecated_names_run_a_layout() {
 
 fn assert_drill_catches(drill: &str, bugs: &[&str]) {
     let mut uncaught = bugs.to_vec();
-    // Some bugs need a race, which only about one seed in five has.
+    // Try many seeds: some bugs need a race that only about one seed in five produces.
     for seed in 0..24 {
         let args = format!("drill {drill} --seed {seed}");
         sim_ok(&args);

@@ -41,7 +41,7 @@ pub fn tests() -> Vec<Trial> {
     ]
 }
 
-/// Searches two seeds, of which the second misbehaves.
+/// Runs a search over two seeds, the second of which fails in the way that `case` selects.
 pub fn run(case: &str) -> ExitCode {
     let timeout = Duration::from_secs(if case == "blocked" { 5 } else { 120 });
     Explorer::new(0..2)

@@ -10,7 +10,7 @@ use quorate_sim::faults::spared::Spared;
 
 use crate::child::{run_scenario, test};
 
-/// The bugs that the scenarios ending in `planted` catch.
+/// The deliberate bugs that are caught by the scenarios whose names end in `planted`.
 pub const DIRECTED_BUGS: [&str; 11] = [
     "digests-not-compared",
     "stalled-leader-stays",

@@ -19,7 +19,7 @@ use crate::child::test;
 const SEGMENT_BYTES: u64 = 256 << 10;
 const BLOCK: usize = 4096;
 
-/// Whether the log is recovered as it should be.
+/// A test scenario. Returns whether the log was recovered correctly.
 type Scenario = fn(&Path) -> bool;
 
 pub const SCENARIOS: [(Bug, Scenario); 4] = [
@@ -65,11 +65,12 @@ fn a_torn_batch_is_discarded(dir: &Path) -> bool {
     open_and_append(dir, &[]).is_ok_and(|found| found == [record(0, 100_000)])
 }
 
-/// If `next_bytes` is large, the next batch goes to another segment.
+/// Whether the log accepts and recovers new records after a torn batch. If `next_bytes` is large,
+/// the next batch goes to another segment.
 fn the_log_goes_on_after_a_torn_batch(dir: &Path, next_bytes: usize) -> bool {
     tear_second_batch(dir);
     let went_on = open_and_append(dir, &[record(1, next_bytes)]).is_ok();
-    // The second crash comes before the first segment's summary is written.
+    // Simulate a second crash, before the first segment's summary is written.
     damage(dir, |bytes| {
         bytes[SEGMENT_BYTES as usize - BLOCK..SEGMENT_BYTES as usize].fill(0)
     });
@@ -154,7 +155,7 @@ fn open_and_append(dir: &Path, appends: &[Record]) -> Result<Vec<Record>, Error>
     })
 }
 
-/// Enables one bug and nothing else.
+/// A probe that enables one deliberate bug and no other hooks.
 struct Planted(Bug);
 
 impl Probe for Planted {

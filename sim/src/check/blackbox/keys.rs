@@ -78,7 +78,7 @@ fn positions_by_key(queue: &QueueHistory<'_>) -> BTreeMap<u64, BTreeMap<u64, usi
     places
 }
 
-/// The acks, requeues, deliveries and detaches, in history order.
+/// The queue's acks, requeues, deliveries and consumer detaches, in history order.
 fn events(queue: &QueueHistory<'_>) -> Vec<(usize, Seen)> {
     let mut events: Vec<(usize, Seen)> = Vec::new();
     for settle in &queue.settles {
@@ -110,7 +110,7 @@ fn events(queue: &QueueHistory<'_>) -> Vec<(usize, Seen)> {
     events
 }
 
-/// Whether the queue may have been deleted between two events.
+/// Whether the queue may have been deleted between two indexes in the history.
 fn may_be_deleted_between(queue: &QueueHistory<'_>, from: usize, to: usize) -> bool {
     queue
         .deletes
@@ -145,7 +145,8 @@ mod tests {
             .for_each(|queue| super::check(queue, report));
     }
 
-    /// Bodies 1, 4 and 7 share a key, and 2 has another. A consumer holds 1.
+    /// A history in which messages 1, 4 and 7 share a key and message 2 has another. A consumer
+    /// holds message 1.
     fn sample_history() -> HistoryBuilder {
         let mut story = HistoryBuilder::of("keyed-1");
         for (position, body) in [(1, 1), (2, 2), (3, 4), (4, 7)] {

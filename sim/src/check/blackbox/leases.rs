@@ -46,7 +46,7 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     check_tokens_increase(queue, report);
 }
 
-/// The event at which a lease was first seen, and the last at which it was certainly valid.
+/// The history indexes at which a lease was first seen and at which it was last certainly valid.
 struct Span {
     from: usize,
     until: Option<(usize, OpId)>,

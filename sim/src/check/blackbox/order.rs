@@ -69,8 +69,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
 
     let mut acked = Covered::default();
     let parked = Parked::of(queue);
-    // For each consumer: the positions it received, and how far those and the acks cover the queue
-    // without a gap.
+    // For each consumer: the positions it received, and the highest position up to which every
+    // message is acknowledged or was received by it.
     let mut handed: BTreeMap<Who, (Covered, u64)> = BTreeMap::new();
     for (_, seen) in events {
         let delivery = match seen {

@@ -47,7 +47,8 @@ impl Parked {
         Parked(intervals)
     }
 
-    /// Whether a message may have been parked when another one was leased under this token.
+    /// Whether the message at `position` may have been parked when the lease `token` was granted
+    /// for another message.
     pub(super) fn may_be_parked_at(&self, position: u64, token: u64) -> bool {
         self.intervals(position)
             .any(|interval| interval.contains(&token))

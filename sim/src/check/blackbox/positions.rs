@@ -103,8 +103,8 @@ fn check_session_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: 
 
 /// Checks that a send that starts after another returns gets a later position.
 fn check_real_time_order(queue: &QueueHistory<'_>, placed: &[Placed<'_>], report: &mut Report) {
-    // Each return raises the highest known position, which every send that starts later must
-    // exceed.
+    // A send that returns raises the highest known position. Every send that starts later must get
+    // a higher one.
     let mut events: Vec<(usize, bool, &Send<'_>, u64)> = Vec::new();
     for Placed {
         first,

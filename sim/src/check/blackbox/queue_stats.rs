@@ -59,7 +59,8 @@ pub(super) fn check(queue: &QueueHistory<'_>, report: &mut Report) {
     }
 }
 
-/// Compares one answer with the possible last positions and lengths.
+/// Checks one queue statistics response: its last position must be within `stored`, and its length
+/// within `length`.
 pub(super) fn check_stat(
     op: &Op<'_>,
     stat: &QueueStat,

@@ -51,7 +51,7 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
                     let most = begun
                         .map(|op| copies_max(op, queue, queues.len() as u64))
                         .sum();
-                    // Any message may have expired.
+                    // Any message may have expired, so the length may be as low as 0.
                     queue_stats::check_stat(op, stat, last..=most, 0..=stat.last_position, report);
                 }
                 _ => {}
@@ -62,12 +62,13 @@ pub(super) fn check(past: &HistoryIndex<'_>, report: &mut Report) {
 
 /// The most messages that a call can add to `queue`, directly or as dead letters.
 fn copies_max(op: &Op<'_>, queue: &str, queues: u64) -> u64 {
-    // Until it is rejected, a message visits each queue at most once. Count such paths between two
-    // queues.
+    // Until a consumer rejects it, a dead letter visits each queue at most once. Count the possible
+    // paths between two queues.
     let paths = (0..queues - 1).fold(0, |longer, others| 1 + others * longer);
     let through_any = 1 + (queues - 1) * paths;
     match (op.call, op.returned.map(|(_, _, answer)| answer)) {
-        // With a small work budget, later entries store copies that the response does not list.
+        // The response lists every routed copy only under the default limit on rows per Raft entry.
+        // Under a lower limit, later entries store further copies.
         (_, Some(Answer::Routed(copies)))
             if quorate_simpoint::entry_rows(ENTRY_ROWS) == ENTRY_ROWS =>
         {

@@ -12,7 +12,7 @@ use crate::history::{Answer, How};
 
 const CHECK: &str = "B10-transactions";
 
-/// Queues by name, with their deliveries by body.
+/// Each queue's history by queue name, with its deliveries indexed by message body number.
 type Queues<'q, 'a> = BTreeMap<&'q str, (&'q QueueHistory<'a>, BTreeMap<u64, &'q Delivery<'a>>)>;
 
 pub(super) fn check(past: &HistoryIndex<'_>, queues: &[QueueHistory<'_>], report: &mut Report) {

@@ -31,7 +31,7 @@ const READ: &str = "read-order";
 const BARRIER: &str = "read-barrier";
 const DELIVERY: &str = "delivery";
 
-/// What was checked.
+/// Counts of the operations that the linearizability check examined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Checked {
     pub(super) writes: u64,
@@ -53,15 +53,17 @@ pub(super) struct Witness<'a, 'r> {
     log: &'a CommittedLog,
     facts: &'a LogEffects,
     report: &'r mut Report,
-    /// For each operation, the latest witness among those that had completed when it began.
+    /// For each operation, the highest log index matched to any operation that had completed before
+    /// it began.
     floors: BTreeMap<crate::history::OpId, u64>,
-    /// Reads to be compared with the model after an entry.
+    /// Reads whose contents are compared later with the reference model, each at its log index.
     asked: Vec<ServedRead<'a>>,
     consumers: BTreeMap<u64, Who>,
     checked: Checked,
 }
 
-/// Checks everything except the contents of reads, which it returns for comparison with the model.
+/// Checks that the history is linearizable, except for the contents of reads. Returns the reads,
+/// for comparison with the reference model.
 pub(super) fn check<'a>(
     past: &'a HistoryIndex<'a>,
     log: &'a CommittedLog,
@@ -94,7 +96,7 @@ pub(super) fn compare_reads(
 }
 
 impl<'a> Witness<'a, '_> {
-    /// Processes the history's events in order.
+    /// Checks the history's calls and deliveries against the log, in recorded order.
     fn process_events(&mut self) {
         let past = self.past;
         let mut floor = 0;
@@ -120,7 +122,8 @@ impl<'a> Witness<'a, '_> {
         self.floors.get(&op.id).copied().unwrap_or(0)
     }
 
-    /// Checks a completed operation, and returns its witness if it has one.
+    /// Checks a completed operation. Returns the log index at which it took effect, if there is
+    /// one.
     fn check_completed_op(&mut self, op: &Op<'a>) -> Option<u64> {
         let (_, at, answer) = op.returned?;
         if let Answer::Refused(reason) = answer

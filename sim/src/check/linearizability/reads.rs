@@ -161,7 +161,7 @@ fn same_kv(given: &Snapshot, expected: Option<&Kept>) -> Result<(), String> {
 
 fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     let oldest_age_ms = u64::try_from(given.oldest_age.as_millis()).map_err(|e| e.to_string())?;
-    // Time also passes between entries, but the leader keeps those gaps short.
+    // The reported age also grows between log entries, but the leader keeps those gaps short.
     let age = expected.oldest_age_ms..=expected.oldest_age_ms + AGE_MS_MAX;
     let aged = if given.first_position == 0 {
         oldest_age_ms == 0
@@ -194,10 +194,10 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
             not_forwarded: given.not_forwarded,
         },
         unseen: given.unseen,
-        // Only the metrics have these.
+        // The response lacks these two counters, which only the metrics report.
         published: expected.published,
         pending_copies: expected.pending_copies,
-        // The model stores plain messages.
+        // Copy the expected value, because the reference model does not compress messages.
         saved_bytes: expected.saved_bytes,
     };
     if given == *expected {
@@ -207,7 +207,8 @@ fn same_stat(given: &QueueStat, expected: &Stat) -> Result<(), String> {
     }
 }
 
-/// Compares a peek with the model. A page may end early, but must not skip a message.
+/// Compares a peek response with the reference model. A page may end early, but must not skip a
+/// message.
 fn same_peek(
     given: &quorate_client::Peeked,
     naive: &Naive,

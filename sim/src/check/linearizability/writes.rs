@@ -15,11 +15,13 @@ use crate::history::{Answer, Call, How};
 const ABSENT: &str = "absent";
 const ONCE: &str = "once";
 
-/// The index of a possible witness, and whether its result matches the operation's response.
+/// The index of a log entry that may have applied an operation, and whether that entry's result
+/// matches the operation's response.
 type Candidate = (u64, bool);
 
 impl<'a> Witness<'a, '_> {
-    /// Checks a completed write. Returns its witness, if the response implies that there is one.
+    /// Checks a completed write. Returns the index of the log entry that applied it, if the
+    /// response implies that there is one.
     pub(super) fn write(&mut self, op: &Op<'a>, at: Duration, answer: &Answer) -> Option<u64> {
         let candidates = self.candidates(op, answer)?;
         self.checked.writes += 1;
@@ -204,8 +206,8 @@ impl<'a> Witness<'a, '_> {
         None
     }
 
-    /// Checks the reverse direction: each effect in the log was requested, happened once, and was
-    /// not reported to the client as failed.
+    /// Checks the log against the client history: each effect in the log was requested, happened
+    /// once, and was not reported to the client as failed.
     pub(super) fn check_log_against_history(&mut self) {
         self.check_published_once();
         self.check_publishes_requested();
@@ -341,7 +343,7 @@ impl<'a> Witness<'a, '_> {
     }
 
     /// Checks that a settle reported as failed had no effect, unless another call requested the
-    /// same.
+    /// same outcome for that lease.
     fn check_failed_settles(&mut self) {
         let mut asked: BTreeMap<_, (bool, &Op<'_>)> = BTreeMap::new();
         for op in self.past.ops.values() {

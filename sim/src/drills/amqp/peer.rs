@@ -88,7 +88,7 @@ impl Peer {
         );
     }
 
-    /// Fails if the gateway closes the channel or the connection.
+    /// Reads the next AMQP frame. Fails if the gateway closes the channel or the connection.
     pub(super) async fn next(&mut self) -> Outcome<Frame> {
         self.io
             .write_all(&std::mem::take(&mut self.unsent))

@@ -1,4 +1,4 @@
-//! The drill's two clients, in STOMP.
+//! The STOMP versions of the AMQP drill's publisher and forwarder.
 
 use bytes::{Buf as _, BytesMut};
 use quorate_stomp::Gateway;
@@ -13,7 +13,7 @@ pub(super) async fn work(
     gateway: &Gateway,
     progress: &Progress,
 ) -> Outcome {
-    // STOMP cannot bind the queue for dead letters.
+    // Set up the queues over AMQP, because STOMP cannot bind the dead-letter queue.
     connect(amqp).await?;
     let both = futures::future::try_join(publish(gateway, progress), relay(gateway, progress));
     both.await.map(drop)
@@ -121,7 +121,7 @@ impl Peer {
         );
     }
 
-    /// Cancel safe.
+    /// Reads the next STOMP frame. Cancel safe.
     async fn next(&mut self) -> Outcome<(Head, BytesMut)> {
         while !self.unsent.is_empty() {
             let written = self.io.write(&self.unsent).await;

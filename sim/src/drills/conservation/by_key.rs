@@ -96,7 +96,8 @@ pub(super) fn set_granted(stage: &mut Stage, is_granted: bool) -> Outcome {
     })
 }
 
-/// The working binding must not have waited for the others, which must catch up once they work.
+/// Checks that dead letters on the working binding have already arrived. Then repairs the other
+/// bindings, and checks that their queues catch up.
 pub(super) fn finish(stage: &mut Stage, confirmed: &BTreeSet<u64>) -> Outcome {
     let (even, odd) = confirmed
         .iter()

@@ -48,7 +48,7 @@ pub(super) fn declare(stage: &mut Stage) -> Outcome<Producer> {
     })
 }
 
-/// Writes the producer's next number. It retries until that is confirmed.
+/// Produces the message `number`, and retries until it is confirmed.
 pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
     operator_call(stage, "produce", move |peer| async move {
         as_root(peer)
@@ -58,7 +58,7 @@ pub(super) fn produce(stage: &mut Stage, by: Producer, number: u64) -> Outcome {
     })
 }
 
-/// Each number below `end` must have arrived once, in order.
+/// Checks that each number below `end` reached the dead-letter queue once, in order.
 pub(super) fn check(stage: &mut Stage, end: u64) -> Outcome {
     let stored =
         stage.operator_call("read a queue", async |client| bodies(&client, TARGET).await)?;

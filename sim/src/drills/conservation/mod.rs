@@ -26,10 +26,11 @@ use super::orders::bodies;
 use crate::disk::Loss;
 use crate::world::{GUEST, ROOT, Seeded, token_of};
 
-/// Has a forward rule to [`FORWARDED`].
+/// A queue whose forward rule sends its dead letters to [`FORWARDED`].
 const WITH_RULE: &str = "with-rule";
 const FORWARDED: &str = "forwarded";
-/// Has the dead-letter exchange [`GATE`], which leads to [`FAN_OUT`] only while it is bound.
+/// A queue with the dead-letter exchange [`GATE`], which routes to [`FAN_OUT`] only while it is
+/// bound.
 const WITH_EXCHANGE: &str = "with-exchange";
 const GATE: &str = "gate";
 const FAN_OUT: [&str; 2] = ["fan-a", "fan-b"];
@@ -100,7 +101,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         .chain([kafka::TARGET])
         .try_for_each(|queue| set_limit(stage, queue, 10_000))?;
     stage.heal()?;
-    // Two of the longest retry intervals: one for the exchange, one for its queues.
+    // Wait for two maximal retry intervals: one for the dead-letter exchange, one for its queues.
     stage.wait(ms(12_000))?;
     TARGETS
         .into_iter()
@@ -175,8 +176,8 @@ fn gate_binding() -> Binding {
     binding
 }
 
-/// A forward rule stops working when its owner is deleted, so the administrator declares that
-/// queue.
+/// Declares the drill's queues and bindings. The administrator declares the queue with the forward
+/// rule, because a rule stops working when its owner is deleted.
 async fn declare(root: Client, owner: Client) -> Result<(), Error> {
     let topology = owner.topology();
     for queue in DIRECT {
@@ -231,7 +232,8 @@ async fn declare(root: Client, owner: Client) -> Result<(), Error> {
         .await
 }
 
-/// Returns the confirmed numbers. An attempt with an unknown outcome is repeated with new ones.
+/// Publishes numbered messages and returns the confirmed numbers. An attempt with an unknown
+/// outcome is repeated with new numbers.
 fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
     let next = Rc::clone(next);
     let count = stage.rng.between(1, 5);
@@ -245,7 +247,7 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
                     transaction = transaction.publish(&client.raw_queue(source), body);
                 }
                 transaction = transaction.publish_via("amq.direct", by_key::message(number), "");
-                // Some are large enough for the queues to share one copy.
+                // Make some bodies large enough for the target queues to share one stored copy.
                 let body = number
                     .to_be_bytes()
                     .repeat(if number % 16 == 0 { 2100 } else { 1 });
@@ -262,7 +264,7 @@ fn publish(stage: &mut Stage, next: &Rc<Cell<u64>>) -> Outcome<Range<u64>> {
     })
 }
 
-/// Creates the queue if it is missing.
+/// Sets a queue's length limit, and creates the queue if it is missing.
 fn set_limit(stage: &mut Stage, queue: &'static str, limit: u64) -> Outcome {
     stage.operator_call("set a limit", move |client| async move {
         let settings = length_limited_settings(limit, OnFull::Reject);
@@ -294,7 +296,7 @@ fn set_bound(stage: &mut Stage, is_bound: bool) -> Outcome {
     })
 }
 
-/// The queue must hold each confirmed message, in order, and no message twice.
+/// Checks that the queue holds each confirmed message once, in order.
 fn check(stage: &mut Stage, queue: &'static str, confirmed: &BTreeSet<u64>) -> Outcome {
     let stored = stage.operator_call("read a queue", move |client| async move {
         bodies(&client, queue).await

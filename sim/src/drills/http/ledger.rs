@@ -17,13 +17,13 @@ pub(super) const QUEUE: &str = "requests";
 /// Maximum number of messages to publish; small enough for one peek to return them all.
 const MESSAGES_MAX: u64 = 900;
 
-/// What the callers saw, by the number in each message.
+/// What the HTTP clients observed, by message number.
 #[derive(Default)]
 pub(in crate::drills) struct Ledger {
     partitions: u32,
     is_closed: Cell<bool>,
     confirmed: RefCell<BTreeSet<u64>>,
-    /// Whether the acknowledgement was confirmed.
+    /// For each message that a client tried to acknowledge, whether that was confirmed.
     acknowledged: RefCell<BTreeMap<u64, bool>>,
     /// Each partition and position at which the message was seen.
     places: RefCell<BTreeMap<u64, BTreeSet<(u64, u64)>>>,
@@ -71,7 +71,7 @@ impl Ledger {
                     5 => held.clear(),
                     _ => {}
                 }
-            // A caller that misses the response repeats the request.
+            // Sometimes act as if the response was lost, so that the publish is repeated.
             } else if self.publish(&host, node, number).await.is_some() && rng.percent(70) {
                 self.confirmed.borrow_mut().insert(number);
                 number += 1;

@@ -1,5 +1,5 @@
-//! Uses a partitioned queue over HTTP, through any node, while leaders move and nodes crash. The
-//! sum over its partitions must then agree with what the native client finds in them.
+//! Tests a partitioned queue over HTTP, through any node, while leaders move and nodes crash. The
+//! length that HTTP reports must then match what the native client finds in the partitions.
 
 mod ledger;
 mod peer;
@@ -59,7 +59,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-/// The queue's length, as a node sums it over the partitions.
+/// The queue's total length over all partitions, as `node` reports it.
 fn length(stage: &mut Stage, node: usize) -> Outcome<u64> {
     let host = Rc::clone(&stage.world.clients[OPERATOR]);
     stage.operator_call("show the queue over HTTP", move |_| {

@@ -32,7 +32,7 @@ impl Request {
         self
     }
 
-    /// The JSON of a complete 2xx response, or else `None`.
+    /// Sends the request. Returns the JSON body of a complete 2xx response, or else `None`.
     pub(super) async fn send(self, host: &ClientHost, node: usize) -> Option<Value> {
         let exchange = async {
             let mut io = host.dial_port(node, HTTP_PORT).await.ok()?;

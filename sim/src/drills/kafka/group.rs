@@ -36,7 +36,7 @@ impl Member {
         }
     }
 
-    /// Joins, or joins again, and so starts a generation.
+    /// Joins or rejoins the consumer group, which starts a new generation.
     pub(super) async fn join(&self, peer: &mut Peer) -> Result<Self, Code> {
         let join = JoinGroupRequest::default()
             .with_group_id(group(GROUP))
@@ -86,7 +86,7 @@ impl Member {
     }
 }
 
-/// A group's offset in partition 0, once no transaction has one pending.
+/// A consumer group's committed offset in partition 0, once no transaction has an offset pending.
 pub(super) async fn committed(peer: &mut Peer, name: &str) -> Result<i64, Code> {
     let wanted = OffsetFetchRequestTopic::default()
         .with_name(topic(EVENTS))

@@ -1,6 +1,6 @@
-//! Tests Kafka transactions over three shards, an idempotent producer, compaction, trimming and a
-//! group, while nodes crash and are cut off, and an operator's aborts race with commits. Then it
-//! restores a backup that was taken under load.
+//! Tests Kafka transactions over three shards, an idempotent producer, compaction, record deletion
+//! and a consumer group. Meanwhile nodes crash and are cut off, and an operator's aborts race with
+//! commits. Finally restores a backup that was taken under load.
 
 mod group;
 pub(super) mod peer;
@@ -34,7 +34,7 @@ pub(super) const SHAPE: Shape = Shape {
 const EVENTS: &str = "events";
 const COMPACTED: Place = ("state", 1);
 const PLAIN: Place = ("plain", 2);
-/// What each transaction writes to.
+/// The topic partitions that each Kafka transaction writes to.
 const PLACES: [Place; 4] = [(EVENTS, 0), (EVENTS, 1), (EVENTS, 2), COMPACTED];
 const WRITERS: usize = 4;
 /// How many transactions the operator aborts.
@@ -59,13 +59,13 @@ enum Fate {
 }
 
 struct History {
-    /// By number: each transaction's writer and fate.
+    /// Each transaction's producer and outcome, indexed by transaction number.
     transactions: RefCell<Vec<(usize, Fate)>>,
     /// The transactions whose abort was confirmed to the operator.
     aborted: RefCell<BTreeSet<u64>>,
-    /// The confirmed records of the idempotent producer.
+    /// How many of the idempotent producer's records were confirmed.
     plain: Cell<u64>,
-    /// How many of that producer's records were deleted.
+    /// How many of the idempotent producer's records were deleted.
     trimmed: Cell<u64>,
     is_closed: Cell<bool>,
     has_ended: Cell<bool>,
@@ -282,7 +282,8 @@ fn start_load(stage: &mut Stage) -> Rc<History> {
             };
             let read = async { report(follow(Peer::new(&host), history).await) };
             Box::pin(join3(join_all((0..WRITERS).map(transact)), write, read)).await;
-            // The last record of the compacted key is an aborted one.
+            // Commit once and then abort, so that the compacted key's last record is an aborted
+            // one.
             let mut last = [true, false].into_iter();
             report(
                 Box::pin(writer(0).run(|| last.next()))
@@ -308,8 +309,8 @@ async fn follow(mut peer: Peer, history: &History) -> Outcome {
     Ok(())
 }
 
-/// Checks that the group has survived the faults without a rebalance, and an earlier generation
-/// cannot commit.
+/// Checks that the consumer group has survived the faults without a rebalance, and that a member of
+/// an earlier generation cannot commit.
 fn check_group(stage: &mut Stage, first: Member) -> Outcome {
     operator_call(stage, "check the group", move |mut peer| {
         let first = first.clone();

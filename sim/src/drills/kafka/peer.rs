@@ -190,7 +190,7 @@ impl Peer {
         self.call(&end, 3, |it| it.error_code).await.map(drop)
     }
 
-    /// Deletes the records below an offset. Returns the first offset.
+    /// Deletes the records below `offset`. Returns the partition's new start offset.
     pub(super) async fn trim(&mut self, (name, index): Place, offset: i64) -> Result<i64, Code> {
         let one = DeleteRecordsPartition::default()
             .with_partition_index(index)
@@ -205,7 +205,7 @@ impl Peer {
         Ok(answer.topics[0].partitions[0].low_watermark)
     }
 
-    /// Writes a number under the key `k`.
+    /// Produces a record with the key `k` and `number` as its value.
     pub(in crate::drills) async fn produce(
         &mut self,
         (name, index): Place,

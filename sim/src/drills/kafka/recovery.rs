@@ -1,6 +1,6 @@
-//! Recovers a transaction's partition from a replica that missed its commit, and then its
-//! coordinator from one that missed a whole transaction and a commit. Neither transaction may stay
-//! open, and no reader may skip a new record.
+//! Tests Kafka transactions across forced recoveries. First a partition is recovered from a replica
+//! that missed a commit, then the coordinator from one that missed a whole transaction and a
+//! commit. No transaction may stay open, and no reader may skip a new record.
 
 use std::ops::Range;
 
@@ -16,7 +16,7 @@ use crate::drills::shards::catalogue::{move_to_data_nodes, pause};
 use crate::drills::shards::loss::recover_from;
 
 const PLACE: Place = (EVENTS, 1);
-/// The partition in which the group commits.
+/// The partition for which the consumer group commits offsets.
 const READ_BY_GROUP: Place = (EVENTS, 0);
 const DATA_NODES: Range<usize> = 3..6;
 
@@ -37,7 +37,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     recover_from(stage, &others)?;
     expect_records(stage, 0, &[1])?;
     write(stage, PLACE, 3)?;
-    // This reader has seen the lost record.
+    // A reader that saw the lost record, and so resumes at offset 2, must still get the new one.
     expect_records(stage, 2, &[3])?;
 
     write(stage, READ_BY_GROUP, 6)?;
@@ -62,8 +62,8 @@ fn commit(stage: &mut Stage, offset: i64) -> Outcome {
     })
 }
 
-/// The recovery has brought back the older commit. Once that is out of range, a client would skip
-/// to the end.
+/// Checks that the older group offset, which the recovery brought back, is not below the
+/// partition's start. A client would then skip to the end and miss records.
 fn check_restored_commit(stage: &mut Stage) -> Outcome {
     write(stage, READ_BY_GROUP, 7)?;
     let unread = operator_call(stage, "resume the group", async |mut peer| {
@@ -90,7 +90,7 @@ fn check_restored_commit(stage: &mut Stage) -> Outcome {
 
 /// Crashes one of `nodes`, keeps it down, and returns the others.
 fn stop_one_of(stage: &mut Stage, nodes: Range<usize>) -> Outcome<Vec<usize>> {
-    // The survivor must not miss orders too.
+    // Stop the order workload first, so that the stopped replica misses only Kafka writes.
     stage.books.is_closed.set(true);
     stage.wait(ms(3000))?;
     let survivor = nodes.start + stage.any_node();

@@ -19,7 +19,7 @@ pub(super) fn name(writer: usize) -> String {
     format!("writer{writer}")
 }
 
-/// Writes 0, 1, 2 and so on while the history is open.
+/// Produces the numbers 0, 1, 2 and so on until the drill closes the history.
 pub(super) async fn write_idempotently(peer: &mut Peer, history: &History) -> Result<(), Code> {
     let producer = peer.init(None).await?;
     while !history.is_closed.get() {
@@ -51,8 +51,8 @@ impl Writer<'_> {
         TransactionalId(name(self.nth).into())
     }
 
-    /// Runs transactions until `choose` returns `None`. It returns `true` to commit and `false` to
-    /// abort.
+    /// Runs one transaction per call of `choose`: `Some(true)` commits, `Some(false)` aborts, and
+    /// `None` stops.
     pub(super) async fn run(
         mut self,
         mut choose: impl FnMut() -> Option<bool>,
@@ -77,7 +77,7 @@ impl Writer<'_> {
         let number = self.history.begin(self.nth);
         self.peer.add_partitions(id.clone(), by, &PLACES).await?;
         self.send_offset(by, number).await?;
-        // Long enough to span the snapshots of a backup.
+        // Keep the transaction open long enough to span a backup's snapshots of different shards.
         sleep(ms(self.history.below(500))).await;
         for place in PLACES {
             self.peer.produce(place, by, sequence, number).await?;
@@ -115,12 +115,14 @@ impl Writer<'_> {
                 Fate::Hidden
             },
         );
-        // A late batch must not be stored, so its number stays hidden.
+        // Sometimes send a batch after the transaction has ended. Its record must never become
+        // visible.
         if self.history.below(4) == 0 {
             let again = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.id())
                 .with_group_id(group(&name(self.nth)));
-            // This succeeds only once the last transaction is resolved everywhere.
+            // This request succeeds only once the previous transaction is resolved in all
+            // partitions.
             self.peer
                 .call(
                     &again

@@ -1,8 +1,8 @@
 //! Tests that MQTT stores and delivers each QoS 2 message once and in order, and publishes each
 //! will once, while leaders and the gateway crash.
 //!
-//! A writer and a reader keep their halves of two sessions across connections. Before the gateway
-//! dies, the writer misses some acknowledgements, so that it has to repeat stored messages.
+//! A writer and a reader each keep their client-side session state across connections. Before the
+//! gateway dies, the writer misses some acknowledgements, so that it has to repeat stored messages.
 
 mod peer;
 
@@ -23,10 +23,10 @@ use peer::{
     DISCONNECT, PUBCOMP, PUBLISH_QOS_2, PUBREC, PUBREL, Peer, SUBSCRIBE, UNSUBSCRIBE, field,
 };
 
-/// Each is a topic, and a queue that takes it.
+/// Each name is both an MQTT topic and the queue that receives that topic's messages.
 const NUMBERS: &str = "numbers";
 const WILLS: &str = "wills";
-/// Longer than the leader waits for a lost connection.
+/// Longer than the leader waits before it publishes the will of a lost connection.
 const WILL_WAIT_MS: u64 = 15_000;
 
 #[derive(Default)]
@@ -36,12 +36,13 @@ struct Progress {
     goal: Cell<u16>,
     unreceived: RefCell<BTreeSet<u16>>,
     unreleased: RefCell<BTreeSet<u16>>,
-    /// While set, the writer ignores what it is sent.
+    /// While set, the writer ignores incoming packets, so that it misses acknowledgements.
     is_deaf: Cell<bool>,
-    /// The numbers that the reader has had, and the packet ids whose `PUBREL` it awaits.
+    /// The message numbers that the reader has received, and the packet ids whose `PUBREL` it
+    /// awaits.
     read: RefCell<Vec<u16>>,
     held: RefCell<BTreeSet<u16>>,
-    /// How many connections with a will were opened. Each will has that number.
+    /// How many connections with a will were opened. Each will contains its connection's number.
     wills: Cell<u64>,
 }
 
@@ -79,7 +80,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         stage.wait(pause)?;
         stage.world.kill_client(OPERATOR);
         if loss == Loss::Unsynced {
-            // Only the next leader can publish this will.
+            // Crash the leader too, so that its successor has to publish the connection's will.
             let leader = stage.leader()?;
             stage.world.crash(leader, loss);
             stage.heal()?;
@@ -87,7 +88,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
     }
     start(stage, &progress);
     advance(stage, 0)?;
-    // The last connection stays open, so its will must not follow the others.
+    // The last connection stays open. Wait long enough to notice if its will is wrongly published.
     stage.wait(ms(WILL_WAIT_MS))?;
     stage.world.kill_client(OPERATOR);
     check(stage, &progress)
@@ -123,7 +124,7 @@ fn start(stage: &mut Stage, progress: &Rc<Progress>) {
     });
 }
 
-/// A client that leaves properly, so that its will is discarded.
+/// Connects with a will and disconnects cleanly, so that the will must be discarded.
 async fn visit(gateway: &Gateway) -> Outcome {
     let mut peer = Peer::open(gateway, "visitor", Some((WILLS, 0))).await?;
     peer.send(SUBSCRIBE, &[&[0, 1], &field("other"), &[1]]);

@@ -7,7 +7,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 
 use crate::drills::harness::Outcome;
 
-/// A packet's first byte.
+/// The first byte of each MQTT packet type, including its flags.
 pub(super) const PUBLISH_QOS_2: u8 = 0x34;
 pub(super) const PUBREC: u8 = 0x50;
 pub(super) const PUBREL: u8 = 0x62;
@@ -55,7 +55,8 @@ impl Peer {
         }
     }
 
-    /// The parts must have less than 128 bytes together.
+    /// Buffers a packet for sending. `parts` must total less than 128 bytes, so that the length
+    /// fits in one byte.
     pub(super) fn send(&mut self, first: u8, parts: &[&[u8]]) {
         let body = parts.concat();
         self.unsent.extend([first, body.len() as u8]);

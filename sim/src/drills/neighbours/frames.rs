@@ -12,7 +12,7 @@ pub const CONTINUATION: u8 = 9;
 /// The flag that ends a header block.
 pub const END_HEADERS: u8 = 4;
 
-/// One frame.
+/// Encodes one HTTP/2 frame.
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let mut frame = (payload.len() as u32).to_be_bytes()[1..].to_vec();
     frame.extend([kind, flags]);

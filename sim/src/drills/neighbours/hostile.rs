@@ -18,7 +18,7 @@ const LIST: &str = "/quorate.v1.Queues/List";
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Abuse {
     UnfinishedRequests,
-    /// Enough to use up the memory for messages of [`LARGE_BYTES`].
+    /// Enough unfinished requests to use up the node's memory for messages of [`LARGE_BYTES`].
     UnfinishedLargeMessages,
     ByteByByte,
     ConnectionFlood,
@@ -38,7 +38,7 @@ impl Abuse {
         Self::UnreadLargeMessages,
     ];
 
-    /// Returns only if the node cannot be reached.
+    /// Sends the abusive traffic to `node`. Returns only if the node cannot be reached.
     pub(super) async fn run(self, host: &ClientHost, node: usize) -> io::Result<()> {
         let open = async |count: usize, frames: &[u8]| {
             let bytes = [PREFACE, &frame(SETTINGS, 0, 0, &[]), frames].concat();
@@ -99,14 +99,14 @@ impl Abuse {
     }
 }
 
-/// Both requests have the queue's name in field 2.
+/// Encodes calls to the RPC at `path`, whose request must have the queue's name in field 2.
 fn read_request_frames(path: &str, queue: &str) -> Vec<u8> {
     let mut request = Vec::new();
     prost::encoding::string::encode(2, &queue.to_owned(), &mut request);
     call_frames(path, request.len(), &request)
 }
 
-/// Fifty calls, each of which announces a request of `length` bytes and sends `sent`.
+/// Encodes fifty gRPC calls. Each announces a request of `length` bytes, but sends only `sent`.
 fn call_frames(path: &str, length: usize, sent: &[u8]) -> Vec<u8> {
     let body = [&[0][..], &(length as u32).to_be_bytes(), sent].concat();
     let flags = if sent.len() == length { END_STREAM } else { 0 };

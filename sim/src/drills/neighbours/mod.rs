@@ -29,7 +29,7 @@ pub(super) fn run(stage: &mut Stage) -> Outcome {
         let published = stage.operator_call("publish beside a hostile client", move |client| {
             let host = Rc::clone(&host);
             async move {
-                // An error is a result too: it must not be retried.
+                // Wrap errors in `Ok`, so that a failed measurement is reported instead of retried.
                 Ok(tokio::select! {
                     biased;
                     took = publish(client, abuse) => took.map_err(|error| error.to_string()),
@@ -66,7 +66,7 @@ async fn fill(client: Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// The time from connecting to the last receipt.
+/// Publishes at the target rate. Returns the time from connecting to the last receipt.
 async fn publish(client: Client, abuse: Abuse) -> Result<Duration, Error> {
     sleep(ms(500)).await; // the abuse comes first
     let begun = Instant::now();

@@ -1,5 +1,5 @@
-//! One namespace has ten times the traffic of the others. The layout must settle, and then stay,
-//! even when the traffic pauses.
+//! Tests load balancing when one namespace has ten times the traffic of the others. Replica
+//! placement must settle and then stay unchanged, even when the traffic pauses.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,10 +17,10 @@ pub(in crate::drills) const SHAPE: Shape = Shape {
     ..super::split::SHAPE
 };
 
-/// The first is the busy one.
+/// The drill's namespaces. The first gets most of the traffic.
 const NAMES: [&str; 5] = ["hot", "a", "b", "c", "d"];
 const QUEUE: &str = "bulk";
-/// Several times `balance_after` of the simulated nodes.
+/// How long the placement must stay unchanged: several times the nodes' `balance_after` setting.
 const STILL_MS: u64 = 25_000;
 
 pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
@@ -53,7 +53,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         });
     }
 
-    // The leader of the busy shard is overloaded until it has nothing else.
+    // The node that leads the busy shard counts as overloaded until it hosts no other data shard.
     let is_alone = |stage: &Stage| {
         let all = shard_placements(stage);
         let leader = all

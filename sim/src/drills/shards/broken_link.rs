@@ -1,6 +1,6 @@
-//! Cuts each link between the leaders of three partitions in turn. Partition 1 sends messages and a
-//! fan-in to a full partition 2. Partition 0 must hold the fan-in's message until the others have
-//! arrived, and must not stall behind it.
+//! Tests relays while the links between three partitions' leaders are cut, one at a time. Partition
+//! 1 sends messages and then a fan-in to partition 2, which is full. Partition 0 must hold back the
+//! fan-in's message until the earlier ones have arrived, without stalling its own publishes.
 
 use quorate_client::{Client, Error, Message, QueueSpec, Reason};
 
@@ -66,7 +66,8 @@ async fn publish_and_receive(client: Client, fan_in: String) -> Result<Vec<u32>,
     let step = (0..EARLIER).fold(client.partition(1).transaction(), |step, value| {
         step.publish(&queue, message(value))
     });
-    // This waits until its timeout, which is longer than partition 0 waits for a silent source.
+    // The commit blocks until its timeout, which is longer than partition 0 waits for an
+    // unreachable source partition.
     let step = step.fan_in(&fan_in, (0, 1), &queue, message(EARLIER));
     ignore_reason(Reason::InTransit, step.commit().await)?;
     let other = client.with_timeout(ms(4000)).partition(0).transaction();

@@ -113,7 +113,8 @@ fn founder_loses_its_disk(stage: &mut Stage, shard: u32) -> Outcome {
     settle(stage)
 }
 
-/// The source has to keep its replica and its vote until the target is back.
+/// Moves a replica to a node that is down. The old node must keep its replica and its vote until
+/// the new one is back.
 fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     let now = hosts(stage, shard);
     let to = DATA_NODES
@@ -128,8 +129,8 @@ fn move_to_a_node_that_is_down(stage: &mut Stage, shard: u32) -> Outcome {
     settle(stage)
 }
 
-/// A namespace must exist once its creation is confirmed, even if its shard is slow to copy the
-/// catalogue.
+/// Checks that a namespace exists once its creation is confirmed, even if its shard is slow to copy
+/// the catalogue.
 fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     let shard = stage.operator_call("place a namespace", async |client| {
         place(&client, "trial").await
@@ -165,7 +166,7 @@ fn new_namespace_on_slow_disks(stage: &mut Stage) -> Outcome {
     }
 }
 
-/// A revocation is confirmed only when the token fails in every shard.
+/// Checks that revoking a token is confirmed only once every shard rejects that token.
 fn revoke_while_cut_off(stage: &mut Stage) -> Outcome {
     stage.operator_call("create a user", async |client| {
         let user = NewUser {
@@ -247,7 +248,7 @@ fn leader_with_an_old_catalogue(stage: &mut Stage, shard: u32) -> Outcome {
     Ok(())
 }
 
-/// Data shards serve, elect and restart while all members of shard 0 are down.
+/// Checks that data shards serve, elect leaders and restart while all members of shard 0 are down.
 fn serve_without_shard_0(stage: &mut Stage) -> Outcome {
     stage.kept_down.extend(MEMBERS.into_iter().chain([3]));
     for node in MEMBERS.into_iter().chain(DATA_NODES) {

@@ -24,7 +24,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     add_tenant(stage)?;
     add_tenant(stage)?;
     settle(stage)?;
-    // Two of a shard's three nodes, which may hold a majority of other shards too.
+    // Lose two of a data shard's three nodes. Other shards may lose their majority with them.
     let mut lost = hosts(stage, stage.tenants[0].shard);
     lost.remove(stage.rng.below(3) as usize);
     recover_from(stage, &lost)?;
@@ -41,9 +41,9 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-/// Loses the disks of these nodes, and recovers each shard that has no majority left.
+/// Wipes the disks of the `lost` nodes, and recovers each shard that has no majority left.
 pub(in crate::drills) fn recover_from(stage: &mut Stage, lost: &[usize]) -> Outcome {
-    // A survivor has every order only if none is in flight.
+    // Pause the order workloads first, so that each surviving replica has every order.
     let all: Vec<_> = stage
         .tenants
         .iter()

@@ -33,7 +33,7 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
         .id;
     move_to_data_nodes(stage, shard)?;
 
-    // The survivor must not miss orders too.
+    // Stop the order workload first, so that the stopped replica misses only the new subscription.
     stage.books.is_closed.set(true);
     stage.wait(ms(3000))?;
     let survivor = stage.any_node();

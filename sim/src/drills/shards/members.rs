@@ -1,5 +1,5 @@
-//! Tests that shard 0 keeps its number of voters, while the nodes that change their roles lose
-//! power, and that a member without a Kafka listener gives up its leaderships.
+//! Tests that shard 0 keeps its number of voters while nodes lose power as they are promoted or
+//! demoted. Also tests that a member without a Kafka listener hands over its leaderships.
 
 use quorate_machine::Versions;
 
@@ -89,7 +89,8 @@ fn fail_power_somewhere(stage: &mut Stage) {
     }
 }
 
-/// Waits until every node that is not kept down runs in its role, and shard 0 has `count` voters.
+/// Waits until shard 0 has `count` voters, and every node that is not kept down runs in its
+/// assigned role.
 fn await_voters(stage: &mut Stage, count: usize) -> Outcome {
     let is_settled = |stage: &Stage| {
         let nodes = &stage.world.nodes;

@@ -96,7 +96,7 @@ fn add_tenant(stage: &mut Stage) -> Outcome<Tenant> {
     Ok(tenant)
 }
 
-/// Waits until each namespace has settled three more orders.
+/// Waits until the workload in each namespace has processed three more orders.
 fn work(stage: &mut Stage) -> Outcome {
     for Tenant { name, books, .. } in stage.tenants.clone() {
         let goal = books.published.get() + 3;
@@ -141,7 +141,8 @@ fn hosts(stage: &Stage, id: u32) -> Vec<usize> {
         .collect()
 }
 
-/// Whether every shard's members are the wanted nodes, and no other running node has a replica.
+/// Whether every shard's members are the nodes assigned to it, and no other running node has a
+/// replica of it.
 fn has_converged(stage: &Stage) -> bool {
     let layout = layout(stage);
     let is_met = |entry: &ShardEntry| {

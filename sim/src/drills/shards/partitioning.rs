@@ -1,4 +1,5 @@
-//! Partitions a queue with a backlog, while it is published to and consumed and nodes lose power.
+//! Tests partitioning a queue that has a backlog, while clients publish and consume and nodes lose
+//! power.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -16,7 +17,7 @@ const PARTITIONS: u32 = 3;
 /// How many messages of each key are published before the workers start.
 const BACKLOG: u64 = 15;
 
-/// A message is its key's index and its number within that key, from 1.
+/// A message body: the index of its key, and its sequence number within that key, from 1.
 type Numbered = (usize, u64);
 
 #[derive(Default)]
@@ -52,12 +53,13 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     let worker = Rc::clone(&progress);
     stage.add_load(move |client| Rc::clone(&worker).consume(client));
 
-    // The shards are created first, so that the backlog outlasts the command.
+    // Create the shards first, so that the queue still has a backlog when repartitioning ends.
     stage.operator_call("add partitions", async |client| {
         let namespaces = client.with_timeout(SLOW).namespaces();
         namespaces.add_partitions("default", PARTITIONS, 0).await
     })?;
-    // A consumer of the whole queue gives held partitions no credit, so it cannot test the hold.
+    // New partitions must hold back their messages until the old backlog is done. Consume each
+    // directly, since a consumer of the whole queue would give them no credit and so test nothing.
     for partition in 1..PARTITIONS {
         let worker = Rc::clone(&progress);
         stage.add_load(move |client| Rc::clone(&worker).consume(client.partition(partition)));
@@ -88,7 +90,8 @@ pub(in crate::drills) fn run(stage: &mut Stage) -> Outcome {
     audit(stage)
 }
 
-/// The other partitions could have published to this queue, which only the former leader saw.
+/// Checks that a new leader waits before it partitions a queue: other partitions may have published
+/// to that queue, which only the former leader would know.
 fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
     settle(stage)?;
     stage.operator_call("create another queue", async |client| {
@@ -111,7 +114,8 @@ fn partition_after_a_leader_change(stage: &mut Stage) -> Outcome {
 }
 
 impl Progress {
-    /// Repeats each message until it is confirmed, so a number may be stored twice.
+    /// Publishes numbered messages for one key. Repeats each until it is confirmed, so a number may
+    /// be stored twice.
     async fn publish(self: Rc<Self>, client: Client, key: usize) {
         let queue = client.queue::<Numbered>(QUEUE);
         while !self.is_closed.get() {

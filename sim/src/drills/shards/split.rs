@@ -1,5 +1,6 @@
-//! Splits shards under load: while nodes lose power, with a cancellation, and with relays between
-//! partitions. The ordinary runs split too, and compare the rows and the reference model.
+//! Tests shard splits under load: while nodes lose power, with a cancellation, and with relays
+//! between partitions. Ordinary simulation runs also split shards, and check the moved rows against
+//! the reference model.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -80,7 +81,8 @@ fn cancel(stage: &mut Stage, name: &'static str) -> Outcome {
     work(stage)
 }
 
-/// Cancels a split around its release. Returns the new shard if that came too late.
+/// Cancels a shard split at about the time when the source hands over the namespace. Returns the
+/// new shard's id if the split completed anyway.
 fn cancel_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
     let delay = ms(stage.rng.below(60));
     let target = stage.operator_call("cancel a split late", move |client| async move {
@@ -103,7 +105,8 @@ fn cancel_late(stage: &mut Stage, name: &'static str) -> Outcome<Option<u32>> {
     Ok(has_moved.then_some(target))
 }
 
-/// Repeats a split until it succeeds, and waits until its source has deleted the rows.
+/// Repeats a shard split until it succeeds, and waits until the source shard has deleted the moved
+/// rows.
 fn split_until_done(
     stage: &mut Stage,
     name: &'static str,
@@ -145,7 +148,7 @@ fn split_until_done(
     Ok(target)
 }
 
-/// A partition that is requested while partition 0 leaves shard 0 must not stay behind there.
+/// Checks that a partition added while partition 0 is moving out of shard 0 is not left in shard 0.
 fn add_partition_meanwhile(stage: &mut Stage) -> Outcome {
     let name = "annex";
     let (target, shards) = stage.operator_call("add a partition", move |client| async move {
@@ -191,7 +194,8 @@ fn start_relaying(stage: &mut Stage) -> Outcome<Rc<Cell<u32>>> {
     Ok(confirmed)
 }
 
-/// Sends the number that partition 1 has stored, and counts it in the same transaction.
+/// Relays the next number from partition 1 to partition 2, and increments partition 1's counter in
+/// the same transaction.
 async fn send_next(client: &Client) -> Result<u32, Error> {
     let source = client.partition(1);
     let seen = source.kv().get("sent").await?;

@@ -56,7 +56,7 @@ fn corrupt(path: &Path, file: &mut Bytes, damage: Damage, rng: &mut Rng) {
     }
 }
 
-/// The length of the part that begins at `start`.
+/// The length of the range in `parts` that begins at `start`, or 0 if there is none.
 fn parts_len(parts: &[std::ops::Range<usize>], start: usize) -> usize {
     parts
         .iter()
@@ -76,7 +76,7 @@ impl Injector for AtRest {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // Another fault may have restarted the node.
+        // Crash the node again, because another fault may have restarted it.
         site.world.crash(self.node, self.loss);
         site.ledger.damage(self.node);
         let replica = any_replica(site, self.node);

@@ -33,7 +33,7 @@ impl Injector for Full {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // The node may have started since the last tick.
+        // The node may have started since the last tick, and the full disk may still make it exit.
         site.ledger.allow_exit_at_start(self.node);
         self.set_disk_full(site, false);
     }

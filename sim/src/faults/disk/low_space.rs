@@ -32,7 +32,7 @@ impl Injector for Scarce {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // Some nodes may have started since the last tick.
+        // Also allow the nodes that started since the last tick to exit for lack of space.
         self.tick(site);
         site.world
             .nodes

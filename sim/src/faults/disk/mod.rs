@@ -40,15 +40,15 @@ const GENERATIONS_MAX: u64 = 4096;
 /// An upper bound on the log segments that a node creates in one run.
 const SEGMENTS_MAX: u64 = 4096;
 
-/// The directory of one of a node's replicas, below its data directory.
+/// Picks one of a node's replicas, and returns its directory relative to the data directory.
 fn any_replica(site: &mut FaultContext<'_>, node: usize) -> PathBuf {
     let shard = site.any_shard();
     let is_held = site.world.hosts_of(shard).contains(&node);
     quorate_storage::shard_dirs::path(Path::new(""), if is_held { shard } else { 0 })
 }
 
-/// The files that `victim` refers to in a replica's directory. For the state, only the current
-/// generation.
+/// The files that `victim` refers to in a replica's directory. For the state database, only its
+/// current generation.
 fn paths(replica: &Path, victim: Victim, exists: impl Fn(&Path) -> bool) -> Vec<PathBuf> {
     match victim {
         Victim::Log => {
@@ -83,8 +83,8 @@ fn parts(path: &Path, file: &[u8]) -> Vec<Range<usize>> {
         .collect()
 }
 
-/// The batches of a segment, except the last. Damage there is indistinguishable from a torn write,
-/// and a drive reads back what it has just written synchronously.
+/// The byte ranges of a log segment's batches, except the last. Damage to the last batch would look
+/// like a torn write, and a real drive does not lose what it has just written synchronously.
 fn batches(file: &[u8]) -> Vec<Range<usize>> {
     let u32_at = |at: usize| {
         file.get(at..at + 4)

@@ -59,7 +59,7 @@ impl Injector for Lost {
             .filter(|node| *node != self.node)
             .collect();
         site.rng.shuffle(&mut others);
-        // Keep the leader out of the minority, or nothing would be committed for a while.
+        // Keep the leader out of the isolated minority, or nothing would be committed for a while.
         let leader = crate::faults::leader(site.world);
         others.sort_by_key(|node| Some(*node) == leader);
         let minority = others.len() / 2;

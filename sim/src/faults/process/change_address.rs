@@ -8,7 +8,7 @@ use crate::plan::Target;
 
 /// A change of node addresses.
 pub(in crate::faults) struct Move {
-    /// `None` moves all nodes at once.
+    /// The node that gets a new address. `None` means all nodes at once.
     whom: Option<Target>,
     loss: Loss,
     nodes: Vec<usize>,

@@ -8,7 +8,8 @@ use crate::plan::Target;
 /// A process crash or power failure on one node.
 pub(in crate::faults) struct Crash {
     whom: Target,
-    /// The disk operation at which to crash. 0 means between two ticks.
+    /// How many more disk operations happen before the crash. 0 means that it crashes between two
+    /// ticks.
     ops: u64,
     after: bool,
     loss: Loss,
@@ -52,7 +53,7 @@ impl Injector for Crash {
     }
 
     fn end(&mut self, site: &mut FaultContext<'_>) {
-        // An idle node may not have reached that disk operation.
+        // Crash the node now, in case it was idle and never reached the scheduled disk operation.
         site.world.crash(self.node, self.loss);
         site.ledger.allow_restart(site.world, self.node);
     }

@@ -9,7 +9,7 @@ use crate::faults::{Injector, leader};
 use crate::plan::Target;
 use crate::world::Order;
 
-/// How often to repeat the request, since the leader may have crashed or rejected it.
+/// How often to repeat the removal request, since the leader may have crashed or rejected it.
 const RETRY_EVERY: Duration = Duration::from_secs(1);
 
 /// Removal of a cluster member.

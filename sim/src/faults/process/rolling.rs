@@ -8,7 +8,8 @@ use super::FaultContext;
 use crate::faults::{Injector, leader};
 use crate::world::{NEXT, Order};
 
-/// How often to repeat the request, since the leader may have crashed or rejected it.
+/// How often to repeat the request for the new log format, since the leader may have crashed or
+/// rejected it.
 const RETRY_EVERY: Duration = Duration::from_millis(500);
 
 /// A rolling restart or upgrade.

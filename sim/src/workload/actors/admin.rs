@@ -72,7 +72,7 @@ async fn use_scratch(cx: &Cx, rng: &mut Rng, name: &str) {
         lease_ms: 2000,
         backoff_ms: (0, 0),
     };
-    // It may exist with other settings, which is fine.
+    // Ignore the result: the queue may already exist with other settings.
     let _ = create_queue::call(cx, &settings).await;
     let plan = ProducerPlan {
         queue: 0, // unused: the queue is not in the plan
@@ -131,8 +131,8 @@ async fn send(cx: &Cx, rng: &mut Rng, open: &Open, plan: &ProducerPlan) {
     }
 }
 
-/// Acknowledges a few messages in order. Returns `false` if it skipped one. No more may be taken
-/// then, since the queue may be totally ordered.
+/// Acknowledges a few messages in order. Returns `false` if it skipped one. The caller must then
+/// stop consuming, since the queue may be totally ordered.
 async fn consume_and_ack(cx: &Cx, rng: &mut Rng, name: &str, consumer: &mut Consumer) -> bool {
     for _ in 0..rng.between(1, 4) {
         let Ok(delivery) = next(cx, name, consumer, WAIT).await else {

@@ -24,7 +24,8 @@ use crate::workload::site::Site;
 const WAIT: Duration = Duration::from_millis(200);
 const SUBS: [&str; 3] = ["default", "one", "two"];
 const KEYS: [&str; 3] = ["", "red", "green"];
-/// Receives what the other queues' subscriptions forward, and forwards to them.
+/// The dead-letter queue for this actor's other queues. It also forwards its own dead letters to
+/// them.
 const DEAD: &str = "model-dead";
 
 /// Whether a queue is one of this actor's.
@@ -111,7 +112,8 @@ pub(super) async fn run(cx: Cx, plan: AllFeaturesPlan, mut rng: Rng) {
     }
 }
 
-/// Lists, explains, reads or traces.
+/// Makes a random read-only call: a listing, an explanation of stalled delivery, a read or a
+/// message trace.
 async fn inspect(cx: &Cx, rng: &mut Rng, queue: &str) {
     match rng.below(4) {
         0 => drop(simple::list_subscriptions(cx, queue).await),
@@ -160,7 +162,7 @@ async fn create(cx: &Cx, rng: &mut Rng, queue: &str, other: &str) -> Result<(), 
     } else {
         Vec::new()
     };
-    // Usually large enough to keep the whole trace.
+    // The trace size limit is usually large enough to keep the whole trace.
     let trace_bytes = match (ttl, limited) {
         (None, false) => Some(1 << 30),
         (None, true) => Some(1 << 16),
@@ -192,7 +194,7 @@ fn random_partition_count(cx: &Cx, rng: &mut Rng) -> u32 {
     }
 }
 
-/// The actor, bound to any partition if the layout has some.
+/// Returns this actor's context, bound to a random partition if the namespace is partitioned.
 fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     match cx.shared.plan.layout.partitions {
         0 => cx.clone(),
@@ -200,8 +202,8 @@ fn at_any_partition(cx: &Cx, rng: &mut Rng) -> Cx {
     }
 }
 
-/// Raises a queue's partition count to the namespace's. A repeated raise to a lower count would
-/// take the local KV keys away from the workflows.
+/// Raises a queue's partition count to that of its namespace. Repeating a raise to any lower count
+/// would take the right to use local KV keys away from the workflows' queues.
 async fn raise_partitions(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     cx.management_call(

@@ -18,9 +18,10 @@ use crate::workload::context::Cx;
 use crate::workload::operations::{simple, transact, unpark};
 use crate::workload::plan::BulkPlan;
 
-/// Used only by this actor. The end of a run deletes it, like those of [`super::all_features`].
+/// The queue for bulk operations. The end of a run deletes it instead of draining it, like the
+/// queues of [`super::all_features`].
 const QUEUE: &str = "model-crowd";
-/// Receives the messages that the queue forwards, also in bulk.
+/// The dead-letter queue that receives the messages forwarded from `QUEUE`.
 const DEAD: &str = "model-crowd-dead";
 const WAIT: Duration = Duration::from_millis(300);
 /// Just under 64 KiB, the limit for a header with its name and for a KV value.
@@ -93,7 +94,7 @@ async fn bulk_operation(cx: &Cx, plan: &BulkPlan, rng: &mut Rng) {
 
 async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let queues = cx.client.queues();
-    // An existing queue is fine.
+    // Ignore the result, since the queue may already exist.
     let _ = Box::pin(cx.management_call(
         DEAD,
         "create_queue",
@@ -103,7 +104,7 @@ async fn create(cx: &Cx, settings: SubscriptionSettings) {
     let _ = cx.create_spread(QUEUE, u32::MAX, settings.into()).await;
 }
 
-/// Publishes with a random batch size, since a message costs more alone in a batch than among many.
+/// Publishes with a random batch size, since a message costs more work alone than in a large batch.
 async fn publish(
     cx: &Cx,
     plan: &BulkPlan,

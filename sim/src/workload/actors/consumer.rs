@@ -13,9 +13,9 @@ use crate::workload::plan::{ConsumerPlan, QueuePlan};
 
 /// How the consumer ends a session.
 enum SessionEnd {
-    /// Detaches or abandons the session, as the plan decides.
+    /// Detaches or abandons the session, with the probability set in the consumer's plan.
     ByPlan,
-    /// Abandons it, because the state of its leases is unknown or the session has ended.
+    /// Abandons the session, because the state of its leases is unknown or it has already ended.
     AtOnce,
 }
 
@@ -25,7 +25,7 @@ pub(super) async fn run(cx: Cx, plan: ConsumerPlan, mut rng: Rng) {
         if let Some(mut consumer) = attach_consumer(&cx, &queue, &plan, &mut rng).await {
             let left = session(&cx, &queue, &plan, &mut rng, &mut consumer).await;
             if matches!(left, SessionEnd::ByPlan) && !rng.percent(plan.abandon_percent) {
-                // The history records the result.
+                // Ignore the result here, because the history records it.
                 let _ = simple::detach(&cx, &queue.name, consumer).await;
             }
         }

@@ -104,7 +104,7 @@ impl BatchProcessor<'_> {
         true
     }
 
-    /// Batches the leading acks, then settles the remaining deliveries one at a time.
+    /// Acknowledges the first deliveries in one batch, then settles the rest one at a time.
     async fn settle_batched_in_order(&mut self, hand: Vec<Delivery>) -> bool {
         let mut batched = Vec::new();
         let mut rest = hand.into_iter();

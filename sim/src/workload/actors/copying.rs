@@ -10,7 +10,7 @@ use crate::workload::context::Cx;
 use crate::workload::operations::{simple, transact};
 use crate::workload::plan::CopyingPlan;
 
-/// Not drained at the end of a run: see `all_features`.
+/// The source queue. Its `model-` prefix makes the end of a run delete it instead of draining it.
 pub(crate) const FROM: &str = "model-copied";
 pub(crate) const TO: &str = "model-copies";
 
@@ -30,7 +30,7 @@ pub(super) async fn run(cx: Cx, plan: CopyingPlan, mut rng: Rng) {
 async fn create(cx: &Cx) {
     for queue in [FROM, TO] {
         let queues = cx.client.queues();
-        // An existing queue is fine.
+        // Ignore the result, since the queue may already exist.
         drop(
             cx.management_call(
                 queue,
@@ -55,8 +55,8 @@ async fn publish(cx: &Cx, rng: &mut Rng) {
     drop(transact::call(cx, transaction).await);
 }
 
-/// Runs a copy, usually rate-limited so that it overlaps with others. It may be stopped or dropped
-/// halfway.
+/// Copies the source queue to the target, usually rate-limited so that copies overlap. The copy may
+/// be stopped or dropped halfway.
 async fn copy(cx: &Cx, rng: &mut Rng) {
     let mut copying = cx.client.copy(FROM, TO);
     if rng.percent(70) {

@@ -20,7 +20,8 @@ const BATCH_MAX: usize = 100;
 const WAIT: Duration = Duration::from_millis(500);
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Empties every site, and serves the workflows until the run ends.
+/// Empties the queues in every namespace and partition, and runs the workflows' workers until the
+/// simulation ends.
 pub(crate) async fn run(cx: Cx) {
     let plan = &cx.shared.plan;
     let draining = async {
@@ -78,8 +79,8 @@ async fn drain_queue(cx: &Cx, queue: &str) {
             }
             Err(NoDelivery::Nothing) => match simple::stat(cx, queue).await {
                 Ok(stat) if stat.length + stat.unseen == 0 => break,
-                // Too many consumers in a row crashed while holding these, and nothing else
-                // redrives them.
+                // These messages were parked after too many consumers in a row crashed while
+                // holding them. No other actor redrives them.
                 Ok(stat) if stat.parked > 0 => redrive(cx, queue).await,
                 Ok(_) => {}
                 Err(_) => return,
@@ -107,7 +108,7 @@ async fn redrive(cx: &Cx, queue: &str) {
             to_position: position,
             ..Selector::default()
         };
-        // The next stat shows the result.
+        // Ignore the result: the next statistics call shows whether messages are still parked.
         let _ = unpark::call(cx, queue, "default", &which, true, 0).await;
     }
 }

@@ -24,7 +24,7 @@ const FINAL_ATTEMPTS: u32 = 10;
 enum SessionEnd {
     /// The producer failed.
     Failed,
-    /// The plan calls for reopening the session.
+    /// The producer chose at random to reopen its session.
     Reopen,
     /// The workload is stopping.
     Over,
@@ -38,7 +38,7 @@ struct Producer {
     rng: Rng,
     /// Whether this process has created the queue.
     created: bool,
-    /// Whether `last_seq` reveals which of its own messages were stored.
+    /// Whether the session's `last_seq` reveals which of this producer's messages were stored.
     resolves: bool,
 }
 
@@ -73,7 +73,7 @@ pub(super) async fn run(cx: Cx, plan: ProducerPlan, outbox: Rc<RefCell<Outbox>>,
 }
 
 impl Producer {
-    /// Whether it has unconfirmed messages whose outcome it can still learn.
+    /// Whether the producer has unconfirmed messages whose outcome it can still learn.
     fn has_resolvable_messages(&self) -> bool {
         self.resolves && self.outbox.borrow().has_open()
     }
@@ -160,7 +160,7 @@ impl Producer {
     async fn end_session(&mut self, open: Open, left: SessionEnd) {
         match left {
             SessionEnd::Failed => drop(open),
-            // Abandons the sends in flight.
+            // Dropping the producer without closing it abandons the sends in flight.
             SessionEnd::Reopen if self.rng.percent(50) => drop(open),
             SessionEnd::Reopen => self.close(open).await,
             SessionEnd::Over => {

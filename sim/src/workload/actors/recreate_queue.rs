@@ -176,7 +176,7 @@ async fn settle_one(cx: &Cx, rng: &mut Rng, queue: &str, delivery: Delivery) {
     }
 }
 
-/// Settles one of the deliveries that it has been holding.
+/// Settles one of the deliveries that the actor has been holding.
 async fn settle(cx: &Cx, rng: &mut Rng, own: &mut Sessions) {
     if !own.hand.is_empty() {
         let at = rng.below(own.hand.len() as u64) as usize;

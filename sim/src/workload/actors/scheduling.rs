@@ -8,7 +8,8 @@ use crate::workload::context::Cx;
 use crate::workload::operations::simple;
 use crate::workload::plan::SchedulingPlan;
 
-/// Not drained at the end of a run: see `all_features`.
+/// The schedules' target queue. Its `model-` prefix makes the end of a run delete it instead of
+/// draining it.
 const QUEUE: &str = "model-scheduled";
 const SCHEDULES_MAX: usize = 3;
 
@@ -16,7 +17,7 @@ pub(super) async fn run(cx: Cx, plan: SchedulingPlan, mut rng: Rng) {
     let mut names: Vec<String> = Vec::new();
     while !cx.is_stopping() {
         match rng.below(10) {
-            // Firings that fall due before the queue exists wait for it.
+            // Create the queue late: schedules that fall due before it exists must wait for it.
             0 => drop(
                 cx.create_spread(QUEUE, u32::MAX, QueueSettings::default().into())
                     .await,

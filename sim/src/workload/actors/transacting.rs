@@ -14,7 +14,7 @@ use crate::workload::operations::{Delivery, simple, transact};
 /// Keys that all actors write.
 const SHARED: [&str; 3] = ["shared/0", "shared/1", "shared/2"];
 
-/// Commits a random transaction that acknowledges `hand`.
+/// Commits a random transaction that acknowledges the deliveries in `hand`.
 pub(super) async fn run(cx: &Cx, rng: &mut Rng, queue: &str, hand: &[Delivery]) {
     let mut transaction = cx.client.transaction();
     for delivery in hand {

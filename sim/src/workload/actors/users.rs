@@ -14,7 +14,7 @@ use crate::workload::operations::{simple, update_user};
 use crate::workload::plan::UsersPlan;
 use crate::world::{GUEST, ROOT};
 
-/// Not drained at the end of a run: see `all_features`.
+/// This actor's queue. Its `model-` prefix makes the end of a run delete it instead of draining it.
 const QUEUE: &str = "model-guest";
 const TAPPED: &str = "model-tapped";
 const COPIES: &str = "model-tap-copies";
@@ -126,8 +126,8 @@ async fn delete_shop(cx: &Cx) -> Result<(), Answer> {
     simple::delete_namespace(cx, SHOP).await.and(gone)
 }
 
-/// Lets the guest forward from a queue, and then revokes a permission that this needs. The model
-/// checks what is forwarded.
+/// Lets the guest user set up a forward rule, and then revokes a permission that the rule needs.
+/// The reference model checks what is forwarded.
 async fn forward_then_revoke(cx: &Cx, guest: &Cx, rng: &mut Rng) -> Result<(), Answer> {
     let needed = [Permission::Publish, Permission::Peek, Permission::Manage];
     drop(simple::create_user(cx, ROOT, vec![Grant::admin()]).await);

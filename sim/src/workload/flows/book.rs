@@ -26,18 +26,18 @@ use crate::violation::{Sort, Violation};
 use crate::workload::context;
 use crate::workload::runs::Ledger;
 
-/// What an item does.
+/// The kind of a work item that the workload submits and tracks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// A message for the journal.
+    /// A message published to the journal queue, which is ordered by key.
     Entry {
         key: u64,
     },
-    /// A transaction that publishes to the ledger.
+    /// A transaction that publishes to the ledger queue.
     Transfer {
         key: Option<u64>,
     },
-    /// An order, whose worker publishes to the ledger.
+    /// A message in the orders queue, whose handler publishes to the ledger queue.
     Step {
         key: u64,
         writes: bool,
@@ -45,7 +45,7 @@ pub(super) enum Kind {
     FanIn {
         children: u32,
     },
-    /// A long wait does not time out during a run.
+    /// A wait for an event. With `is_long`, it does not time out during the simulation.
     Wait {
         is_long: bool,
     },
@@ -56,7 +56,7 @@ pub(super) enum Kind {
 enum Outcome {
     Unknown,
     Refused,
-    /// It was committed, but its messages had not arrived.
+    /// The request was committed, but its messages had not yet reached their target partitions.
     InTransit,
     ConfirmedAt(Duration),
 }
@@ -89,14 +89,14 @@ struct Place {
 struct Item {
     kind: Kind,
     began: Duration,
-    /// The partitions where it starts and ends. `None`: it may use any.
+    /// The partitions in which the work item starts and ends. `None` means that it may use any.
     route: Option<[u32; 2]>,
     outcome: Outcome,
-    /// The outcome of its signal, once that is sent.
+    /// The outcome of signalling the item's event, once the signal is sent.
     signal: Option<Outcome>,
-    /// Its messages that a worker has been given, by child.
+    /// Where each of the item's messages that reached a worker is stored, by fan-in child number.
     inputs: BTreeMap<u32, Place>,
-    /// Its last message, once a consumer has been given it.
+    /// Where the item's final message is stored, once a consumer has received it.
     output: Option<Place>,
     is_acknowledged: bool,
     /// Whether an operator has accepted the loss of data that this item depends on.
@@ -124,19 +124,21 @@ impl Item {
     }
 }
 
-/// All items, and what operators have done to their queues.
+/// The records of all work items, and of the operator's changes to their queues.
 #[derive(Debug, Default)]
 pub(crate) struct Pages {
     items: Vec<Item>,
     violations: Vec<Violation>,
-    /// The ledger's partition count, or 1 if it is unpartitioned.
+    /// The ledger queue's partition count, or 1 if it is unpartitioned.
     pub(crate) ledger_partitions: u32,
-    /// The partitions of the ledger that nobody consumes, by the number of the fault.
+    /// The ledger queue's partitions whose consumers are stalled, by the number of the fault that
+    /// stalls each.
     pub(crate) stalled: BTreeMap<usize, u32>,
-    /// When the ledger was last created. Earlier messages may have been deleted with it.
+    /// When the ledger queue was last created. Earlier messages may have been deleted with its
+    /// predecessor.
     pub(crate) ledger_since: Duration,
-    /// The queues' number of partitions, if the cluster may be too old for fan-ins and events that
-    /// span them.
+    /// The queues' partition count, if each fan-in or event must stay within one partition because
+    /// the cluster's format version may be too old.
     pub(crate) local_joins: Option<u32>,
     /// The partitions that are losing data.
     losing: BTreeSet<u32>,
@@ -157,7 +159,7 @@ impl Book {
 }
 
 impl Pages {
-    /// Records a new item, and returns its number.
+    /// Records a new work item, and returns its number.
     pub(super) fn begin(&mut self, kind: Kind, route: Option<[u32; 2]>) -> usize {
         let mut item = Item {
             kind,
@@ -175,7 +177,7 @@ impl Pages {
         self.items.len() - 1
     }
 
-    /// The name of an item's fan-in or event, which is also the key of its messages.
+    /// The name of a work item's fan-in or event, which is also the key of its messages.
     pub(super) fn name(&self, item: usize) -> String {
         let is_usable = |name: &String| {
             self.local_joins
@@ -222,8 +224,8 @@ impl Pages {
             true => *item.inputs.entry(child).or_insert(place),
             false => *item.output.get_or_insert(place),
         };
-        // A ledger that was created again may have another count, so the predicted partition is
-        // outdated.
+        // A recreated ledger queue may have another partition count, so replace the predicted
+        // target partition with the actual one.
         if let Some([source, _]) = item.route
             && !is_input
             && item.uses_ledger()
@@ -251,7 +253,7 @@ impl Pages {
         }
     }
 
-    /// Records that the acknowledgement of an item's last message was confirmed.
+    /// Records that the acknowledgement of a work item's final message was confirmed.
     pub(super) fn record_ack(&mut self, item: usize) {
         if std::mem::replace(&mut self.items[item].is_acknowledged, true) {
             self.record_violation(
@@ -357,7 +359,7 @@ impl Pages {
         }
     }
 
-    /// The violations found while the items ran.
+    /// The violations found while the work items ran.
     pub(crate) fn violations(&self) -> Vec<Violation> {
         [&self.violations, self.runs.violations()].concat()
     }
@@ -379,7 +381,7 @@ impl Pages {
             + self.runs.finished_count(before)
     }
 
-    /// Reports items that began before `before` and must still finish, at most one per check.
+    /// Reports unfinished work items that began before `before`, at most one per check.
     pub(crate) fn unfinished_violations(&self, before: Duration) -> Vec<Violation> {
         let mut first = BTreeMap::new();
         for (number, item) in self
@@ -401,8 +403,8 @@ impl Pages {
             .collect()
     }
 
-    /// The items of a period that use the ledger and none of these partitions, and were not
-    /// refused.
+    /// The work items of `period` that use the ledger queue, avoid the `impaired` partitions and
+    /// were not refused.
     fn healthy_items(&self, period: &Range<Duration>, impaired: &BTreeSet<u32>) -> Vec<usize> {
         let is_healthy = |item: &Item| {
             period.contains(&item.began)
@@ -415,7 +417,8 @@ impl Pages {
             .collect()
     }
 
-    /// Reports the first healthy item that has not finished, and the first that is unconfirmed.
+    /// Among the work items that avoid the `impaired` partitions, reports the first that is
+    /// unfinished and the first that is unconfirmed.
     pub(crate) fn progress_violations(
         &mut self,
         period: &Range<Duration>,
@@ -446,7 +449,8 @@ impl Pages {
         unfinished.into_iter().chain(unconfirmed).collect()
     }
 
-    /// Records the ledger's new partition count. Its unfinished items may get other targets.
+    /// Records the ledger queue's new partition count. Unfinished work items may now end in other
+    /// partitions.
     pub(crate) fn raise_ledger(&mut self, partitions: u32) {
         self.ledger_partitions = partitions;
         let unfinished = self
@@ -471,7 +475,7 @@ impl Pages {
         self.runs.end_data_loss();
     }
 
-    /// The number of items that each check examined.
+    /// The number of work items that each check examined.
     pub(crate) fn counts_by_check(&self) -> Counts {
         let mut counts = Counts::from([("flow-progress".to_owned(), self.checked_for_progress)]);
         counts.extend(["flow-once", "fan-in", "signal"].map(|check| (check.to_owned(), 0)));

@@ -22,18 +22,18 @@ use super::runs;
 use crate::plan::Layout;
 use crate::seed::Rng;
 
-/// The queue that steps consume.
+/// The queue of orders, each of which a worker handles in one transaction.
 pub(crate) const ORDERS: &str = "flow-orders";
-/// The queue that steps publish to. It is short, has fewer partitions than the others, and
-/// operators change it.
+/// The queue that order handlers publish to. It has a low length limit and fewer partitions than
+/// the others, and the operator recreates and repartitions it.
 pub(crate) const LEDGER: &str = "flow-ledger";
-/// The children of fan-ins, and the steps that wait for events.
+/// The queue for the children of fan-ins, and for the messages whose handlers wait for events.
 const PARTS: &str = "flow-parts";
 /// A second queue for the children of fan-ins. It is never partitioned.
 const EXTRAS: &str = "flow-extras";
-/// The continuations of fan-ins and events.
+/// The queue that receives a message when a fan-in completes or a wait for an event ends.
 const RESULTS: &str = "flow-results";
-/// Ordered by key, and published to in many ways.
+/// A queue that is ordered by key, and that both producers and transactions publish to.
 const JOURNAL: &str = "flow-journal";
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -50,9 +50,9 @@ pub(crate) enum Duty {
 /// The body of every message.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 struct Note {
-    /// The number of its item in the book.
+    /// The number of the work item that the message belongs to.
     item: usize,
-    /// Which child of a fan-in it is.
+    /// The message's index among the children of its fan-in.
     child: u32,
 }
 
@@ -91,8 +91,8 @@ fn subscription(order: DeliveryOrder) -> SubscriptionSettings {
     }
 }
 
-/// Creates all queues except the ledger. The first queue's partition count is the one that may use
-/// local keys.
+/// Creates all workflow queues except the ledger queue. Order matters: only queues with the same
+/// partition count as the first may use local KV keys.
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
     let queues = client.queues();
     for name in [ORDERS, PARTS, EXTRAS, RESULTS, JOURNAL] {

@@ -17,7 +17,7 @@ const WORKER_TIMEOUT: Duration = Duration::from_secs(30);
 const HANDLERS: usize = 3;
 const FREED_ONE_IN: usize = 4;
 const SHORT_WAIT: Duration = Duration::from_millis(500);
-/// Longer than any clock jump, and shorter than an event's retention.
+/// An event timeout that is longer than any clock jump, and shorter than an event's retention.
 const LONG_WAIT: Duration = Duration::from_secs(5 * 24 * 60 * 60);
 
 /// Runs all workers and consumers of the workflows. Never returns.
@@ -25,7 +25,7 @@ pub(in crate::workload) async fn serve(cx: &Cx) {
     let book = &cx.shared.book;
     let partitions = cx.shared.plan.layout.partitions;
     let workers = [ORDERS, PARTS, EXTRAS].map(|queue| work(&cx.client, book, queue));
-    // The journal's credit of 1 has to rotate among the partitions.
+    // The journal's consumer gets a credit of 1, to test that credit rotates among the partitions.
     let results = Sink {
         client: cx.client.clone(),
         book,
@@ -108,7 +108,7 @@ fn handle(job: &Job<Note>, book: &Book) -> Transaction {
     }
 }
 
-/// Acknowledges the last messages of items.
+/// A consumer that acknowledges the final message of each work item.
 struct Sink<'a> {
     client: Client,
     book: &'a Book,
@@ -133,7 +133,8 @@ impl Sink<'_> {
         self.queue != LEDGER || partition < pages.ledger_partitions && !is_stalled
     }
 
-    /// Frees some finished names, from any partition. The replay checks the results.
+    /// For some finished work items, deletes the fan-in or event through an arbitrary partition, so
+    /// that its name can be reused. The log replay checks the results.
     async fn free_name(&self, item: usize) {
         if self.queue != RESULTS || !item.is_multiple_of(FREED_ONE_IN) {
             return;

@@ -1,4 +1,4 @@
-//! Starts the items of work. Each runs in a task of its own, so one that waits does not delay the
+//! Submits the work items. Each runs in its own task, so that a blocked one does not delay the
 //! next.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ pub(super) fn key(number: u64) -> String {
     format!("k{number}")
 }
 
-/// The context that every item needs.
+/// The shared state needed to submit work items.
 #[derive(Clone)]
 struct Submitter {
     client: Client,
@@ -129,7 +129,7 @@ impl Submitter {
         self.book.open().record_submit_result(item, &result);
     }
 
-    /// The signal comes before the wait, during it or after its timeout.
+    /// Starts a wait for an event, and signals it before the wait, during it or after its timeout.
     async fn wait(&self, rng: &mut Rng) {
         let item = self.book.open().begin(
             Kind::Wait {
@@ -167,7 +167,8 @@ impl Submitter {
         futures::join!(Box::pin(start), Box::pin(signal));
     }
 
-    /// Publishes through any partition, and then directly with the same key.
+    /// Tests per-key order: repeatedly publishes to the journal queue through an arbitrary
+    /// partition, and then directly with the same key.
     async fn keep_journal(&self, cx: &Cx, mut rng: Rng) {
         let mut direct = None;
         let mut named = None;
@@ -213,7 +214,8 @@ impl Submitter {
         self.book.open().record_submit_result(item, &result);
     }
 
-    /// A producer is opened again after an error. A named one publishes through partition 0.
+    /// Publishes one message to the journal queue, reopening the producer after an error. A
+    /// producer with a named session publishes through partition 0.
     async fn produce(
         &self,
         open: &mut Option<Producer<Note, Json>>,

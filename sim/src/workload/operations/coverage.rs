@@ -171,7 +171,7 @@ const USED: &[(&str, &[&str])] = &[
     ("Op::Unpark", &["unpark"]),
     ("Op::Transact", &["transact"]),
     ("Op::Tick", &[]), // clients cannot request it: the leader proposes it
-    // The leader proposes it for a new member: see `faults/process/remove.rs`.
+    // The leader proposes this command for a new member: see `faults/process/remove.rs`.
     ("Op::GiveNodeIds", &[]),
     ("Op::BeginEpoch", &[]), // written by a forced recovery: see `quorate_raft::recover`
     ("Op::RaiseVersion", &["raise_version"]),

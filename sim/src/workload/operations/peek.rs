@@ -7,7 +7,7 @@ use crate::history::{Answer, Call};
 use crate::seed::Rng;
 use crate::workload::context::Cx;
 
-/// Draws a peek within the range of positions that the actor last saw.
+/// Draws a peek request within the range of positions that the actor last saw.
 pub(crate) fn sample(rng: &mut Rng, seen: Option<&QueueStat>) -> Peek {
     let (first, last) = seen.map_or((0, 0), |stat| (stat.first_position, stat.last_position));
     let from_position = match rng.below(4) {

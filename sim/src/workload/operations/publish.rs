@@ -11,7 +11,7 @@ use crate::workload::body;
 use crate::workload::context::Cx;
 use crate::workload::outbox::{Fate, Outbox, SentMessage};
 
-/// A new message, with a body of a length between two bounds.
+/// Draws a new message whose body length is within the range `bytes`.
 pub(crate) fn sample(cx: &Cx, rng: &mut Rng, bytes: (u64, u64)) -> SentMessage {
     let bytes = rng.magnitude(bytes.0, bytes.1) as usize;
     SentMessage {

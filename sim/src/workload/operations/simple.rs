@@ -137,7 +137,7 @@ pub(crate) async fn delete_user(cx: &Cx, user: &str) -> Result<(), Answer> {
         .await
 }
 
-/// Ends a consumer's session, which its attach identifies in the log.
+/// Ends a consumer's session. The checks find the session in the log through its attach call.
 pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(), Answer> {
     cx.call(
         Call::Detach {
@@ -149,7 +149,7 @@ pub(crate) async fn detach(cx: &Cx, queue: &str, consumer: Consumer) -> Result<(
     .await
 }
 
-/// Asks why a subscription delivers no messages, or no more.
+/// Asks why a subscription is not delivering messages.
 pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answer> {
     cx.management_call(
         queue,
@@ -159,7 +159,7 @@ pub(crate) async fn explain(cx: &Cx, queue: &str, name: &str) -> Result<(), Answ
     .await
 }
 
-/// Reads a key of the KV. It has no log entry, but its response includes the index at which it was
+/// Reads a KV key. The read has no log entry, but its response includes the index at which it was
 /// served.
 pub(crate) async fn get_kv(cx: &Cx, key: &str) -> Result<Snapshot, Answer> {
     let state = cx.client.kv();
@@ -336,7 +336,8 @@ pub(crate) async fn show_namespace(cx: &Cx, name: &str) -> Result<(), Answer> {
         .await
 }
 
-/// Shows a queue. It has no log entry, but its statistics include the index at which it was served.
+/// Shows a queue. The read has no log entry, but its response includes the index at which it was
+/// served.
 pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
     let queues = cx.client.queues();
     let work = queues.show(queue);
@@ -348,8 +349,8 @@ pub(crate) async fn show_queue(cx: &Cx, queue: &str) -> Result<(), Answer> {
         .map(drop)
 }
 
-/// Counts a queue's messages. It has no log entry, but its response includes the index at which it
-/// was served.
+/// Counts a queue's messages. The read has no log entry, but its response includes the index at
+/// which it was served.
 pub(crate) async fn stat(cx: &Cx, queue: &str) -> Result<QueueStat, Answer> {
     let queues = cx.client.queues();
     let work = queues.stat(queue, "");

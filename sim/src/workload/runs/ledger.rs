@@ -1,4 +1,4 @@
-//! Records what became of each run, and checks:
+//! Records what became of each workflow run, and checks:
 //!
 //! | Check | Holds |
 //! |---|---|
@@ -31,11 +31,11 @@ struct Record {
     confirmed_at: Option<Duration>,
     is_cancel_sent: bool,
     is_cancel_confirmed: bool,
-    /// The run that started this one as a child.
+    /// The workflow run that started this one as a child.
     parent: Option<usize>,
-    /// The first UUID that the run generated, once its code has begun.
+    /// The first UUID that the workflow run generated, once its code has begun.
     identity: Option<String>,
-    /// What the run's code saw after each action.
+    /// The result that the workflow's code saw after each action of its script.
     seen: BTreeMap<usize, String>,
     /// The id of each local step or undo that has begun its work.
     attempted: BTreeMap<(usize, bool), String>,
@@ -43,30 +43,30 @@ struct Record {
     succeeded: Vec<usize>,
     /// The steps whose undo has begun, in order.
     undone: Vec<usize>,
-    /// The partition and position of each of its messages.
+    /// The partition and position of each message that the workflow run published.
     mail: BTreeMap<Note, (u32, u64)>,
     confirmed_signals: BTreeSet<usize>,
-    /// The action that has received each signal.
+    /// For each signal, the index of the script action that received it.
     received: BTreeMap<Note, usize>,
-    /// The final state that the result of the run's code implies.
+    /// The final state that the workflow run should reach, given what its code returned.
     ending: Option<RunState>,
     is_finished: bool,
     /// Whether an operator has accepted the loss of data that this run may depend on.
     is_void: bool,
 }
 
-/// All runs, by their number.
+/// The records of all workflow runs, by number.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     runs: Vec<Record>,
     violations: Vec<Violation>,
-    /// How often an operator has accepted data loss. Later runs get new keys, because a damaged run
-    /// may hold its own.
+    /// How often an operator has accepted data loss. Later workflow runs get new ordering keys,
+    /// because a damaged run may block its key.
     losses: u32,
     is_losing: bool,
-    /// At a quota, a step's transaction may be refused after its function has run.
+    /// Whether quotas apply. If so, a step's transaction may be refused after its function has run.
     pub(crate) has_quotas: bool,
-    /// The last run whose state was read.
+    /// The number of the workflow run whose state was polled last.
     watched: usize,
 }
 
@@ -75,7 +75,7 @@ impl Record {
         (self.confirmed_at.is_some() || self.identity.is_some()) && !self.is_void
     }
 
-    /// Describes what has yet to happen for this run, if anything.
+    /// Describes what has yet to happen for this workflow run, if anything.
     fn missing(&self, run: usize) -> Option<Finding> {
         if !self.is_finished {
             return Some(("run-lost", "never ends".into()));
@@ -130,7 +130,7 @@ impl Record {
 }
 
 impl Ledger {
-    /// Returns the new run's number.
+    /// Records a new workflow run, and returns its number.
     pub(super) fn register(&mut self, key: Option<u64>) -> usize {
         self.runs.push(Record {
             key: key
@@ -187,7 +187,8 @@ impl Ledger {
 
     fn check_order(&mut self, run: usize) {
         let own = &self.runs[run];
-        // A cancelled run can end while a worker that has lost its lease begins it.
+        // A run must wait for the unfinished earlier runs of its key. Cancelled runs are exempt:
+        // one can end while a worker that has lost its lease is only beginning it.
         let blocks = |(number, other): (usize, &Record)| {
             let is_ahead =
                 other.identity.is_some() || other.confirmed_at.is_some_and(|at| at <= own.began);
@@ -267,7 +268,8 @@ impl Ledger {
     pub(super) fn record_delivery(&mut self, note: Note, place: (u32, u64)) {
         let (Note::Effect { run, .. } | Note::Call { run, .. } | Note::Signal { run, .. }) = note;
         let record = &mut self.runs[run];
-        // A relayed repeat of a signal is reported as unread if it arrives after the run's end.
+        // Signals may appear twice: a relayed duplicate that arrives after the run's end is
+        // reported as unread.
         let is_signal = matches!(note, Note::Signal { .. });
         if *record.mail.entry(note).or_insert(place) != place && !is_signal {
             self.record_violation("run-effects", run, format!("has published {note:?} twice"));
@@ -283,7 +285,7 @@ impl Ledger {
         }
     }
 
-    /// The next runs that may have finished, taking turns.
+    /// Picks up to `most` workflow runs that may have finished, in round-robin order.
     pub(super) fn next_to_watch(&mut self, most: usize) -> Vec<(usize, RunId)> {
         let may_be_over = |run: &usize| {
             let record = &self.runs[*run];
@@ -341,21 +343,21 @@ impl Ledger {
         &self.violations
     }
 
-    /// What the runs that began before `before` still lack.
+    /// For each workflow run that began before `before`, what has yet to happen.
     fn missing(&self, before: Duration) -> impl Iterator<Item = (usize, Option<Finding>)> {
         let all = self.runs.iter().enumerate();
         let due = all.filter(move |(_, record)| record.began < before && record.must_finish());
         due.map(|(run, record)| (run, record.missing(run)))
     }
 
-    /// How many runs that began before `before` are complete.
+    /// How many workflow runs that began before `before` are complete.
     pub(crate) fn finished_count(&self, before: Duration) -> usize {
         self.missing(before)
             .filter(|(_, missing)| missing.is_none())
             .count()
     }
 
-    /// Reports the first run that began before `before`, and is incomplete.
+    /// Reports the first incomplete workflow run that began before `before`.
     pub(crate) fn unfinished_violation(&self, before: Duration) -> Option<Violation> {
         let (run, (check, what)) = self
             .missing(before)
@@ -363,7 +365,8 @@ impl Ledger {
         Some(self.violation(check, run, what))
     }
 
-    /// Exempts all runs until [`Ledger::end_data_loss`], because each may use any partition.
+    /// Exempts all workflow runs from the checks until [`Ledger::end_data_loss`], because each may
+    /// use any partition.
     pub(crate) fn begin_data_loss(&mut self) {
         self.runs
             .iter_mut()

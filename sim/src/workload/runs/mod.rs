@@ -24,12 +24,13 @@ use crate::plan::Layout;
 use script::{Note, Script};
 
 const WORKFLOW: &str = "flow-runs";
-/// The queue for the messages of queue steps, those that local steps publish, and unread signals.
+/// The queue that receives everything that workflow runs publish: requests for remote steps,
+/// messages from local steps, and unread signals.
 const MAIL: &str = "flow-run-mail";
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
 const SLOW_STEP: Duration = Duration::from_millis(600);
-/// How many runs are read in one round.
+/// How many workflow runs are polled in one round.
 const WATCHED_MAX: usize = 8;
 
 pub(crate) async fn create_queues(client: &Client, layout: &Layout) -> Result<(), Error> {
@@ -119,7 +120,7 @@ async fn handle_mail(job: Job<Note>, book: Book) -> Transaction {
     }
 }
 
-/// Reads the states of the runs that may have ended, and looks for parked ones.
+/// Polls the states of the workflow runs that may have ended, and looks for parked ones.
 async fn watch(client: &Client, book: &Book) {
     let workflow = client.workflow_ref::<Script, usize>(WORKFLOW);
     loop {

@@ -1,4 +1,5 @@
-//! What a run does. Its input is a script, which one workflow interprets.
+//! Random scripts of steps, waits and child runs. One workflow interprets the script that it gets
+//! as its input.
 
 use std::future::IntoFuture as _;
 use std::time::Duration;
@@ -15,7 +16,7 @@ pub(super) const EVENT: &str = "ping";
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Script {
-    /// The run's number in the ledger.
+    /// The workflow run's number in the checker's `Ledger`.
     pub(super) run: usize,
     pub(super) actions: Vec<Action>,
     /// Whether the run fails after its last action.
@@ -26,11 +27,12 @@ pub(super) struct Script {
 pub(super) enum Action {
     /// Parallel local steps, each with an undo.
     Steps(Vec<Local>),
-    /// A step on a queue, whose failure is caught.
+    /// A step that a queue's worker executes. The workflow catches its failure.
     Call {
         fails: bool,
     },
-    /// A step on a queue that loses a race against a sleep, and may outlast its run.
+    /// A step that a queue's worker executes. It loses a race against a sleep, and may outlast its
+    /// workflow run.
     SlowCall,
     Child(Box<Script>),
     Sleep {
@@ -43,8 +45,8 @@ pub(super) enum Action {
     Race {
         sleep_ms: u64,
     },
-    /// Waits for an event, then races a sleep until that event's time against the next event, which
-    /// may have the same time.
+    /// Waits for an event, then races a sleep that is due at that event's timestamp against the
+    /// next event, which may have the same timestamp.
     Tie,
 }
 
@@ -235,7 +237,7 @@ impl Context {
                 let until = run.sleep_until(run.now());
                 let slept = until.map(|slept| slept.map(|()| "slept".to_owned()));
                 let winner = run.any([slept.boxed(), event(None).boxed()]).await?;
-                // The run is replayed after this.
+                // This sleep forces a replay, which must pick the same winner.
                 sleep(300).await.map(|_| winner)
             }
             Action::Race { sleep_ms } => {

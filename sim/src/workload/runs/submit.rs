@@ -1,5 +1,5 @@
-//! Starts, signals and cancels runs. Each has a task of its own, so one that waits does not delay
-//! the next.
+//! Starts, signals and cancels workflow runs. Each has its own task, so that a blocked one does not
+//! delay the next.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::workload::flows::Book;
 const TIMEOUT: Duration = Duration::from_secs(8);
 const RUN_EVERY_MS: (u64, u64) = (150, 600);
 const KEYS: u64 = 4;
-/// How many tasks signal a run.
+/// How many tasks signal one workflow run.
 const SIGNALS_MAX: usize = 2;
 /// Signals, cancellations and repeated starts come within this time after the start.
 const FOLLOW_UP_MS: u64 = 1500;
@@ -98,7 +98,7 @@ impl Submitter {
                 let signal = self.workflow.signal(id.clone(), event(nth), &value);
                 (vec![nth], signal.await.is_ok())
             } else {
-                // The signals of one transaction have the same time.
+                // Send two signals in one transaction, so that they have the same timestamp.
                 let both = vec![nth, nth + SIGNALS_MAX];
                 let all = both.iter().fold(self.client.transaction(), |all, nth| {
                     all.signal_run(&self.workflow, id.clone(), event(*nth), &note(*nth))
