@@ -254,7 +254,8 @@ async fn attach(client: &Client, subscription: &str) -> Consumer<Bytes, Raw> {
     consumer.attach().await.expect("a consumer")
 }
 
-/// Reserves its input, and returns the value of the event `payment`.
+/// A workflow that runs the step `reserve`, then waits for the event `payment` and returns its
+/// value.
 pub fn checkout(client: &Client) -> Workflow<Value, Value> {
     client.workflow("checkout", |run: Run, order: Value| async move {
         run.step(

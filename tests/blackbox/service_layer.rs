@@ -54,7 +54,7 @@ impl Listener for NullTransport {
     }
 }
 
-/// The error type for malformed requests in this test's stand-in for a protocol edge.
+/// The error for malformed requests in this test's stand-in for a protocol listener.
 #[derive(Debug, PartialEq)]
 struct Malformed;
 
@@ -299,7 +299,7 @@ fn service_layer_can_be_called_in_process_without_grpc_or_http() {
     crate::harness::runtime().block_on(in_time);
 }
 
-/// A consumer calculates the end of its leases from this time.
+/// A consumer calculates when its leases end from the timestamp that it gets on attaching.
 #[test]
 fn consumer_attaching_right_after_a_node_restart_gets_an_up_to_date_timestamp() {
     let dir = tempfile::TempDir::new().expect("a directory");
@@ -368,8 +368,8 @@ impl Clock for SteppedClock {
     }
 }
 
-/// The first leader after an outage sees the same jump, but records it too quickly for a test to
-/// observe.
+/// The first leader after an outage sees a similar clock jump, but records it too quickly for a
+/// test to observe.
 #[test]
 fn key_expiry_and_message_age_reflect_a_forward_clock_jump_immediately() {
     let dir = tempfile::TempDir::new().expect("a directory");

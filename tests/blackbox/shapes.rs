@@ -522,19 +522,20 @@ fn every_json_command_has_a_pinned_schema() {
         .iter()
         .map(|(verb, _, _)| (*verb).to_owned())
         .collect();
-    // A healthy cluster rejects it, so `lost_majority.rs` checks its shape.
+    // A healthy cluster rejects this command, so `lost_majority.rs` checks its output.
     pinned.insert("cluster recover apply".into());
-    // `shard show` prints what `cluster status` does. `shards/` has the shapes of the others.
+    // `shard show` has the same output as `cluster status`. The tests in `shards/` check the other
+    // three.
     pinned.extend(["shard show", "shard move", "shard unpin", "shard refound"].map(Into::into));
-    // `definitions.rs` has these.
+    // `definitions.rs` checks the output of these commands.
     pinned.extend(["export".into(), "import".into()]);
-    // It prints the run's own JSON.
+    // This command prints the workflow run's own result, which has no fixed shape.
     pinned.insert("workflow result".into());
-    // `user_chaos.rs` has this.
+    // `user_chaos.rs` checks this command's output.
     pinned.insert("chaos".into());
-    // `tests/kafka/protocol` has these.
+    // `tests/kafka/protocol` checks the output of these commands.
     pinned.extend(["groups".into(), "transactions".into()]);
-    // `tests/relays` has the first. The others print only logs.
+    // `tests/relays` checks the output of `outbox init`. The other two print only logs.
     pinned.extend(["outbox init", "outbox run", "push"].map(Into::into));
     assert_eq!(found, pinned);
 }

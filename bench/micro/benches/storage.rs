@@ -108,7 +108,7 @@ fn appending(c: &mut Criterion) {
                             .wait_durable(last.map_or(0, |id| id.index))
                             .await
                             .expect("the disk works");
-                        // Purge, so that the log reuses its pages.
+                        // Purge the log, so that it reuses its disk space.
                         let _ = disk.log.purge(LogId {
                             term: 1,
                             node: 1,

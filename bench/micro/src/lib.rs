@@ -104,7 +104,7 @@ fn publish_by(producer: u64, n: u64, messages: u32, body_bytes: usize) -> Op {
     })
 }
 
-/// Acknowledges the messages of the `n`th publish.
+/// A command that acknowledges the messages of the `n`th publish.
 pub fn ack(n: u64) -> Op {
     let first = n * u64::from(MESSAGES) + 1;
     let outcome = Outcome::Ack.into();

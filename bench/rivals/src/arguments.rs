@@ -53,7 +53,7 @@ pub enum Kind {
     Nats,
 }
 
-/// The load of a run.
+/// The producers, consumers and message sizes of one benchmark run.
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub struct LoadArgs {
     /// How many producers

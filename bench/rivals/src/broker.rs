@@ -7,7 +7,8 @@ use futures::future::BoxFuture;
 use quorate_load::{Broker, Load};
 use serde_json::Value;
 
-/// A pending publish confirmation, for clients whose future type cannot be named.
+/// A pending publish confirmation. It is boxed because some client libraries' future types cannot
+/// be named.
 pub type Confirm = BoxFuture<'static, Result<()>>;
 
 /// A three-node cluster and the one queue that a run uses. Nodes are numbered from 0. Each producer

@@ -77,7 +77,7 @@ async fn run<C: Cluster>(cluster: C, args: &Args) -> Result<Value> {
         Work::Pipeline => flow::pipeline(&cluster, load, pids).await,
         Work::Drain => flow::drain(&cluster, load, args.load.messages, pids).await,
         Work::Transact => cluster.transact(load, args.load.batch, pids).await,
-        // These skip deleting the queue: the cluster loses a node and is discarded.
+        // These benchmarks do not delete the queue: the cluster loses a node and is discarded.
         Work::Gap => return gap::run(&cluster, load, pids, Signal::KILL).await,
         Work::Silence => return gap::run(&cluster, load, pids, Signal::STOP).await,
     }?;

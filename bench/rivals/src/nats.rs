@@ -20,12 +20,12 @@ use crate::broker::{Cluster, Confirm};
 
 /// Messages that one pull asks for.
 const PREFETCH: usize = 256;
-/// Maximum deliveries taken at once.
+/// The most deliveries that a consumer takes at once.
 const CHUNK: usize = 64;
 /// The limit on unacknowledged messages across all consumers. The default of 1,000 would starve
 /// them.
 const ACK_PENDING: i64 = 20_000;
-/// Longer than a confirmation takes at full load.
+/// The timeout for a publish confirmation. It is longer than one takes at full load.
 const ACK_TIMEOUT: Duration = Duration::from_secs(30);
 const DURABLE: &str = "workers";
 /// How many times to try while a new cluster elects its JetStream metadata leader.
@@ -166,7 +166,7 @@ impl Cluster for Nats {
     }
 }
 
-/// See [`Producer`].
+/// Implements the load generator's [`Producer`] for NATS.
 pub struct Publisher {
     context: Context,
     subject: String,
@@ -193,7 +193,7 @@ impl Producer for Publisher {
     }
 }
 
-/// See [`Consumer`].
+/// Implements the load generator's [`Consumer`] for NATS.
 pub struct Subscriber {
     context: Context,
     messages: ReadyChunks<consumer::pull::Stream>,

@@ -14,7 +14,7 @@ use crate::broker::Cluster;
 
 /// Maximum unacknowledged messages per consumer.
 const CREDIT: u32 = 256;
-/// Maximum deliveries taken at once.
+/// The most deliveries that a consumer takes at once.
 const CHUNK: usize = 64;
 
 /// A Quorate cluster and the queue to measure.
@@ -95,7 +95,7 @@ impl Cluster for Quorate {
     }
 }
 
-/// See [`Producer`].
+/// Implements the load generator's [`Producer`] for Quorate.
 pub struct Publisher(quorate_client::Producer<Bytes, Raw>);
 
 impl Producer for Publisher {
@@ -112,7 +112,7 @@ impl Producer for Publisher {
     }
 }
 
-/// See [`Consumer`].
+/// Implements the load generator's [`Consumer`] for Quorate.
 pub struct Subscriber(quorate_client::Consumer<Bytes, Raw>);
 
 /// Acknowledgements count when they are submitted, as for the other brokers.

@@ -23,7 +23,7 @@ use crate::step;
 
 /// Maximum unacknowledged messages per consumer.
 const PREFETCH: u16 = 256;
-/// Maximum deliveries taken at once.
+/// The most deliveries that a consumer takes at once.
 const CHUNK: usize = 64;
 /// The delivery mode of durable messages.
 pub const PERSISTENT: u8 = 2;
@@ -141,7 +141,7 @@ impl Cluster for RabbitMq {
     }
 }
 
-/// See [`Producer`].
+/// Implements the load generator's [`Producer`] for RabbitMQ.
 pub struct Publisher {
     connection: Connection,
     channel: Channel,
@@ -179,7 +179,7 @@ impl Producer for Publisher {
     }
 }
 
-/// See [`Consumer`].
+/// Implements the load generator's [`Consumer`] for RabbitMQ.
 pub struct Subscriber {
     connection: Connection,
     /// The channel that the deliveries arrive on.
@@ -206,7 +206,7 @@ impl Consumer for Subscriber {
     }
 
     async fn ack(&mut self, batch: &mut Vec<Delivery>) -> Result<()> {
-        // Concurrently, since each ack waits until its frame is written.
+        // Send the acks concurrently, since each waits until its frame is written.
         let tags = batch.drain(..).map(|delivery| delivery.delivery_tag);
         try_join_all(tags.map(|tag| self.channel.basic_ack(tag, BasicAckOptions::default())))
             .await?;

@@ -1,4 +1,4 @@
-//! Skips the time in which a cluster only waits.
+//! Advances the clock past periods in which a test cluster only waits for timers.
 
 use std::io;
 use std::time::Duration;
@@ -10,14 +10,15 @@ use tokio::time::{Instant, sleep};
 use crate::nodes::{Nodes, leases};
 
 const POLL: Duration = Duration::from_millis(5);
-/// How long the workers of a test get to take a message, before time is skipped.
+/// How long a test's workers get to take a message before the clock is advanced.
 const IDLE: Duration = Duration::from_millis(100);
-/// A run that waits without a timeout is due after the longest possible delay.
+/// Timers further away than this are not skipped to. A workflow run that waits without a timeout
+/// has a timer at the longest possible delay.
 const SKIP_MS_MAX: u64 = DELAY_MS_MAX / 2;
 
 impl Nodes {
-    /// When the next waiting run or retry is due, or an earlier delayed message. `None` while a
-    /// message is leased or in transit.
+    /// The time to which the clock may skip: when the next waiting workflow run or retry is due, or
+    /// a delayed message if that is earlier. `None` while a message is leased or being relayed.
     fn idle_until_ms(&self) -> Option<u64> {
         let mut next_ms = None;
         let mut delayed_ms = u64::MAX;
@@ -41,7 +42,7 @@ impl Nodes {
     }
 
     /// Waits until no worker has held a message for `idle`, with `may_skip` true throughout.
-    /// Returns the time until the next waiting run or retry is then due.
+    /// Returns the time from then until the next waiting workflow run or retry is due.
     pub async fn await_idle(&self, idle: Duration, may_skip: impl Fn() -> bool) -> Duration {
         let mut seen = (None, Instant::now());
         loop {

@@ -43,7 +43,7 @@ use quorate_client::Client;
 use quorate_node::Components;
 use tokio::runtime::Runtime;
 
-/// For `quorate chaos`. It is not a stable interface.
+/// Exported only for `quorate chaos`. It is not a stable interface.
 #[doc(hidden)]
 pub use nodes::Nodes;
 

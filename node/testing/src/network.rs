@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Accepted connections that their node has not taken yet.
+/// The most accepted connections that may wait for their node to take them.
 const BACKLOG: usize = 1024;
 const ACCEPT_RETRY: Duration = Duration::from_millis(50);
 
@@ -63,7 +63,7 @@ struct Line {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LineState {
     Open,
-    /// Traffic stalls without an error.
+    /// The connection's traffic stalls without an error.
     Silent,
     Reset,
 }
@@ -124,8 +124,8 @@ impl Network {
             .set(LineState::Reset, |line| line.service == service);
     }
 
-    /// Separates these nodes from the others, instead of any earlier partition. Clients reach all
-    /// nodes.
+    /// Separates these nodes from the others, and replaces any earlier network partition. Clients
+    /// still reach all nodes.
     pub(crate) fn partition(&self, isolated: BTreeSet<usize>) {
         let mut inner = self.0.lock();
         inner.set(LineState::Reset, |line| {

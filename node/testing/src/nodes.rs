@@ -29,10 +29,10 @@ use crate::producers::Producers;
 const MAP_BYTES_MAX: u64 = 8 << 30;
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const UNLOCK_TIMEOUT: Duration = Duration::from_secs(20);
-/// A larger cluster has at least this many voters.
+/// The cluster counts as formed once it has this many voters, or all its nodes vote.
 const VOTERS_MIN: usize = 3;
-/// Bounds the real time that one advance takes. After stopping for this many due schedules, it
-/// skips the remaining time at once.
+/// Bounds the real time that advancing the clock takes. After pausing for this many due schedules,
+/// the clock jumps the remaining time at once.
 const SCHEDULE_STOPS_MAX: usize = 5000;
 const POLL: Duration = Duration::from_millis(10);
 
@@ -102,7 +102,8 @@ impl Nodes {
         Ok(nodes)
     }
 
-    /// Whether there is a leader, and the other nodes know enough to elect another.
+    /// Whether there is a leader, and the other nodes know enough of the membership to elect
+    /// another.
     fn has_formed(&self) -> bool {
         let is_voter = |node: &Node| {
             let shard = node.shard();
@@ -203,7 +204,8 @@ impl Nodes {
         retry_until_leader(|| std::future::ready(self.leader())).await
     }
 
-    /// The first half of a crash: from now on, nothing reaches the node or leaves it.
+    /// Simulates a crash by cutting all the node's connections. Its tasks keep running until it is
+    /// restarted.
     pub fn kill(&self, node: usize) {
         self.network.disconnect(node);
     }
@@ -268,7 +270,8 @@ impl Nodes {
                 .find(|(_, it)| it.id() == shard.id())?
                 .0;
             let service = self.running.lock()[node].as_ref()?.service().clone();
-            // The leader's state may not have every committed schedule yet.
+            // Wait for a linearizable read, because the leader may not have applied every committed
+            // schedule yet.
             shard.read(|_| ()).await.ok()?;
             let next_ms = service.run_schedules(shard.id()).await.ok()?;
             waits
@@ -287,8 +290,8 @@ impl Nodes {
     async fn skip(&self, by: Duration) -> io::Result<()> {
         let producers = self.producers.at_risk_of_expiry(by);
         let mut left = by;
-        // Until the last step, the sessions get the maximum TTL, and each step is shorter than
-        // that.
+        // Advance in steps, so that producer sessions do not expire: until the last step they are
+        // renewed with the maximum TTL, and each step is shorter than that.
         let step_max = if producers.is_empty() {
             by
         } else {
@@ -312,7 +315,8 @@ impl Nodes {
         }
     }
 
-    /// Proposes the commands to every shard. Each rejects those that are not meant for it.
+    /// Proposes the commands to every shard. A shard rejects those for namespaces that it does not
+    /// store.
     async fn propose_everywhere(&self, ops: &[Op]) -> io::Result<()> {
         self.on_each_shard(|shard| async move {
             let answers =
@@ -331,7 +335,7 @@ impl Nodes {
 
     async fn expire_leases_in_shard(&self, shard: Shard) -> Option<()> {
         let (mut left, _) = shard.read(|state| leases(state)).await.ok()?;
-        // A worker can extend its lease again before the tick.
+        // Repeat, because a worker can extend its lease again before the expiry is applied.
         while !left.is_empty() {
             for (
                 consumer,

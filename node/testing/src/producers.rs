@@ -21,8 +21,8 @@ type Sessions = BTreeMap<(String, String), (OpenProducer, Duration)>;
 pub(crate) struct Producers(Arc<Mutex<Sessions>>);
 
 impl Producers {
-    /// The sessions that could expire before their clients renew them, if this much more time is
-    /// skipped.
+    /// The producer sessions that could expire before their clients renew them, if the clock
+    /// advances by `by`.
     pub(crate) fn at_risk_of_expiry(&self, by: Duration) -> Vec<OpenProducer> {
         let mut found = Vec::new();
         for (resume, skipped) in self.0.lock().values_mut() {
@@ -43,8 +43,8 @@ impl Producers {
 
 impl Interceptor for Producers {
     fn command(&self, _: &State, op: &Op) -> Intercepted {
-        // Clients generate such names. Named sessions are left alone, because a test may rely on
-        // their expiry.
+        // Clients name anonymous sessions with 32 hex digits. Leave named sessions alone, because a
+        // test may rely on their expiry.
         let is_anonymous =
             |name: &str| name.len() == 32 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
         let (open, sessions) = match op {

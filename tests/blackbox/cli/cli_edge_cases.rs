@@ -24,7 +24,8 @@ fn killed_consumer_is_assigned_no_more_messages() {
             (cluster.stat(order, "consumers") == 1).then_some(())
         });
         consumer.kill();
-        // One key would block behind its first message.
+        // Use a new key for each message: with order `key`, a repeated key would block behind its
+        // first message.
         let mut keys = (0..).map(|key| format!("k{key}"));
         let mut publish = || {
             drop(
@@ -33,7 +34,8 @@ fn killed_consumer_is_assigned_no_more_messages() {
                     .ok(),
             )
         };
-        // The node notices immediately, because the connection closes.
+        // Wait until new messages stay unleased. The node notices the kill at once, because the
+        // connection closes.
         until("the end of its credit", s(8), || {
             publish();
             let leased = cluster.stat(order, "leased");

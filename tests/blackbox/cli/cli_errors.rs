@@ -184,7 +184,8 @@ fn errors_are_json_when_json_output_is_requested() {
 fn an_unreachable_cluster_is_reported_without_suggestions() {
     let mut cluster = with_queues();
     cluster.kill(0);
-    // A lookup of names would wait for the default timeout of 30 s.
+    // The time limit catches an attempt to fetch name suggestions, which would wait for the default
+    // timeout of 30 s.
     let failed = cluster
         .command(&["stat", "ordres", "--timeout", "200ms"])
         .timeout(s(20))
@@ -216,7 +217,7 @@ fn every_user_error_suggests_an_action() {
         };
         let args: Vec<String> = args.iter().map(place).collect();
         let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        // Some of the commands create a data directory.
+        // Run in the cluster's directory, because some of the commands create a data directory.
         cluster
             .command(&args)
             .current_dir(cluster.dir())
@@ -227,7 +228,7 @@ fn every_user_error_suggests_an_action() {
 
 /// The arguments, the expected exit code, and the text that the error must contain.
 const MISTAKES: &[(&[&str], i32, &[&str])] = &[
-    // Connection options.
+    // Mistakes in connection options.
     (
         &["stat", "q", "--endpoint", "NOBODY", "--timeout", "300ms"],
         4,
@@ -281,7 +282,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
             "quorate namespace list",
         ],
     ),
-    // Terms from other brokers.
+    // Subcommand names from other brokers.
     (
         &["queue", "declare", "x"],
         2,
@@ -292,7 +293,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         2,
         &["no option `--ack`", "acknowledges each message by default"],
     ),
-    // Settings.
+    // Mistakes in queue settings.
     (
         &[
             "queue", "create", "orders", "--lease", "5s", "--retain", "count:9",
@@ -372,7 +373,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         1,
         &["99 is out of range", "earliest or latest"],
     ),
-    // Messages.
+    // Mistakes in commands on messages.
     (
         &["publish", "q", "--file", "/does/not/exist"],
         1,
@@ -468,7 +469,7 @@ const MISTAKES: &[(&[&str], i32, &[&str])] = &[
         3,
         &["timed out waiting for the key", "--for"],
     ),
-    // The cluster.
+    // Mistakes in cluster commands.
     (
         &["cluster", "remove", "n1"],
         1,

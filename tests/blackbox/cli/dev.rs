@@ -61,7 +61,8 @@ fn dev_and_bench_warn_about_an_unoptimised_build() {
 
 #[test]
 fn dev_server_needs_authentication_or_the_insecure_flag_to_listen_beyond_loopback() {
-    // Without the check, the data directory would stop the start before anything listens.
+    // The data directory is unusable, so that nothing would listen even if the address check were
+    // missing.
     for ip in ["0.0.0.0", "::", "[::]"] {
         let dev = Command::new("", &["dev", "--data-dir", "/dev/null/data", "--listen", ip]);
         dev.run()

@@ -1,4 +1,4 @@
-//! The command line.
+//! Tests the command line.
 
 pub(crate) mod bundle;
 pub(crate) mod cli_edge_cases;

@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::harness::Cluster;
 
-/// Creates a key-ordered queue in which one failure parks the key, and fails the first message of
-/// `anna`.
+/// Creates a key-ordered queue in which one failure parks a message, and fails the first message
+/// with the key `anna`.
 fn park_first_order(cluster: &Cluster) {
     let create = [
         "queue",

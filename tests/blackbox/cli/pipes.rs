@@ -462,8 +462,8 @@ fn queue_copy_matches_its_source_without_duplicates() {
         .fails(1, &["UNKNOWN_QUEUE"]);
 }
 
-/// One run is killed and one is interrupted. Together with the final run, they copy each message
-/// once and in order.
+/// One `copy` command is killed and one is interrupted. Together with the final one, they copy each
+/// message once and in order.
 #[test]
 fn interrupted_copy_resumes() {
     let cluster = Cluster::start(3, &[]);
@@ -522,7 +522,8 @@ fn interrupted_copy_resumes() {
     assert!(bodies == lines, "each once, in order");
 }
 
-/// Of two concurrent runs, the one that reaches a message second fails and stores nothing.
+/// Of two concurrent `copy` commands, the one that reaches a message second fails and stores
+/// nothing.
 #[test]
 fn running_a_copy_twice_creates_no_duplicates() {
     let cluster = Cluster::start(1, &[]);

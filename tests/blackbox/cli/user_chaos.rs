@@ -1,5 +1,5 @@
-//! `quorate chaos`, with shell scripts as its workers and checks. `tests/chaos/` has workers in
-//! other languages.
+//! Tests `quorate chaos`, with shell scripts as its workers and checks. `tests/chaos/` has workers
+//! in other languages.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Workers that handle several messages at once.
+//! Tests workers that handle several messages at once.
 
 use std::sync::Arc;
 use std::time::Duration;

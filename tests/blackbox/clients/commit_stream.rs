@@ -1,4 +1,4 @@
-//! The commit stream, as a client in another language uses it.
+//! Tests the streaming commit RPC, as a client in another language uses it.
 
 use quorate_proto::v1;
 use quorate_proto::v1::commit_result::Result as Outcome;

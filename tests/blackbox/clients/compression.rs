@@ -1,4 +1,4 @@
-//! Producers that compress their batches.
+//! Tests producers that compress their batches.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Producers, consumers and workers.
+//! Tests producers, consumers and workers.
 
 pub(crate) mod batches;
 pub(crate) mod commit_stream;

@@ -16,7 +16,7 @@ use crate::harness::{Cluster, Running, orders, s, until};
 const STEP: u64 = 2_000;
 const KILLS: u64 = 3;
 
-/// P1, P2, P5: a file published across three leader crashes is received byte for byte.
+/// Guarantees P1, P2, P5: a file published across three leader crashes is received byte for byte.
 #[test]
 fn published_file_is_intact_after_three_failovers() {
     let mut cluster = Cluster::start(3, &[]);
@@ -56,8 +56,8 @@ fn published_file_is_intact_after_three_failovers() {
     cluster.converge();
 }
 
-/// P3, P4: with two consumers on a totally ordered queue, messages are first acknowledged in input
-/// order even if one consumer dies.
+/// Guarantees P3, P4: with two consumers on a totally ordered queue, messages are first
+/// acknowledged in input order even if one consumer dies.
 ///
 /// Acknowledgements cannot be observed directly, so the test checks something stronger. Each line
 /// that `receive` prints has its lease token, and a subscription's tokens always increase. Sorting
@@ -113,8 +113,8 @@ fn total_order_is_preserved_when_one_of_two_consumers_dies() {
     cluster.converge();
 }
 
-/// P1, P2: after all nodes are killed at once, every confirmed message is at the position in its
-/// receipt.
+/// Guarantees P1, P2: after all nodes are killed at once, every confirmed message is at the
+/// position in its receipt.
 #[test]
 fn confirmed_publishes_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
@@ -257,7 +257,8 @@ fn printed_leases(file: &Path) -> Vec<Lease> {
     whole.lines().map(lease).collect()
 }
 
-/// See [`total_order_is_preserved_when_one_of_two_consumers_dies`].
+/// Asserts that the leases that two consumers printed respect total order. See
+/// [`total_order_is_preserved_when_one_of_two_consumers_dies`].
 fn assert_leases(files: &[Vec<Lease>; 2], text: &str) {
     for file in files {
         assert!(!file.is_empty(), "both consumers had their turn");

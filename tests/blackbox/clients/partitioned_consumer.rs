@@ -1,4 +1,5 @@
-//! Tests that a partitioned consumer uses its own clock to detect that its leases have expired.
+//! Tests that a consumer that is cut off from the cluster uses its own clock to detect that its
+//! leases have expired.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -121,7 +122,8 @@ fn disconnected_consumer_stops_yielding_buffered_messages_once_their_leases_expi
                 drop(producer.send(Bytes::from_static(b"m")).await.expect("room"));
             }
             producer.flush().await.expect("receipts");
-            // It attaches last, so that the other messages arrive with the first.
+            // Attach this consumer only after publishing, so that all messages reach its buffer
+            // together.
             let mut cut_off = attach(&behind.expect("a client"), &queue).await;
             let first = tokio::time::timeout(s(10), cut_off.next())
                 .await

@@ -14,8 +14,8 @@ async fn attach_and_receive(
     client: &Client,
     subscription: &str,
 ) -> (Consumer<Bytes, Raw>, Delivery<Bytes>) {
-    // Otherwise the consumer may reattach to the recreated subscription, and hold the message for a
-    // whole lease.
+    // Use `until_deleted`, or the consumer may reattach to the recreated subscription and hold the
+    // message for a whole lease.
     let consumer = client
         .raw_queue("pay")
         .consumer()
@@ -71,8 +71,8 @@ async fn create(client: &Client, queue: &str) {
         .expect("the name is free");
 }
 
-/// P4: after a subscription is recreated, only the current holder can settle the message. Tokens
-/// keep increasing, so fencing also rejects the former holder.
+/// Guarantee P4: after a subscription is recreated, only the current holder can settle the message.
+/// Tokens keep increasing, so fencing also rejects the former holder.
 #[test]
 fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);
@@ -106,7 +106,8 @@ fn transaction_with_a_lease_from_before_the_subscription_was_recreated_is_reject
     assert_eq!(cluster.stat("out", "length"), 1);
 }
 
-/// P4, P9: a lease from a deleted queue cannot acknowledge a message in the recreated queue.
+/// Guarantees P4, P9: a lease from a deleted queue cannot acknowledge a message in the recreated
+/// queue.
 #[test]
 fn transaction_with_a_lease_from_before_the_queue_was_recreated_is_rejected() {
     let cluster = Cluster::start(3, &[]);

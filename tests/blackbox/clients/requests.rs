@@ -1,4 +1,4 @@
-//! Request and reply through a queue, and transactions across the death of a leader.
+//! Tests request-reply through a queue, and transactions across a leader crash.
 
 use std::assert_matches;
 use std::time::Duration;
@@ -87,8 +87,8 @@ fn unanswered_request_times_out_and_is_cleaned_up() {
     });
 }
 
-/// P6, P8: the leader dies while a request awaits its reply, and the next leader dies after the
-/// reply is committed.
+/// Guarantees P6, P8: the leader dies while a request awaits its reply, and the next leader dies
+/// after the reply is committed.
 #[test]
 fn replies_and_transactions_survive_failovers() {
     let mut cluster = Cluster::start(3, &[]);

@@ -104,7 +104,8 @@ pub fn peek_all(cluster: &Cluster, queue: &str) -> Vec<(u64, String)> {
     })
 }
 
-/// P5: reopening a session by name reports its last sequence number and fences the previous holder.
+/// Guarantee P5: reopening a session by name reports its last sequence number and fences the
+/// previous holder.
 #[test]
 fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer() {
     let cluster = Cluster::start(1, &[]);
@@ -138,7 +139,7 @@ fn reopening_a_producer_session_resumes_its_sequence_and_fences_the_old_producer
     assert_eq!(texts, ["m1", "m2", "m3", "m4"]);
 }
 
-/// P4: an expired lease cannot be settled, and the next holder gets a greater token.
+/// Guarantee P4: an expired lease cannot be settled, and the next holder gets a greater token.
 #[test]
 fn ack_with_an_expired_lease_is_rejected_after_the_message_is_redelivered() {
     let cluster = Cluster::start(1, &[]);
@@ -235,8 +236,8 @@ fn consumer_prefetch_exceeds_the_byte_limit_by_at_most_one_message() {
     });
 }
 
-/// P3: in a totally ordered queue, a released or retried message is redelivered before any later
-/// one.
+/// Guarantee P3: in a totally ordered queue, a released or retried message is redelivered before
+/// any later one.
 #[test]
 fn totally_ordered_queue_redelivers_a_requeued_message_first() {
     let cluster = Cluster::start(1, &[]);
@@ -283,8 +284,8 @@ fn totally_ordered_queue_redelivers_a_requeued_message_first() {
             let attempt = next.attempt;
             match next.ack().await {
                 Ok(()) => seen.push((text, attempt)),
-                // It was leased before the retry of `a`, which revoked the lease. It is redelivered
-                // after `a`.
+                // This message was leased before `a` was retried, which revoked its lease. It is
+                // redelivered after `a`.
                 Err(Error::StaleLease { .. }) => {
                     assert!(text != "a" && seen.is_empty(), "{text} {seen:?}")
                 }

@@ -1,4 +1,5 @@
-//! Traces go from a producer through the nodes to a worker, and arrive at a collector as one tree.
+//! Tests that trace spans from a producer, the nodes and a worker arrive at a collector as one
+//! tree.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -262,8 +262,8 @@ fn worker_retries_failed_messages_but_parks_undecodable_ones() {
     });
 }
 
-/// P6: a handler's transaction commits atomically with its acknowledgement. If it is rejected, the
-/// handler runs again.
+/// Guarantee P6: a handler's transaction commits atomically with its acknowledgement. If it is
+/// rejected, the handler runs again.
 #[test]
 fn transaction_returned_by_a_handler_commits_atomically_with_the_ack() {
     const ORDERS: u64 = 40;

@@ -15,7 +15,8 @@ use serde_json::json;
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, runtime, s, until};
 
-/// `jobs` parks a message at its first failure and keeps statuses, and `next` holds one message.
+/// Runs `test` with two queues: `jobs` keeps statuses and parks a message at its first failure, and
+/// `next` is limited to one message.
 fn with_queues(test: impl AsyncFnOnce(&Cluster, Client)) {
     let cluster = Cluster::start(1, &[]);
     let client = cluster.client(s(30));

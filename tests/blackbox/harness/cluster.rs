@@ -24,7 +24,7 @@ pub struct Cluster {
 pub struct Replica {
     /// The node's name.
     pub name: String,
-    /// The shard.
+    /// The shard's id.
     pub shard: u64,
     /// The member id assigned by the cluster.
     pub id: u64,
@@ -32,7 +32,7 @@ pub struct Replica {
     pub role: String,
     /// The replica's Raft term.
     pub term: u64,
-    /// The last index of its log.
+    /// The last index of the replica's log.
     pub last: u64,
     /// The applied index.
     pub applied: u64,
@@ -164,7 +164,7 @@ impl Cluster {
         self.namespace = Some(name.into());
     }
 
-    /// See [`Self::use_namespace`].
+    /// The namespace that commands use. See [`Self::use_namespace`].
     pub fn namespace(&self) -> &str {
         self.namespace.as_deref().unwrap_or("default")
     }
@@ -202,7 +202,8 @@ impl Cluster {
             applied: number(line, "applied"),
             digest: text(line, "digest"),
         };
-        // On a busy machine a member may answer too late once, and the quorum seems lost.
+        // Retry, because on a busy machine a member may answer too late once, so that the quorum
+        // seems lost.
         let ask = || {
             Some(self.quorate(&["cluster", "status", "-o", "json"]))
                 .filter(|status| status.code == 0)

@@ -1,4 +1,4 @@
-//! The HTTP API, called with curl.
+//! Calls the HTTP API with curl.
 
 use std::io::Write as _;
 use std::process::{Command, Stdio};

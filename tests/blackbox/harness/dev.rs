@@ -55,7 +55,7 @@ impl Dev {
         })
     }
 
-    /// Its standard output so far.
+    /// The process's standard output so far.
     pub fn output(&self) -> String {
         self.running.output()
     }

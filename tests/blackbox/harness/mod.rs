@@ -57,7 +57,8 @@ pub fn root() -> &'static Path {
 pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
-        // Read before the check, so that a slow machine gets one last check after the timeout.
+        // Read the clock before the check, so that a slow machine gets one last check after the
+        // timeout.
         let waited = began.elapsed();
         if let Some(found) = check() {
             return found;
@@ -66,7 +67,8 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> Option
             waited < timeout,
             "timed out after {timeout:?} waiting for: {what}"
         );
-        // Many checks start a process, which takes CPU time from the cluster that is waited for.
+        // Poll ever more slowly: many checks start a process, which takes CPU time from the cluster
+        // under test.
         thread::sleep((waited / 8).clamp(POLL_MIN, POLL_MAX));
     }
 }

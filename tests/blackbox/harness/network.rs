@@ -127,14 +127,15 @@ impl Network {
 impl Host {
     /// Moves this thread into a new namespace.
     fn enter_new(host: usize) -> io::Result<Self> {
-        // Safety: the thread goes on sharing its descriptors.
+        // Safety: only the network namespace is unshared, so the thread keeps sharing its file
+        // descriptors.
         unsafe { unshare_unsafe(UnshareFlags::NEWNET) }?;
         let device = File::options()
             .read(true)
             .write(true)
             .open("/dev/net/tun")?;
         rustix::io::ioctl_fionbio(&device, true)?;
-        // An `ifreq`: an empty name of 16 bytes, which gets `tun0`, then the flags.
+        // Build an `ifreq`: an empty 16-byte name, so that the kernel picks `tun0`, then the flags.
         let mut request = [0_u16; 20];
         request[8] = IFF_TUN | IFF_NO_PI;
         // Safety: the call reads and writes an `ifreq`, which has 40 bytes.

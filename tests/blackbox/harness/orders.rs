@@ -1,4 +1,4 @@
-//! JSON orders of many lengths, the same in every run.
+//! Generates JSON order messages of varied lengths, the same in every run.
 
 use std::fmt::Write as _;
 

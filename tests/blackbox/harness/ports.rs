@@ -1,4 +1,4 @@
-//! Free ports that no other test gets, in this process or another.
+//! Allocates free ports that no other test gets, in this process or another.
 
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, TcpListener};

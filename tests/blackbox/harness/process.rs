@@ -25,7 +25,7 @@ pub struct Node {
     pub data_dir: PathBuf,
     flags: Vec<String>,
     env: Vec<(String, String)>,
-    /// The command line before `serve`.
+    /// The words of the command line that precede `serve`.
     program: Vec<String>,
     stdout: PathBuf,
     stderr: PathBuf,
@@ -276,7 +276,7 @@ impl Node {
         fs::metadata(&self.stderr).map_or(0, |meta| meta.len())
     }
 
-    /// The last lines of its log.
+    /// The last lines of the node's log output.
     pub fn log_tail(&self) -> String {
         let log = fs::read(&self.stderr).unwrap_or_default();
         let text = String::from_utf8_lossy(&log);

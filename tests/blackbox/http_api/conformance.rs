@@ -1,5 +1,5 @@
-//! Conditional requests (RFC 9110), CloudEvents, event streams without a leader, and quotas on
-//! keys.
+//! Tests conditional requests (RFC 9110), CloudEvents, event streams without a leader, and quotas
+//! on KV keys.
 
 use std::io::{Read as _, Write as _};
 

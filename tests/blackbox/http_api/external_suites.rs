@@ -72,7 +72,8 @@ fn fuzz(dir: &Path, api: &Curl, options: &[&str]) -> u64 {
 #[test]
 #[ignore = "full tier: slow, and installs schemathesis"]
 fn fuzzed_requests_get_only_responses_that_the_openapi_spec_documents() {
-    // The cases add partitions, and each shard that they create slows the rest.
+    // Limit the shards: the generated test cases add partitions, and each new shard slows down the
+    // remaining cases.
     let cluster = Cluster::start(3, &["--shards-per-node", "1"]);
     let api = api_of(&cluster, cluster.follower());
     let token = admin_token(&api);

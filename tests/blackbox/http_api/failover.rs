@@ -1,4 +1,4 @@
-//! A workflow with curl alone, while leaders are killed.
+//! Tests a multi-step workflow that uses only curl, while leaders are killed.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -52,7 +52,7 @@ impl Run {
             let headers = [&*key, &format!("Idempotency-Key: {me}-{nth}")];
             let first = self.call_with_retry(me, &headers, "POST /v1/queues/in/messages", &number);
             assert_eq!(first.status, 201, "{first:?}");
-            // As if the response had been lost.
+            // Repeat the request through another node, as if the response had been lost.
             let again =
                 self.call_with_retry(me + 1, &headers, "POST /v1/queues/in/messages", &number);
             assert_eq!((again.status, again.body), (201, first.body));

@@ -1,4 +1,4 @@
-//! Oversized, deeply nested and slow requests, and the limits that all protocols share.
+//! Tests oversized, deeply nested and slow requests, and the limits that all protocols share.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
@@ -179,12 +179,13 @@ fn quotas_and_audit_logging_apply_to_requests_sent_to_a_follower() {
     let batches = admin.header(BATCH);
     batches.ok(publish, batch.clone());
     batches.call(publish, batch).fails(429, "rate limit");
-    // The batch's debt does not block small requests.
+    // The batch has overdrawn the rate limit, but that must not block small requests.
     admin.ok(publish, "x");
     poll.join().unwrap();
 }
 
-/// The send budget has space for 2,048 responses.
+/// The node's memory budget for responses has space for only 2,048 of them, so idle readers must
+/// not reserve any.
 #[test]
 fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
     let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile);
@@ -212,7 +213,8 @@ fn thousands_of_idle_streaming_readers_do_not_block_deliveries() {
 
     let mut all_get = |text: &str| {
         for stream in &mut streams {
-            // Keep-alive comments would go on for ever.
+            // Limit the lines read, or the stream's keep-alive comments would keep this waiting
+            // forever.
             assert!(
                 stream
                     .lines()
@@ -252,7 +254,7 @@ fn auto_ack_receive_delays_the_ack_until_memory_for_the_response_is_available() 
     assert_eq!(stats(&api)["length"], 0);
 }
 
-/// Each request reads the state several times, and waits in between.
+/// Each request reads the state several times and waits in between, so many hold memory at once.
 #[test]
 fn simultaneous_reads_of_large_messages_stay_within_the_send_budget() {
     for path in [
@@ -331,7 +333,8 @@ fn an_http2_upload_that_is_reset_halfway_is_not_stored() {
     let mut whole = Vec::new();
     for node in cluster.nodes() {
         let mut connection = frames::connect(&node.http_addr).unwrap();
-        // A complete upload after each step shows that the node has read it.
+        // Follow each frame with a complete upload. Once that is stored, the node must have read
+        // the frame.
         for (step, stream) in [
             (upload(1, 0, "half"), 3),
             (frame(RST_STREAM, 0, 1, &[0; 4]), 5),

@@ -1,4 +1,4 @@
-//! The HTTP API and the console, on real processes.
+//! Tests the HTTP API and the console on real processes.
 
 mod browsers;
 mod conformance;

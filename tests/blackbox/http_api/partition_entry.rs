@@ -1,4 +1,4 @@
-//! Where an HTTP publish enters a partitioned queue, and partitioning a queue that is in use.
+//! Tests which partition receives an HTTP publish, and partitioning a queue that is in use.
 
 use serde_json::json;
 
@@ -19,11 +19,12 @@ fn publish_with_a_key_enters_at_its_partition_through_any_node() {
         let receipt = api_of(&cluster, node)
             .header(&key)
             .ok("POST /v1/queues/q/messages", "x");
-        // A position would be taken for one of partition 0.
+        // The receipt must have no position, which a caller would mistake for one in partition 0.
         assert_eq!(receipt, json!({ "duplicate": false }));
     }
     assert_eq!(stat_by_partition(&api, "length"), [0, 3, 0, 0]);
-    // Through partition 0, it would be accepted and wait in transit.
+    // The full partition must reject the publish. If it entered at partition 0 instead, it would be
+    // accepted and wait to be relayed.
     for node in 0..3 {
         api_of(&cluster, node)
             .header(&key)

@@ -1,4 +1,4 @@
-//! Partitioned queues, with four partitions.
+//! Tests the HTTP API on a queue with four partitions.
 
 use std::collections::BTreeSet;
 use std::thread::{scope, sleep};
@@ -362,7 +362,8 @@ fn redrive_pause_seek_and_purge_apply_to_all_partitions() {
         (stats(&api)["length"] == 0).then_some(())
     });
 
-    // The key determines the partition, so it cannot be derived from the id.
+    // Choose a key that leads to another partition than the id would, so that the lookup by id has
+    // to search.
     let partition = (of_key(b"job", 4) + 1) % 4;
     api.header("Quorate-Id: job")
         .header(&format!("Quorate-Key: {}", key_in(partition)))

@@ -18,9 +18,9 @@ enum Needs {
     Filtered,
     AnyGrant,
     Grant(&'static str),
-    /// A worker reads the journals that it replays.
+    /// Needs `peek` or `consume`, because a worker reads the workflow journals that it replays.
     PeekOrConsume,
-    /// `peek` and `publish`.
+    /// Needs both `peek` and `publish`.
     ReadAndWrite,
     Admin,
 }
@@ -180,7 +180,8 @@ fn documented_routes(api: &Curl) -> BTreeSet<String> {
     routes.collect()
 }
 
-/// Gives the filtered routes something to show.
+/// Creates resources, so that the routes that filter their results by permission have something to
+/// return.
 fn populate_cluster(admin: &Curl) {
     admin.ok(
         "PUT /v1/queues/q",

@@ -1,4 +1,4 @@
-//! Publishing: concurrent single messages, exact bodies, and CloudEvents.
+//! Tests publishing over HTTP: concurrent single messages, exact bodies, and CloudEvents.
 
 use serde_json::json;
 
@@ -40,7 +40,7 @@ fn concurrent_http_publishes_each_get_their_own_position_or_error() {
 fn published_bodies_and_metadata_are_read_back_unchanged() {
     let (cluster, api) = single_node(&[], "");
     let json = r#"{ "n": 9007199254740993, "n": 1.10 }"#;
-    // With a byte order mark and CRLF, as Windows saves a file.
+    // Send the JSON with a byte order mark and CRLF, as Windows saves a file.
     api.header(BATCH).ok(
         "POST /v1/queues/q/messages",
         format!("\u{feff}{{\"messages\":\r\n[{{\"json\":{json}}}]}}\r\n"),

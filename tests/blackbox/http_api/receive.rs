@@ -1,4 +1,4 @@
-//! One-shot receives and their leases.
+//! Tests one-shot HTTP receives and their leases.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -37,7 +37,7 @@ fn receive_of_ready_messages_takes_one_log_entry_and_leases_nothing_later() {
         assert_eq!(each(&receive(&api, r#"{"count":9}"#), "body"), ["1"]);
         cluster.replica(0).last - before
     });
-    // Take the minimum, because a tick may add an entry.
+    // Take the minimum over several tries, because a timer may add a log entry of its own.
     assert_eq!(entries.min(), Some(1));
 }
 
@@ -72,7 +72,7 @@ fn lease_taken_over_http_can_be_acked_after_a_leader_failover() {
     publish(&api, 3);
     let held = receive(&api, r#"{"count":2}"#);
     assert_eq!(each(&held, "body"), ["1", "2"]);
-    // Longer than a session without a stream would last.
+    // Wait longer than a consumer session without a stream would normally last.
     sleep(s(2));
     cluster.kill(leader);
     until("a new leader", s(30), || {

@@ -1,4 +1,4 @@
-//! The schema registry, through Confluent's API and the command line.
+//! Tests the schema registry through Confluent's API and the command line.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -158,7 +158,7 @@ fn unsupported_and_oversized_requests_store_nothing() {
     );
     assert_eq!(registry.get("/subjects?deleted=true"), json!([]));
 
-    // This text needs four keys, and their boundaries fall inside characters.
+    // This schema is stored in four KV keys, whose boundaries fall inside multi-byte characters.
     let large = with_doc(255 << 10);
     assert_eq!(register(&registry, "s", &large), 1);
     assert_eq!(registry.get("/schemas/ids/1"), large);
@@ -270,7 +270,8 @@ fn grants_of_a_queue_cover_its_subjects_and_changes_are_audited() {
         .call("PUT /v1/kv/%24kafka%2Fschema%2Fstate", "x")
         .fails(400, "reserved");
 
-    // The writer's repetition of the default level has not pinned it.
+    // The writer only repeated the default compatibility level, which must not give the subject a
+    // setting of its own.
     assert_code(&writer.call("GET /config/orders-value", ""), 40408);
     let owner = login("owner", "default", "manage");
     owner.ok("PUT /config/orders-value", r#"{"compatibility":"NONE"}"#);
@@ -377,7 +378,7 @@ fn export_and_import_keep_ids_references_and_deletions() {
     let (source, registry) = single_node();
     register(&registry, "gone", &record("Gone", &[]));
     register(&registry, "money", &record("Money", &["cents"]));
-    // Its name sorts before that of the subject it refers to.
+    // `bills` refers to `money` but sorts before it, so name order is not dependency order.
     register(&registry, "bills", &order());
     run(&source, "schema delete gone").ok();
     run(&source, "schema compatibility full --subject money").ok();

@@ -34,7 +34,7 @@ const FULLY_TESTED_PAGES: [&str; 17] = [
 /// Prefixes of the commands that `readme.rs` and the simulator's `sim/tests/suite/commands.rs` run.
 /// `tests/chart/suite/pages.rs` checks the Kubernetes commands against the chart.
 const TESTED_PREFIXES: [&str; 11] = [
-    // As in docs/chaos.md.
+    // This command appears in docs/chaos.md, whose commands are tested.
     "quorate chaos --seeds 20 --worker 'python worker.py' -- python check.py",
     "curl http://localhost:7402/v1/",
     "helm ",

@@ -140,7 +140,7 @@ fn rust_snippets_in_the_docs_match_the_examples() {
     }
 }
 
-/// No test would check a block in any other language.
+/// No test would check a code block in an unknown language.
 #[test]
 fn every_code_block_in_the_docs_is_tagged_with_a_known_language() {
     let kinds = ["rust", "sh", "text", "toml"];

@@ -28,11 +28,11 @@ const POSITION_PAGES: [&str; 6] = [
     "quorate delayed reschedule",
     "quorate sub seek",
 ];
-/// This page needs a cluster that has lost its majority.
+/// This help page's examples need a cluster that has lost its majority.
 const RECOVER_PAGE: &str = "quorate cluster recover apply";
 const MOVE_PAGE: &str = "quorate shard move";
 const UNPIN_PAGE: &str = "quorate shard unpin";
-/// Its splits need every node to be up.
+/// This help page's examples split shards, which needs every node to be up.
 const REBALANCE_PAGE: &str = "quorate cluster rebalance";
 const SPLIT_PAGE: &str = "quorate shard split";
 const REFOUND_PAGE: &str = "quorate shard refound";
@@ -258,7 +258,8 @@ impl Sandbox {
         }
         if page.name() == REFOUND_PAGE {
             (3..6).for_each(|index| self.cluster.kill(index));
-            // It is rejected until the cluster has noticed the loss.
+            // Retry, because the command is rejected until the cluster has noticed that the shard
+            // is lost.
             for example in page.examples() {
                 until(&example, s(60), || self.run_example(&example).ok());
             }

@@ -1,4 +1,4 @@
-//! The commands and examples in the documentation.
+//! Tests the commands and examples in the documentation.
 
 pub(crate) mod docs;
 pub(crate) mod examples;

@@ -1,4 +1,4 @@
-//! The README's quick start works as written.
+//! Tests that the README's quick start works as written.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -24,7 +24,7 @@ use crate::harness::{Cluster, QUORATE, runtime, s, until};
 
 pub const MIB: u64 = 1024 * 1024;
 const BODY: usize = 16 * 1024;
-/// Twice the memory bound for the client or the server.
+/// The size of the backlog: twice the memory bound for the client or the server.
 const BACKLOG: u64 = 160 * MIB;
 const MEMORY_BOUND: u64 = 80 * MIB;
 
@@ -250,7 +250,8 @@ fn one_large_message(
                 .expect("room"),
         );
         producer.close().await.expect("it is stored");
-        // The connection's window never limits the streams.
+        // Use a huge connection window, so that HTTP/2 flow control on the connection never limits
+        // the streams.
         let endpoint = Channel::from_shared(address).expect("an address");
         endpoint
             .initial_connection_window_size(1 << 30)
@@ -308,7 +309,8 @@ fn simultaneous_reads_of_a_compressed_message_stay_within_the_send_budget() {
             .expect("a stream")
     };
     let _unread = runtime.block_on(futures::future::join_all((0..4 * READERS).map(read)));
-    // The budget, and an encoded copy of each page in it.
+    // Allow twice the response budget: once for the pages of messages, and once for their encoded
+    // copies.
     let grown = peak() - before;
     assert!(
         grown < 2 * 96 * MIB + MEMORY_BOUND,
@@ -345,7 +347,7 @@ fn idle_streams_do_not_keep_the_memory_of_a_large_message() {
     assert!(grown < MEMORY_BOUND, "the node took {} MiB", grown / MIB);
 }
 
-/// A field that no request has, so the node skips it.
+/// Pads a request with an unknown protobuf field, which the node skips.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Padding {
     #[prost(bytes = "bytes", tag = "1000")]

@@ -1,4 +1,4 @@
-//! Limits, and clients that exceed them.
+//! Tests limits, and clients that exceed them.
 
 pub(crate) mod bounds;
 pub(crate) mod hostile;

@@ -1,5 +1,5 @@
-//! A hostile client takes bounded memory (P12). The simulator's `neighbours` drill checks that
-//! others keep their rate.
+//! Tests that a hostile client makes a node use only bounded memory (guarantee P12). The
+//! simulator's `neighbours` drill checks that other clients keep their rate.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -94,7 +94,7 @@ fn long_headers(address: &str, stop: &AtomicBool) {
         ));
     }
     while keep_running(stop) {
-        // The node rejects the headers before they are complete.
+        // Ignore write errors: the node rejects the headers before they are complete.
         let _ = connect(address).and_then(|mut connection| connection.write_all(&frames));
     }
 }

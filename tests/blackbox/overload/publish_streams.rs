@@ -79,7 +79,7 @@ fn a_stream_that_waits_for_the_rate_limit_ends_when_its_client_leaves() {
         page.contains(&format!("\nquorate_streams {count}"))
             .then_some(())
     };
-    // The second batch waits for over an hour.
+    // The rate limit delays the second batch for over an hour.
     let batches = vec![batch(1, 4000), batch(4001, 4000)];
     let client = runtime();
     let answers = client.block_on(async {

@@ -258,7 +258,7 @@ async fn last_status<T>(mut answers: Streaming<T>) -> tonic::Status {
     }
 }
 
-/// Exceeds each of the other message limits.
+/// Exceeds each limit on a message other than its body size.
 #[test]
 fn message_metadata_limits_are_enforced() {
     let cluster = with_one_message();

@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Load, Node, QUORATE, SmallVolume, s, until};
 
 /// How long a pause, a full disk or a bad link lasts. It exceeds both an election and a lease.
 const FAULT_DURATION: Duration = s(4);
-/// The log is short, so that a node that was away may need a snapshot.
+/// The nodes' flags. The log limit is low, so that a node that was down may need a snapshot.
 const FLAGS: [&str; 5] = [
     "--insecure",
     "--disk-reserve",

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use crate::harness::{Cluster, Node, runtime, s};
 
-/// P8 for a producer session opened before the failure. The simulator's `failover` drill bounds the
-/// time.
+/// Guarantee P8, for a producer session opened before the failure. The simulator's `failover` drill
+/// bounds the time.
 #[test]
 fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     let mut cluster = Cluster::start(3, &[]);
@@ -49,7 +49,7 @@ fn publishes_succeed_when_the_leader_is_killed_or_frozen() {
     assert_eq!(cluster.stat("q", "length"), 3);
 }
 
-/// P7: a leader that was deposed while frozen must not answer from its stale state.
+/// Guarantee P7: a leader that was deposed while frozen must not answer from its stale state.
 #[test]
 fn a_deposed_leader_serves_no_stale_stats() {
     let mut cluster = Cluster::start(3, &[]);
@@ -60,7 +60,7 @@ fn a_deposed_leader_serves_no_stale_stats() {
         cluster.node(deposed).freeze();
         cluster.quorate(&["publish", "q", "behind its back"]).ok();
         cluster.node(deposed).thaw();
-        // It has not heard of the new term yet and still believes that it leads.
+        // The deposed leader has not heard of the new term yet, and still believes that it leads.
         let stat = ["stat", "q", "-o", "json", "--endpoint", &own];
         assert_eq!(
             cluster.quorate(&stat).ok().json()["length"],
@@ -71,7 +71,7 @@ fn a_deposed_leader_serves_no_stale_stats() {
     }
 }
 
-/// P4: a lease survives the leader's death and keeps its token.
+/// Guarantee P4: a lease survives the leader's death and keeps its token.
 #[test]
 fn message_leases_survive_failover() {
     let mut cluster = Cluster::start(3, &[]);
@@ -131,7 +131,7 @@ fn message_leases_survive_failover() {
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
-/// P1: a consumer's acknowledgement is as durable as a publish receipt.
+/// Guarantee P1: a consumer's acknowledgement is as durable as a publish receipt.
 #[test]
 fn consumer_acks_survive_killing_all_nodes() {
     let mut cluster = Cluster::start(3, &[]);
@@ -165,7 +165,8 @@ fn consumer_acks_survive_killing_all_nodes() {
     assert_eq!(cluster.stat("q", "length"), 0);
 }
 
-/// P5: publishing continues across a leader crash with no gap, duplicate or visible error.
+/// Guarantee P5: publishing continues across a leader crash with no gap, duplicate or visible
+/// error.
 #[test]
 fn producer_sees_no_error_during_failovers() {
     let mut cluster = Cluster::start(3, &[]);

@@ -1,4 +1,4 @@
-//! A client that reaches only a follower can use the whole API.
+//! Tests that a client that reaches only a follower can use the whole API.
 
 use std::io;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Planned stops and leadership transfers give consumers no error.
+//! Tests that planned stops and leadership transfers give consumers no error.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -38,7 +38,7 @@ fn consumers_keep_settling_messages_across_node_restarts_and_leadership_transfer
     let settled = Arc::new(AtomicU64::new(0));
     let mut consumers = JoinSet::new();
     let _entered = runtime.enter();
-    // Two of these clients are forwarded at any time.
+    // Connect one client through each node, so that two of them always go through a follower.
     for node in cluster.nodes() {
         let client = client_via(node, &Arc::default()).build().expect("a client");
         for _ in 0..3 {

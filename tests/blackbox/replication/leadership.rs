@@ -116,7 +116,7 @@ fn node_without_a_majority_is_live_but_not_ready() {
         until_ready(&cluster, node);
     }
     for check in ["ready", "disk", "clock", "lag", "parked"] {
-        // A thawed node may still start an election.
+        // Poll, because a node that was just resumed may still start an election.
         until(check, s(30), || {
             (cluster.quorate(&["health", "--check", check]).code == 0).then_some(())
         });

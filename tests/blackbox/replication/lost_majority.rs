@@ -8,8 +8,8 @@ use serde_json::json;
 
 use crate::harness::{Cluster, runtime, s, until};
 
-/// P14: a command recovers the cluster, the possible data loss is reported, and new members can
-/// join.
+/// Guarantee P14: a command recovers the cluster, the possible data loss is reported, and new
+/// members can join.
 #[test]
 fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     let mut cluster = Cluster::start(3, &[]);
@@ -81,7 +81,7 @@ fn surviving_node_recovers_the_cluster_and_accepts_new_members() {
     cluster.converge();
 }
 
-/// P14: a producer must learn that its confirmed messages were lost.
+/// Guarantee P14: a producer must learn that its confirmed messages were lost.
 #[test]
 fn producer_gets_an_error_when_forced_recovery_loses_its_confirmed_messages() {
     let mut cluster = Cluster::start(3, &[]);

@@ -30,7 +30,8 @@ fn until_members(cluster: &Cluster, expected: &[(&str, u64)]) {
     );
 }
 
-/// P8: member ids are never reused, a removed node learns of its removal, and no data is lost.
+/// Guarantee P8: member ids are never reused, a removed node learns of its removal, and no data is
+/// lost.
 #[test]
 fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     let mut cluster = Cluster::start(3, &["--voters-max", "0"]);
@@ -85,7 +86,7 @@ fn removed_leader_rejoins_with_a_new_node_id_after_its_data_is_wiped() {
     assert_eq!(received.stdout, "one\ntwo\n");
 }
 
-/// P11: a removal is rejected if it would stop the cluster or names an unknown member.
+/// Guarantee P11: a removal is rejected if it would stop the cluster or names an unknown member.
 #[test]
 fn a_removal_that_would_cost_the_quorum_is_refused() {
     let mut cluster = Cluster::start(3, &[]);

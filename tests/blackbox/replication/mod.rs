@@ -1,4 +1,4 @@
-//! Leaders, members and their failures.
+//! Tests leaders, members and their failures.
 
 pub(crate) mod address_changes;
 pub(crate) mod chaos;

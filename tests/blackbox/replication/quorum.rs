@@ -29,14 +29,14 @@ fn no_publish_is_confirmed_while_both_followers_are_dead() {
     lose_the_majority(Outage::Dead, true);
 }
 
-/// The leader is one of the two, so the cluster has no leader.
+/// The leader is one of the two dead nodes, so the cluster has no leader.
 #[test]
 fn no_publish_is_confirmed_while_the_leader_and_a_follower_are_dead() {
     lose_the_majority(Outage::Dead, false);
 }
 
-/// P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed, and brings
-/// them back.
+/// Guarantees P1, P5, P8, P11: takes down two of three nodes, checks that no publish is confirmed,
+/// and brings them back.
 fn lose_the_majority(outage: Outage, leader_stays: bool) {
     let mut cluster = Cluster::start(3, &[]);
     cluster.quorate(&["queue", "create", "q"]).ok();

@@ -1,4 +1,4 @@
-//! Authentication, permissions and isolation.
+//! Tests authentication, permissions and isolation.
 
 pub(crate) mod first_user;
 pub(crate) mod jwt;

@@ -50,7 +50,7 @@ async fn assert_publishing_is_throttled(producer: &Producer<Bytes, Raw>) {
         one.await.expect("stored");
     }
     let took = begun.elapsed();
-    // A lower bound only: a slow machine cannot break it.
+    // Assert only a lower bound, so that a slow machine cannot fail the test.
     assert!(
         took > s(3),
         "1000 at 200 a second, after a second that was not used: {took:?}"
@@ -125,7 +125,7 @@ fn namespace_is_isolated_and_limited_by_quotas() {
             .ack()
             .await
             .expect("held");
-        // The byte quota, which also counts KV data.
+        // Exceed the byte quota, which also counts KV data.
         let pending = producer
             .send(Bytes::from(vec![7; 999_000]))
             .await
@@ -276,7 +276,7 @@ fn per_user_rate_and_connection_limits_are_enforced() {
     });
 }
 
-/// Idle streams check their leader every second, and count partitions every five.
+/// Idle client streams check their leader every second, and poll the partition count every five.
 #[test]
 fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
     let cluster = Cluster::start(1, &["--user-requests-per-second", "1"]);
@@ -285,7 +285,8 @@ fn polls_of_idle_clients_do_not_count_against_the_user_rate_limit() {
         create(&ada, "q").await.expect("created");
         let nodes = ada.cluster();
         let queues = ada.queues();
-        // The limit would admit a fifth of them before their timeout.
+        // If these calls counted, the rate limit would admit only a fifth of them before their
+        // timeout.
         let checks = futures::future::try_join_all((0..100).map(|_| nodes.members())).await;
         checks.expect("none is refused");
         let counts = futures::future::try_join_all((0..100).map(|_| queues.partitions("q"))).await;

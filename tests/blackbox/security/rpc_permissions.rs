@@ -1,4 +1,4 @@
-//! The permissions that each RPC requires.
+//! Lists the permissions that each RPC requires.
 
 use prost::Message as _;
 use quorate_client::{Client, Grant, Message, NewUser, Permission, Reason};
@@ -55,7 +55,7 @@ fn schema_calls() -> Vec<Call> {
 }
 
 fn mqtt_calls() -> Vec<Call> {
-    // All of the service's requests have their holder in the same field.
+    // One request fits every MQTT RPC, because they all have `holder` in the same field.
     let request = v1::CloseMqttSessionRequest {
         holder: Some(v1::MqttHolder {
             client_id: "c".into(),

@@ -473,7 +473,8 @@ fn saved_cli_context_supplies_the_endpoint_and_credentials() {
     run(&["login", "--user", "ada"]).fails(2, &["--password-file"]);
 }
 
-/// The node's replicated time is that of its last entry, when the token was still valid.
+/// The node cannot rely on its replicated time, which stopped at its last log entry, while the
+/// token was still valid.
 #[test]
 fn leaderless_node_rejects_a_token_that_expired_during_downtime() {
     let mut cluster = Cluster::start(3, &[]);

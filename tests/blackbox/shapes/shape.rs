@@ -54,8 +54,8 @@ impl Shape {
         self.keys.keys()
     }
 
-    /// One line for each key, type and presence guarantee that programs can rely on, including
-    /// nested objects.
+    /// Lists the shape for comparison with earlier releases: one line for each key, type and
+    /// presence guarantee that programs can rely on, including nested objects.
     pub(super) fn lines(&self, path: &str) -> Vec<String> {
         let of_key = |(key, kind): (&String, &Kind)| {
             let path = format!("{path} .{key}");

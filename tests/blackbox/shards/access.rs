@@ -1,4 +1,4 @@
-//! Users in data shards, also while shard 0 or a data shard is down.
+//! Tests users and permissions in data shards, also while shard 0 or a data shard is down.
 
 use std::os::unix::fs::PermissionsExt as _;
 

@@ -1,4 +1,5 @@
-//! Proposed splits, and pins. The simulator tests the moves for load.
+//! Tests the shard splits that the balancer proposes, and pinned shards. The simulator tests the
+//! replica moves that balance load.
 
 use quorate_client::Message;
 use serde_json::{Value, json};
@@ -40,7 +41,8 @@ fn busy_shard_is_split_only_when_asked() {
         rounds += 2;
         let load = rebalance(&cluster, "--dry-run")["load"].take();
         let nodes = load["nodes"].as_array()?;
-        // The traffic must stay above the threshold until the next command.
+        // Wait for a wide margin, so that the traffic is still above the split threshold at the
+        // next command.
         let is_high = |node: &Value| node["traffic"].as_u64() > Some(3 << 20);
         nodes.iter().any(is_high).then_some(load)
     });
@@ -83,7 +85,8 @@ fn moves_by_hand_stay_until_they_are_unpinned() {
     let shard = place(&cluster, "shop");
     run(&cluster, "cluster rebalance --wait").ok();
     assert_eq!(hosts(&cluster, shard), [3, 4, 5]);
-    // A second shard evens out the counts, so that the move makes them uneven.
+    // Add a second shard to even out the replica counts, so that the manual move below makes them
+    // uneven.
     place(&cluster, "mail");
     run(&cluster, "cluster rebalance --wait").ok();
     run(&cluster, "shard move 1 --from n4 --to n1").ok();

@@ -23,7 +23,7 @@ struct Transfer {
     from: String,
     to: String,
     amount: i64,
-    /// Counts the transfers of `from`, starting at 1.
+    /// The transfer's sequence number among those sent by `from`, starting at 1.
     number: u64,
 }
 
@@ -42,7 +42,7 @@ struct Account {
     last_debit: u64,
     /// The number of the last transfer credited, by sender.
     last_credit: BTreeMap<String, u64>,
-    /// Postings that came twice or out of order.
+    /// The number of postings that arrived twice or out of order.
     misplaced: u64,
 }
 
@@ -78,7 +78,7 @@ async fn post(job: Job<Posting>) -> Result<Transaction, Error> {
     Ok(step.put_json(name, &account))
 }
 
-/// The same transfers in every run, so that the balances can be computed.
+/// A fixed sequence of transfers, so that the expected balances can be computed.
 #[derive(Clone, Copy)]
 struct Plan {
     accounts: u64,
@@ -127,7 +127,7 @@ async fn submit(client: Client, plan: Plan, range: Range<u64>) -> Result<(), Err
     producer.close().await
 }
 
-/// The postings that are done, and those that are left.
+/// The numbers of postings that are done and that are left.
 fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
     let (stat, in_transit) = rt
         .block_on(client.queues().stat_with_transit(QUEUE, "default"))
@@ -137,7 +137,7 @@ fn progress(rt: &Runtime, client: &Client) -> (u64, u64) {
 }
 
 /// Waits until no postings are left. Partitions are counted at different instants, so one count can
-/// miss a credit, but two equal counts cannot.
+/// miss a posting that moves between them, but two equal counts in a row cannot.
 fn drain(rt: &Runtime, client: &Client) {
     let mut before = progress(rt, client);
     loop {
@@ -151,7 +151,8 @@ fn drain(rt: &Runtime, client: &Client) {
     }
 }
 
-/// Checks the order, the sum and every balance. Returns the number of transfers in the books.
+/// Checks the order of postings, the sum of all balances, and each balance. Returns the number of
+/// transfers applied.
 async fn audit(client: &Client, plan: Plan) -> u64 {
     let mut books = BTreeMap::new();
     for partition in 0..PARTITIONS {

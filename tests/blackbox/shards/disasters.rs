@@ -1,4 +1,4 @@
-//! Backup, restore and recovery with data shards.
+//! Tests backup, restore and recovery with data shards.
 
 use super::{pin, place, run, shards, start};
 use crate::harness::{Cluster, s, until};
@@ -194,7 +194,7 @@ fn force_recovered_metadata_shard_adopts_newer_metadata_from_a_data_node() {
     );
 }
 
-/// Moves a shard off n1 and n2, while a node is down.
+/// Moves a shard off n1 and n2 without waiting for the moves to finish, because a node is down.
 fn pin_without_waiting(cluster: &Cluster, shard: u64) {
     for from in super::hosts(cluster, shard)
         .into_iter()

@@ -1,4 +1,4 @@
-//! Nodes are added, removed and lost under load.
+//! Tests adding, removing and losing nodes under load.
 
 use super::{add, has_replica, hosts, place, run, shards, start};
 use crate::harness::{Cluster, Load, s, until};
@@ -125,7 +125,8 @@ fn voter_of_a_shard_without_quorum_is_neither_replaced_nor_removed() {
     [3, 4].into_iter().for_each(|index| cluster.kill(index));
     let client = cluster.client(s(10));
     let runtime = crate::harness::runtime();
-    // A move that begins before the leader notices its loss is legitimate.
+    // Wait first: until the leader notices that the shard has lost its quorum, it may legitimately
+    // start a move.
     until("the shard has no quorum", s(30), || {
         let layout = runtime.block_on(client.cluster().layout()).ok()?;
         layout

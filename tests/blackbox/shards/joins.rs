@@ -1,4 +1,5 @@
-//! Fan-ins and events across shards, during outages and with records from before format version 7.
+//! Tests fan-ins and events across shards, during outages and with state written before format
+//! version 7.
 
 use std::time::Duration;
 
@@ -29,8 +30,8 @@ pub async fn create_queue(client: &Client) {
     created.await.expect("a queue");
 }
 
-/// Writes what a client of format version 6 writes in a partition: the waiter of the event
-/// `paid-N`, and the first of two children of the fan-in `lines-N`.
+/// Writes the state that a client of format version 6 would leave in a partition: a wait for the
+/// event `paid-N`, and the first of two children of the fan-in `lines-N`.
 pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
     let id = format!("event/paid-{partition}");
     let stored = quorate_machine::message::Message {
@@ -61,7 +62,7 @@ pub async fn begin_as_before_version_7(client: &Client, partition: u32) {
         .expect("a commit");
 }
 
-/// Sends the missing steps of [`begin_as_before_version_7`] through a client. Returns their
+/// Completes the event and the fan-in that [`begin_as_before_version_7`] began. Returns the
 /// outcomes.
 pub async fn finish(client: &Client, partition: u32) -> Vec<StepOutcome> {
     let then = client.queue::<u32>("then");
@@ -284,7 +285,7 @@ fn only_the_deletion_of_an_open_name_needs_every_shard() {
         [3, 4].into_iter().for_each(|index| cluster.kill(index));
         assert_blocked(step().delete("event/open")).await;
         assert_blocked(step().delete("fan-in/open")).await;
-        // A handler whose deletion is blocked must not block the next message.
+        // A handler whose deletion cannot be relayed yet must not block the next message.
         run(&cluster, "queue create tidy").ok();
         let tidy = client.queue::<String>("tidy");
         let jobs = step()

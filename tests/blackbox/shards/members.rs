@@ -1,4 +1,4 @@
-//! Shard 0 keeps its number of voters.
+//! Tests that shard 0 keeps its number of voters.
 
 use super::{add, place, run};
 use crate::harness::{Cluster, Load, Node, s, until};
@@ -105,7 +105,7 @@ fn replaced_founder_finds_the_members_at_every_start() {
     await_members(&cluster, &["n2", "n3", "n4"]);
 }
 
-/// Adds a data node that sends reports, but that nobody can connect to.
+/// Adds a data node that sends its status reports, but that no other node can connect to.
 fn add_unreachable(cluster: &mut Cluster, flags: &[&str]) {
     add(cluster, flags);
     let index = cluster.nodes().len() - 1;

@@ -138,7 +138,7 @@ fn removal_and_balancing_name_the_node_that_lacks_disk_space() {
     };
     until("the metric", s(60), || has_sample().then_some(()));
 
-    // Without that node, the shards shrink.
+    // Once n4 is removed as well, the shards shrink and the blocked removal can finish.
     run(&cluster, "cluster remove n4").ok();
     removal.wait().ok();
     assert_eq!(

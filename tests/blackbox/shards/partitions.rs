@@ -1,4 +1,5 @@
-//! Partitioned queues: the relay between partitions, definitions, growth and refused settings.
+//! Tests partitioned queues: relaying between partitions, queue definitions, adding partitions, and
+//! refused settings.
 
 use std::assert_matches;
 use std::collections::BTreeSet;
@@ -32,7 +33,8 @@ async fn create(client: &Client, partitions: u32, new: impl Into<NewQueue>) {
         .expect("a queue");
 }
 
-/// A transaction enters at the client's partition, whichever partition its message is for.
+/// Publishes to `partition` in a transaction, which commits in the client's own partition and is
+/// relayed from there.
 async fn publish(client: Client, partition: u32, value: u32) -> Result<(), Error> {
     let message = Message::new(value).partition(partition);
     client
@@ -169,7 +171,8 @@ fn full_queue_does_not_delay_messages_routed_by_subject_to_another_queue() {
                 .route(Message::new(value).subject(subject))
         };
         route("a.x", 1).commit().await.expect("there is room");
-        // A full queue may be noticed before the commit or after it.
+        // The transaction may be rejected or may block: a full target queue can be noticed before
+        // the commit or after it.
         let mut blocked = tokio::spawn(route("a.x", 2).commit());
         assert!(
             !matches!(timeout(s(3), &mut blocked).await, Ok(Ok(Ok(_)))),
@@ -347,7 +350,8 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
     ));
     assert_matches!(created, Err(Error::Unknown { .. }));
     until("partition 0 has it", s(60), || has(2));
-    // If these three changes were applied out of order, `brief` would be left behind.
+    // If these three subscription changes reached a partition out of order, `brief` would be left
+    // behind there.
     let subscriptions = client.subscriptions("q");
     drop(rt.spawn(async move { subscriptions.delete("brief").await }));
     until("partition 0 has deleted it", s(60), || has(1));
@@ -362,7 +366,8 @@ fn partition_catches_up_on_subscription_changes_and_messages_after_an_outage() {
     until("partition 0 has deleted it", s(60), || {
         rt.block_on(client.queues().partitions("gone")).err()
     });
-    // Otherwise new messages could enter the old queue in partition 1.
+    // Recreating the queue must fail until its deletion has reached partition 1, or new messages
+    // could enter the old queue there.
     rt.block_on(create_gone(&impatient))
         .expect_err("the deletion is still on its way");
     assert_refused(
@@ -446,7 +451,8 @@ fn one_shard_holds_a_queue_with_1024_partitions() {
             .await
             .expect("a receipt");
         assert_eq!(length_and_in_transit(&client).await.0, 201);
-        // With less credit than partitions they would take turns, which is slow.
+        // Give plenty of credit: with less than one per partition, the partitions would be served
+        // in turn, which is slow.
         let consumer = client
             .queue::<u32>("q")
             .consumer()

@@ -1,4 +1,5 @@
-//! Messages that pass through partition 0, or have no key, while one partition is full or down.
+//! Tests messages that are relayed through partition 0, or have no key, while one partition is full
+//! or down.
 
 use serde_json::json;
 
@@ -6,7 +7,8 @@ use super::{pin, run, start};
 use crate::harness::curl::Curl;
 use crate::harness::{Cluster, s, until};
 
-/// Partition 3 lacks the queue `mail`, whose partition 1 is full.
+/// Starts a cluster in which the queue `mail` is full in partition 1, and does not exist in
+/// partition 3.
 fn with_a_full_partition() -> (Cluster, Curl) {
     let cluster = Cluster::start(1, &[]);
     run(
@@ -123,7 +125,8 @@ fn messages_without_a_key_avoid_a_partition_whose_shard_is_down() {
         http.call(&format!("POST /v1/queues/{queue}/messages"), "x")
             .status
     };
-    // By the time that an outbox has stalled twice, the leader has noticed the outage.
+    // Publish twice to the unreachable partition. Once relaying has stalled twice, the leader has
+    // noticed the outage.
     for _ in 0..2 {
         let assigned = json!({ "publish": [{ "queue": "first", "message": { "body": "x", "partition": 1 } }] });
         assert_eq!(
@@ -131,7 +134,8 @@ fn messages_without_a_key_avoid_a_partition_whose_shard_is_down() {
             202
         );
     }
-    // The second queue has no stalled outbox to learn from.
+    // Keyless messages must avoid that partition even in the second queue, whose own relaying has
+    // never stalled.
     for queue in ["first", "second"] {
         assert_eq!([queue; 4].map(publish), [201; 4]);
     }

@@ -1,4 +1,4 @@
-//! Requests reach a namespace's shard through any node.
+//! Tests that requests reach a namespace's shard through any node.
 
 use quorate_client::{Client, Reason};
 use quorate_proto::v1::kv_client::KvClient;

@@ -1,4 +1,5 @@
-//! Rules of queues that a partition lacks, while partition 0 is down.
+//! Tests that a partition validates messages against the schema of a queue that it does not store,
+//! while partition 0 is down.
 
 use quorate_client::Reason;
 

@@ -1,4 +1,4 @@
-//! Namespaces move to new shards while they are in use.
+//! Tests moving namespaces to new shards while they are in use.
 
 use quorate_client::{Message, SplitState};
 use serde_json::json;
@@ -35,7 +35,8 @@ fn busy_namespace_moves_twice_and_survives_a_restart() {
     load.verify(&cluster);
 }
 
-/// Only the new shard needs the slow node, so an unrestrained writer would outrun the copy.
+/// Only the new shard depends on the slow node, so without throttling the writer would outrun the
+/// copying of rows to that shard.
 #[test]
 #[ignore = "full tier: waits a minute for a slow disk"]
 fn writer_is_slowed_until_the_copy_catches_up() {
@@ -121,7 +122,7 @@ fn stalled_split_refuses_quota_changes_and_writes_nothing() {
         let listed = run(&cluster, "shard list").stdout;
         listed.contains("to copy").then_some(())
     });
-    // The source loses its leader and its quorum, while the target keeps both.
+    // The split's source shard loses its leader and its quorum, while the target shard keeps both.
     cluster.kill(1);
     cluster.kill(3);
 
@@ -230,7 +231,7 @@ fn member_without_kafka_gives_up_shard_0() {
     for _ in 0..2 {
         add(&mut cluster, &["--kafka-addr", &free_addr()]);
     }
-    // The planner starts with the first data shard.
+    // Create a data shard, because the placement planner runs only once there is one.
     place(&cluster, "shop");
     until("a leader with a Kafka listener", s(60), || {
         (cluster.leader() != 0).then_some(())

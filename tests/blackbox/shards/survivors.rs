@@ -1,4 +1,4 @@
-//! Recoveries and restores keep every copy that has survived.
+//! Tests that recoveries and restores keep every replica's data that has survived.
 
 use super::disasters::wipe;
 use super::{add, pin, place, run, shards, start};
@@ -119,13 +119,14 @@ fn former_majority_of_a_data_shard_does_not_serve_while_the_recovered_node_is_do
         recover(&cluster, " --shard 1");
         run(&cluster, "publish q late --namespace shop --timeout 60s").ok();
         cluster.kill(3);
-        // Their term overtakes that of the recovered node.
+        // Restart the shard's two other replicas, and transfer leadership between them until their
+        // term exceeds that of the recovered node.
         cluster.node(4).start();
         cluster.restart(5);
         for name in ["n5", "n6"].repeat(3) {
             let only = format!("--endpoint http://{}", cluster.nodes()[4].client_addr);
             let transfer = format!("cluster transfer-leader {name} --shard 1 {only}");
-            // A transfer is refused if the other node is slow to answer.
+            // Retry, because a leadership transfer is refused if the other node is slow to answer.
             until("a transfer", s(120), || {
                 (run(&cluster, &transfer).code == 0).then_some(())
             });
@@ -312,7 +313,8 @@ fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
     cluster.kill(0);
     (0..2).for_each(|_| drop(add(&mut cluster, &[])));
     run(&cluster, "queue create q").ok();
-    // With n1 and n2 down, the message is on all the others.
+    // Wait until all five nodes vote. With n1 and n2 down, the next message is then stored on all
+    // three others.
     until("five voters", s(60), || {
         (shards(&cluster)[0]["tolerance"] == 1).then_some(())
     });
@@ -321,7 +323,7 @@ fn lagging_survivor_does_not_hide_a_newer_member_from_a_recovery() {
     [2, 3]
         .into_iter()
         .for_each(|index| wipe(&mut cluster, index));
-    // If n5 was the leader, it would bring n1 up to date.
+    // Restart n5 too: if it stayed the leader, it would bring n1 up to date.
     cluster.kill(4);
     [4, 0]
         .into_iter()
@@ -356,7 +358,7 @@ fn new_pod_keeps_the_data_that_a_recovery_left_out() {
         .node(1)
         .wait_exit(s(30))
         .fails(8, &["may hold the last copy"]);
-    // The node remembers this without any other member running.
+    // The node must refuse to start again, even with no other member running to tell it.
     cluster.kill(0);
     cluster.node(1).start();
     cluster

@@ -322,7 +322,8 @@ fn leader_reports_and_outlives_a_follower_that_returns_with_an_old_disk() {
         let log = cluster.node(leader).log_tail();
         log.contains("its disk lost data").then_some(())
     });
-    // Each read sends a heartbeat, which the follower answers with a conflict.
+    // Each read sends a heartbeat, which the follower answers with a log conflict. The leader must
+    // survive that.
     for _ in 0..10 {
         assert_eq!(cluster.stat("q", "length"), 1);
     }

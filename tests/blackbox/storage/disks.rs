@@ -17,8 +17,8 @@ pub fn remove(dir: &std::path::Path) {
     });
 }
 
-/// P1, P8: no write to deleted files is acknowledged. Another node takes over within seconds, and
-/// this one rejoins as a new member.
+/// Guarantees P1, P8: no write to deleted files is acknowledged. Another node takes over within
+/// seconds, and this one rejoins as a new member.
 #[test]
 fn node_exits_with_a_distinct_code_when_its_directory_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
@@ -76,8 +76,8 @@ fn fail_first_message(cluster: &Cluster, reason: &str) -> String {
         .stdout
 }
 
-/// P11: clients can never fill a small disk. They get an error with the free space and the reserve,
-/// operations that free space still work, and publishing then resumes.
+/// Guarantee P11: clients can never fill a small disk. They get an error with the free space and
+/// the reserve, operations that free space still work, and publishing then resumes.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
@@ -142,8 +142,8 @@ fn nearly_full_disk_causes_publishes_to_be_rejected_until_space_is_freed() {
     }
 }
 
-/// P11, P14: another process fills the disk completely. No node exits, no data is lost, SIGTERM
-/// works, and the cluster resumes once space is freed.
+/// Guarantees P11, P14: another process fills the disk completely. No node exits, no data is lost,
+/// SIGTERM works, and the cluster resumes once space is freed.
 #[test]
 #[ignore = "full tier: needs root"]
 fn nodes_survive_their_disk_being_filled_by_another_process() {
@@ -217,7 +217,7 @@ fn node_works_but_warns_when_its_log_is_on_tmpfs_without_direct_io() {
     );
 }
 
-/// P12: writes that a disk cannot accept stay with the sender.
+/// Guarantee P12: writes that a disk cannot accept stay with the sender.
 #[test]
 fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     let stall = Stall::build();
@@ -277,7 +277,7 @@ fn memory_stays_bounded_when_a_disk_hangs_under_load() {
     }
 }
 
-/// P14: SIGTERM stops a node in bounded time, even if its disk hangs.
+/// Guarantee P14: SIGTERM stops a node in bounded time, even if its disk hangs.
 #[test]
 fn node_with_a_hung_disk_can_be_stopped() {
     let stall = Stall::build();
@@ -295,7 +295,7 @@ fn node_with_a_hung_disk_can_be_stopped() {
     cluster.node(0).send_sighup();
     assert!(cluster.node(0).is_running(), "SIGHUP never ends it");
     assert_eq!(cluster.node(0).stop(), 6);
-    // The same holds during startup.
+    // SIGTERM must also stop a node whose disk hangs during startup.
     cluster.node(0).start();
     std::thread::sleep(s(3));
     assert!([0, 6].contains(&cluster.node(0).stop()));
@@ -318,7 +318,8 @@ fn node_waiting_for_peers_can_be_stopped() {
     assert_eq!(cluster.node(0).stop(), 0);
 }
 
-/// P14: creating a queue counts against the quota, so there is always space left to delete it.
+/// Guarantee P14: creating a queue counts against the quota, so there is always space left to
+/// delete it.
 #[test]
 fn deleting_queues_frees_space_in_a_full_state_database() {
     let mut cluster = Cluster::start(1, &["--map-bytes-max", "16MiB", "--log-bytes-max", "1MiB"]);

@@ -1,4 +1,4 @@
-//! Disks, backups and format versions.
+//! Tests disks, backups and format versions.
 
 pub(crate) mod backups;
 pub(crate) mod churn;

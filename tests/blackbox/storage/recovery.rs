@@ -5,7 +5,8 @@ use std::path::Path;
 
 use crate::harness::{Cluster, orders, s, until};
 
-/// P10: a follower that is behind the purged log gets a snapshot and ends up with the same state.
+/// Guarantee P10: a follower that is behind the purged log gets a snapshot and ends up with the
+/// same state.
 #[test]
 fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     let mut cluster = Cluster::start(3, &["--log-bytes-max", "1MiB"]);
@@ -80,8 +81,8 @@ fn follower_behind_the_purged_log_catches_up_by_snapshot() {
     );
 }
 
-/// P8: a node that lost its disk rejoins under a new id, because its votes and log are gone. The
-/// other members are not disturbed.
+/// Guarantee P8: a node that lost its disk rejoins under a new id, because its votes and log are
+/// gone. The other members are not disturbed.
 #[test]
 fn a_node_whose_directory_was_emptied_comes_back_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]);
@@ -178,8 +179,8 @@ fn node_that_lost_its_raft_log_refuses_to_start_under_its_old_id() {
     );
 }
 
-/// P11: a leader that finds corruption while replicating its log exits with an error. No follower
-/// receives corrupt bytes, and the other nodes have all the data.
+/// Guarantee P11: a leader that finds corruption while replicating its log exits with an error. No
+/// follower receives corrupt bytes, and the other nodes have all the data.
 #[test]
 fn leader_with_a_corrupt_log_exits_without_data_loss() {
     let mut cluster = Cluster::start(3, &[]);
@@ -231,7 +232,7 @@ fn flip_bit(file: &Path, text: &[u8]) {
     fs::write(file, bytes).expect("the file is damaged");
 }
 
-/// P8: on SIGTERM, the leader hands over leadership before it exits.
+/// Guarantee P8: on SIGTERM, the leader hands over leadership before it exits.
 #[test]
 fn leader_transfers_leadership_on_shutdown() {
     let mut cluster = Cluster::start(3, &[]);

@@ -120,7 +120,7 @@ fn node_starts_from_data_of_every_supported_version() {
                 .json()["active"],
             version
         );
-        // The backup of version 1 has other contents: see `backups.rs`.
+        // Skip the backup of version 1, which has different contents. `backups.rs` tests it.
         if version > 1 {
             let mut cluster = Cluster::prepare(1, &[]);
             cluster
@@ -177,8 +177,8 @@ fn cluster_upgrades_under_load_from_the_first_release_with_a_segmented_log() {
             assert_eq!(cluster.node(node).stop(), 0);
             cluster.node(node).set_program(&[program]);
             load.measure_gap(|| cluster.restart(node));
-            // Version 2 handles these differently, but both releases must agree until the upgrade
-            // is finalized.
+            // Format version 2 handles these commands differently, but both releases must agree
+            // until the upgrade is finalized.
             run(&cluster, "publish ring x --header forwarded-for=shop").ok();
             run(&cluster, "schedule create daily ring x --cron @daily").ok();
         }
@@ -216,7 +216,8 @@ fn dead_letters_of_format_version_5_survive_an_upgrade_under_load() {
     let lines = cluster.path("lines");
     std::fs::write(&lines, "x\n".repeat(MESSAGES as usize)).expect("a file");
     let load = Load::start(&cluster, &cluster.endpoints());
-    // Each step begins as a whole queue turns into dead letters, which takes many entries.
+    // Begin each upgrade step by dead-lettering a whole queue, so that this work, which spans many
+    // log entries, overlaps with the upgrade.
     for step in 0..4 {
         run(
             &cluster,
@@ -385,8 +386,8 @@ fn relays_fan_ins_and_events_of_format_version_6_finish_after_an_upgrade_under_l
         for partition in 0..3 {
             joins::begin_as_before_version_7(&client, partition).await;
         }
-        // Until version 7 is active, a new client finds the old records, and starts none outside
-        // partition 0.
+        // Until format version 7 is active, a new client must find the events and fan-ins that old
+        // clients began, and may begin none outside partition 0.
         let (_, outcomes) = client
             .transaction()
             .signal("paid-1", &1)

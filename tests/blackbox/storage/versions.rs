@@ -152,7 +152,8 @@ fn batch(format_version: u32, verbs: Vec<Op>) -> Vec<u8> {
     .to_vec()
 }
 
-/// P10: an entry in a newer format is not even stored, and the error says which version is needed.
+/// Guarantee P10: an entry in a newer format is not even stored, and the error says which version
+/// is needed.
 #[test]
 fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     let mut cluster = Cluster::start(3, &[]);
@@ -199,7 +200,7 @@ fn follower_exits_instead_of_storing_a_log_entry_in_an_unknown_format() {
     }
 }
 
-/// P10: a node exits at an entry that it cannot apply, and again after every restart.
+/// Guarantee P10: a node exits at an entry that it cannot apply, and again after every restart.
 #[test]
 fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     let mut cluster = Cluster::start(3, &[]);
@@ -227,8 +228,8 @@ fn node_exits_on_an_unknown_operation_instead_of_skipping_it() {
     );
 }
 
-/// P10: divergence is also detected in an idle cluster, which never reaches the checkpoint at every
-/// 64th entry.
+/// Guarantee P10: divergence is also detected in an idle cluster, which never reaches the
+/// checkpoint at every 64th entry.
 #[test]
 fn node_with_a_diverged_state_digest_exits_even_without_new_log_entries() {
     let mut cluster = Cluster::start(3, &[]);
@@ -318,7 +319,7 @@ fn cluster_lists_members_format_versions_and_rejects_an_incompatible_joining_nod
             [1, OWN, OWN, OWN].map(|version| Some(version.into()))
         );
     }
-    // There is no higher version to raise to.
+    // The cluster already runs the highest format version, so `--raise` has nothing to do.
     let raised = cluster
         .quorate(&["cluster", "version", "--raise"])
         .ok()

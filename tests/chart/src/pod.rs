@@ -9,11 +9,11 @@ use crate::Object;
 /// A standalone pod, or one of a stateful set, deployment or job. Each has one container.
 #[derive(Debug, Clone)]
 pub struct Pod {
-    /// Its name, such as `quorate-0`.
+    /// The pod's name, such as `quorate-0`.
     pub name: String,
-    /// Its `metadata.uid`.
+    /// The pod's `metadata.uid`.
     pub uid: String,
-    /// Its metadata and spec.
+    /// The pod's metadata and spec.
     pub object: Object,
     index: u32,
 }

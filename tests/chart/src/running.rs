@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub fn program() -> PathBuf {
     let given = env::var_os(PROGRAM).map(PathBuf::from);
     let own = env::current_exe().expect("the path of this program");
-    // Cargo puts tests below `build/`, and programs beside it.
+    // Cargo puts test binaries below `build/`, and the `quorate` binary next to that directory.
     let built = own
         .ancestors()
         .find(|directory| directory.ends_with("build"))

@@ -240,7 +240,7 @@ fn member_removal_hook_is_a_pre_upgrade_job_rendered_only_when_needed_or_forced(
         args[..4],
         ["cluster", "shrink", "--to", "3"].map(Value::from)
     );
-    // Helm's own timeout is five minutes.
+    // The hook must time out before Helm does, which is after five minutes.
     assert!(job.number("/spec/activeDeadlineSeconds") < 300);
 }
 

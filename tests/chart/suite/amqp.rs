@@ -1,4 +1,4 @@
-//! The AMQP port and its policy file.
+//! Tests the chart's AMQP port and its policy file.
 
 use chart::{Pod, Release, find, only};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! The pods of `helm test` and of the scale-down job.
+//! Tests the pods of `helm test` and of the scale-down job.
 
 use chart::{Object, Release, only};
 use serde_json::json;

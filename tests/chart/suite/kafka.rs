@@ -1,4 +1,4 @@
-//! The Kafka listeners, and the addresses that they advertise.
+//! Tests the chart's Kafka listeners, and the addresses that they advertise.
 
 use chart::{Object, Pod, Release, find, only};
 use serde_json::json;
@@ -8,7 +8,7 @@ use crate::nodes::{settings, template};
 
 const INTERNAL: &str = "rel-quorate-1.rel-quorate-headless.default.svc.cluster.local:9092";
 
-/// What pod 1 advertises on the host 192.0.2.7.
+/// The Kafka addresses that pod 1 advertises on the host 192.0.2.7.
 fn advertised_addresses(objects: &[Object]) -> String {
     let variables = Pod::of(only(objects, "StatefulSet"), 1).variables("192.0.2.7");
     variables["QUORATE_ADVERTISE_KAFKA_ADDR"].clone()

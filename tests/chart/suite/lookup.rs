@@ -89,7 +89,7 @@ pub fn try_upgrade(release: &Release, set: &str, spec: &Value) -> Result<Vec<Obj
                 .incoming()
                 .take_while(|_| !is_done.load(Ordering::SeqCst))
             {
-                // Helm opens more connections than it uses.
+                // Ignore errors on a connection, because Helm opens more than it uses.
                 scope.spawn(move || stream.and_then(|stream| answer(stream, set, spec)).ok());
             }
         });

@@ -1,4 +1,4 @@
-//! The pods of the nodes: when they restart, how they find each other, and how they stop.
+//! Tests the nodes' pods: when they restart, how they find each other, and how they stop.
 
 use std::fs;
 

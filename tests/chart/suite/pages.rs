@@ -48,7 +48,7 @@ fn documented_kubernetes_commands_match_the_chart() {
                 .set(&values)
                 .text()
                 .unwrap_or_else(|error| panic!("{line}: {error}"));
-            // Later commands reuse it.
+            // Keep this value, because the page's later commands rely on it.
             if values == ["votersMax=3"] {
                 release = release.set(&values);
             }

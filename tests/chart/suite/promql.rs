@@ -263,7 +263,7 @@ fn series(job: &str, short: &str) -> String {
     format!("{metric}{{{}}}", labels.join(","))
 }
 
-/// The series of a case with their values.
+/// Builds promtool's input series, with their values, for one test case.
 fn input(job: &str, (changes, _): &Case) -> Vec<Value> {
     let mut all = BTreeMap::new();
     for (metric, leader, other) in HEALTHY_SERIES {

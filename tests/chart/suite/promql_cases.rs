@@ -209,7 +209,7 @@ pub const CASES: [Case; 53] = [
         &[("n2 quorate_room_bytes", "9000x9 9000-10x99 8000x200")],
         &[(60, &[]), (90, &["QuorateDiskFills"]), (200, &[])],
     ),
-    // The log grew until it was purged.
+    // The Raft log grew until it was purged, so the disk is not filling up.
     (
         &[("n2 quorate_room_bytes", "9000x9 9000-20x9 8800x200")],
         &[(80, &[]), (110, &[])],
@@ -263,7 +263,7 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_failed_backups", "4x9 5+1x9 14x30")],
         &[(14, &["QuorateBackupsFail"]), (35, &[])],
     ),
-    // The retry succeeds.
+    // One backup fails, but its retry succeeds.
     (&[("n1 quorate_failed_backups", "4x9 5x30")], &[(14, &[])]),
     // The first backup succeeds after an hour.
     (
@@ -277,7 +277,8 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_queue_parked", "0x9 3x90")],
         &[(13, &["QuorateParkedGrow"]), (50, &[])],
     ),
-    // Unlike the alert for parked messages, this one lasts until the runs are resumed.
+    // A workflow run is parked. Unlike the alert for parked messages, this one lasts until the run
+    // is resumed.
     (
         &[
             (
@@ -300,7 +301,7 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_transit_blocked", "0x9 60+60x19 0x30")],
         &[(13, &[]), (17, &["QuorateTransitBlocked"]), (40, &[])],
     ),
-    // The quota is raised.
+    // A namespace nears its quota, which is then raised.
     (
         &[
             ("n1 quorate_namespace_used", "80x9 81x60"),
@@ -352,7 +353,8 @@ pub const CASES: [Case; 53] = [
         ],
         &[(30, &["QuorateMemberSilent"])],
     ),
-    // A data shard's leader has lost its majority, and its node is in touch through shard 0.
+    // A data shard's leader has lost its majority, while its node still reports ready because shard
+    // 0 is healthy.
     (
         &[
             ("n2 quorate_leader shard=1", "1x60"),
@@ -410,7 +412,7 @@ pub const CASES: [Case; 53] = [
         &[("n1 quorate_shards state=moving", "0x34 1x34 0x30")],
         &[(60, &[]), (68, &["QuorateShardStuck"]), (75, &[])],
     ),
-    // One move follows another.
+    // One replica move follows another, which must not look like a single stuck move.
     (
         &[
             ("n1 quorate_shards state=moving", "0x34 1x60"),
@@ -425,7 +427,8 @@ pub const CASES: [Case; 53] = [
         ],
         &[(19, &[]), (24, &["QuorateOutboxStalled"]), (35, &[])],
     ),
-    // A standby takes over, and the former relay keeps the age that it last saw.
+    // A standby outbox relay takes over, and the former one keeps reporting the last backlog age
+    // that it saw.
     (
         &[
             ("r1 quorate_outbox_active", "1x9 0x50"),
@@ -435,7 +438,7 @@ pub const CASES: [Case; 53] = [
         ],
         &[(13, &[]), (30, &[])],
     ),
-    // One outbox loses its database, and another does not.
+    // One outbox relay loses its database, and another does not.
     (
         &[
             ("r1 quorate_outbox_active relay=outbox-a", "1x9 0x9 1x30"),
@@ -452,7 +455,7 @@ pub const CASES: [Case; 53] = [
         ],
         &[(13, &["QuorateOutboxStalled"]), (25, &[])],
     ),
-    // After the outage, only one replica has a message to deliver.
+    // After the endpoint's outage, only one push relay has a message to deliver.
     (
         &[
             (
@@ -464,7 +467,8 @@ pub const CASES: [Case; 53] = [
         ],
         &[(18, &[]), (22, &["QuoratePushEndpointDown"]), (35, &[])],
     ),
-    // The standby of a subscription in total order makes no requests.
+    // With total order, the standby push relay makes no requests, so it never sees the endpoint as
+    // down.
     (
         &[
             ("r1 quorate_push_endpoint_down", "1x60"),
@@ -473,7 +477,7 @@ pub const CASES: [Case; 53] = [
         ],
         &[(5, &[]), (15, &["QuoratePushEndpointDown"])],
     ),
-    // A short outage.
+    // A short outage of a push endpoint needs no alert.
     (
         &[("r1 quorate_push_endpoint_down", "0x9 1x5 0x30")],
         &[(14, &[]), (22, &[])],

@@ -229,7 +229,8 @@ fn relay_alerts_come_with_relays_and_have_the_label_that_they_need() {
     );
 }
 
-/// Helm's `--wait` needs every pod to be ready, also if the upgrade does not touch it.
+/// A relay has no readiness probe, because Helm's `--wait` needs every pod to be ready, even one
+/// that the upgrade does not touch.
 #[test]
 fn a_relay_that_has_started_stays_ready_for_kubernetes() {
     let objects = example("relays").objects();

@@ -1,4 +1,5 @@
-//! Clusters with more pods than voters: their size, their zones and the wait for moves.
+//! Tests clusters with more pods than voters: their size, their zones, and waiting for replica
+//! moves.
 
 use chart::{Object, Pod, Release, find, only};
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ fn settings_of(objects: &[Object], index: u32) -> toml::Table {
     pod.files(objects)[&path].parse().expect("TOML")
 }
 
-/// An older image exits when its file has a setting that it does not know.
+/// An older image exits if its configuration file has a setting that it does not know.
 #[test]
 fn shard_settings_appear_in_the_node_config_only_when_set_in_helm_values() {
     let plain = Release::new("rel").text().expect("objects");
@@ -166,7 +167,8 @@ fn scale_down_hook_deadline_allows_an_hour_for_replica_moves() {
     );
 }
 
-/// New pods start before the others restart, and join in any order.
+/// On a scale-up, new pods start before the old ones restart with the new settings, and join in any
+/// order.
 #[test]
 fn scale_up_is_rejected_if_a_pod_beyond_the_voter_limit_could_become_a_voter() {
     let upgrade = |from: &str, to: &str| {

@@ -47,7 +47,7 @@ pub fn test() -> bool {
             .map(run)
             .fold(true, |all, passed| all & passed)
     };
-    // The first five share the files of the native modules.
+    // The first five suites run in sequence, because they share the files of the native modules.
     both(
         || all(&[PYTHON, TYPESCRIPT, CONFORMANCE, CHAOS, RELAYS]),
         || all(&[AMQP, KAFKA]),
@@ -106,7 +106,8 @@ pub fn check_with(profile: &str, folder: &str, what: &str) -> bool {
         .arg(what)
         .env("QUORATE_BIN", built(profile).join("quorate"));
     script.env("QUORATE_NATIVE_DIR", built("debug"));
-    // These run beside other suites, which must not take the port of a killed node.
+    // These suites run in parallel with others, so give them their own ports. Otherwise another
+    // suite could take the port of a killed node.
     if [AMQP, KAFKA].contains(&folder) {
         script.env("TEST_FIRST_PORT", "20000");
     }

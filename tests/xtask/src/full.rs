@@ -1,5 +1,5 @@
-//! The full tier: everything that CI leaves out. It records the steps that pass, so that it can
-//! resume.
+//! Runs `cargo xtask full`: every check that CI leaves out. It records the steps that pass, so that
+//! it can resume.
 
 use std::fs;
 use std::path::Path;
@@ -131,8 +131,8 @@ fn benchmarks() -> bool {
     check("micro") & check("rivals")
 }
 
-/// librdkafka's test 174 has a time limit that an unoptimised server exceeds. `release` reuses this
-/// build.
+/// Runs the Kafka suites with an optimised server, because librdkafka's test 174 has a time limit
+/// that an unoptimised one exceeds. `release` reuses this build.
 fn kafka() -> bool {
     step("optimised server", || {
         cargo("build --locked --package quorate-cli --profile dist", &[])
@@ -176,7 +176,7 @@ fn resumed_test_run_skips_only_steps_that_passed_on_the_same_commit() {
             || commit.map(Into::into),
         )
     };
-    // A step that would fail is reported as passed only if it is skipped.
+    // Detect skipping with a step that always fails: the run passes only if that step is skipped.
     for (resume, commit, is_skipped) in [
         (true, Some("a"), true),
         (false, Some("a"), false),

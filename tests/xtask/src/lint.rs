@@ -1,4 +1,4 @@
-//! Formatting, Clippy, rustdoc, the console's checks and licences.
+//! Runs the static checks: formatting, Clippy, rustdoc, the web console and licences.
 
 use crate::run::{PRODUCT, SIMULATOR, both, cargo, command, root, run};
 use crate::summary::step;
@@ -51,7 +51,7 @@ fn console() -> bool {
     npm("ci --no-audit --no-fund") && npm("run check")
 }
 
-/// The additional checks of the full tier.
+/// The additional static checks that `cargo xtask full` runs.
 pub fn everything_else() -> bool {
     // Select the whole workspace, so that dependencies keep their features and are not rebuilt.
     let client_only = "clippy --workspace --no-default-features --bins --locked -- -D warnings";
@@ -61,7 +61,7 @@ pub fn everything_else() -> bool {
     step("client-only build", || cargo(client_only, &[]) && cargo(example, &[]))
         && step("documentation", || cargo("doc --workspace --no-deps --locked --config", &[RUSTDOC]))
         && step("simulator documentation", || cargo(&simulator, &[RUSTDOC]))
-        // Advisories need a database that not every machine can reach.
+        // Skip the advisories check, which needs a database that not every machine can reach.
         && step("licences and bans", || each_workspace("deny", &["check", "bans", "licenses", "sources"]))
 }
 

@@ -17,8 +17,8 @@ struct Summary {
     passed: u64,
     failed: u64,
     failures: Vec<String>,
-    /// Where tests have panicked, each with the first line of its message. A log that is cut to its
-    /// end still has these.
+    /// The location of each test panic, with the first line of its message. Repeating them at the
+    /// end keeps them in a truncated log.
     panics: Vec<String>,
     awaits_message: bool,
 }
@@ -119,7 +119,7 @@ pub fn run_tests(mut command: Command) -> bool {
                 summary().read(&line);
             }
         });
-        // Dropping the command closes the pipe.
+        // Move the command into this call: dropping it closes the pipe, which ends the reader.
         run(&mut { command })
     })
 }

@@ -9,7 +9,7 @@ use crate::summary::{run_tests, runs_started, step, tests_run};
 use crate::unchanged::skip_or_run;
 use crate::{clients, lint};
 
-/// Excludes xtask, whose tests are the source rules that `tidy` runs.
+/// The packages to test. It excludes xtask, whose tests are the source rules that `tidy` runs.
 const PACKAGES: &str = "--workspace --exclude xtask --locked";
 const POLL: Duration = Duration::from_millis(200);
 const NO_CHART: &str = "--exclude quorate-chart-tests";
@@ -29,7 +29,8 @@ const SLOW_MODULES: [&str; 5] = [
 ];
 /// The packages that contain or use the gateways and the HTTP API, as a nextest filter.
 const GATEWAY_PACKAGES: &str = "rdeps(quorate-gateway)+rdeps(quorate-http)+rdeps(quorate-kafka)";
-/// Paths that the tests of all other packages neither build nor read.
+/// Paths that can affect only the tests of `GATEWAY_PACKAGES`: other packages' tests neither build
+/// nor read them.
 const ABOVE_THE_CORE: &[&str] = &[
     "node/cli/src",
     "node/console",
@@ -118,13 +119,14 @@ fn product_tests() -> bool {
     }
 }
 
-/// The product's tests often wait, which leaves CPU time for a build at a lower priority. A failed
-/// build is reported when it is repeated.
+/// Builds the simulator at a low priority while `tests` runs, since the product's tests often wait
+/// and leave CPU time. A failure is ignored here, and reported by the later build.
 fn build_simulator_during(tests: impl FnOnce() -> bool) -> bool {
     let before = runs_started();
     let (running, ended) = mpsc::sync_channel::<()>(0);
     let build = move || {
-        // Until the tests have started, their Cargo needs the lock on the build directory.
+        // Wait until the tests have started, because their own build needs Cargo's lock on the
+        // build directory.
         while runs_started() == before && ended.recv_timeout(POLL) == Err(RecvTimeoutError::Timeout)
         {
         }

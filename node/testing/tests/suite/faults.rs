@@ -35,7 +35,7 @@ async fn length(client: &Client) -> u64 {
 async fn killed_leader_is_replaced_and_rejoins_with_its_data() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
-    // Without the restarts, the second kill would leave no majority.
+    // Each killed node must be restarted, or the second kill would leave no majority.
     for round in 1..=3 {
         publish(&client, round).await;
         let before = cluster.leader().await;
@@ -70,7 +70,7 @@ async fn advanced_test_clock_survives_a_node_restart() {
 async fn isolated_leader_is_replaced_and_rejoins_the_quorum_once_the_network_heals() {
     let cluster = TestCluster::of(3).await;
     let client = cluster.client();
-    // The second round's majority needs the node that was isolated in the first.
+    // The second round tests healing: its majority needs the node that was isolated in the first.
     for round in 1..=2 {
         let old = cluster.leader().await;
         cluster.partition(&[&old]);

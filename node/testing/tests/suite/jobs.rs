@@ -1,4 +1,4 @@
-//! Handlers that are cancelled, or that run again after a conflict.
+//! Tests handlers that are cancelled, or that run again after a transaction conflict.
 
 #![allow(clippy::unwrap_used)] // a test fails by panicking
 
@@ -142,8 +142,8 @@ async fn cancelled_handler_holds_its_key_until_it_ends_or_the_grace_period_does(
     }
 }
 
-/// Handles one message, which meets `conflicts` different conflicts. Returns its last token and
-/// attempt.
+/// Handles one message whose transaction runs into `conflicts` separate conflicts. Returns the
+/// message's last lease token and attempt number.
 async fn handle_with_conflicts(
     client: &Client,
     worker: Worker<u32, Json>,
@@ -181,7 +181,7 @@ async fn each_rerun_takes_a_token_of_the_workers_rate_limit() {
         handle_with_conflicts(&client, client.queue("q").worker().rate_limit(1), 2).await,
         (1, 1)
     );
-    // A lower bound, which a slow machine cannot break.
+    // Assert only a lower bound, so that a slow machine cannot fail the test.
     assert!(
         began.elapsed() >= Duration::from_millis(1900),
         "{:?}",

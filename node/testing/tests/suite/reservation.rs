@@ -28,7 +28,7 @@ async fn set_up(client: &Client) -> Result<(), Error> {
     Ok(())
 }
 
-/// Reserves what was ordered, and lets it go after a day.
+/// Marks the order as reserved, and schedules its release for a day later.
 async fn reserve(job: Job<Order>) -> Handled {
     let Order { id, items } = job.value;
     if items == 0 {

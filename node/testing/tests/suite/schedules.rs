@@ -143,7 +143,7 @@ async fn schedule_fires_once_per_due_time_across_leader_changes() {
     let queue = client.queue::<String>("q");
     let yearly = Cron::new("0 0 1 1 *");
     for years in 1..=3 {
-        // A program that restarts puts its schedule again, which changes nothing.
+        // Putting the same schedule again, as a restarted program would, must change nothing.
         let next = schedules
             .put("report", &yearly, &queue, "x")
             .await

@@ -11,7 +11,7 @@ use quorate_client::{
 use quorate_testing::TestCluster;
 use serde_json::{Value, json};
 
-/// Registers a schema whose `n` is at most `maximum`.
+/// Registers a schema in which the field `n` is at most `maximum`.
 async fn register(client: &Client, maximum: u32) -> u64 {
     let text = json!({ "properties": { "n": { "maximum": maximum } } }).to_string();
     let schema = Schema::new(SchemaFormat::Json, text);
@@ -20,7 +20,7 @@ async fn register(client: &Client, maximum: u32) -> u64 {
     registered.unwrap().id.into()
 }
 
-/// Creates the queue `q`, which takes an `n` of at most 5, and the subject `a`.
+/// Creates the queue `q` with the routing subject `a` and a schema that limits the field `n` to 5.
 async fn create(client: &Client, partitions: u32) {
     let mut spec = QueueSpec::new().schema_id(register(client, 5).await);
     spec.routes = vec!["a".into()];

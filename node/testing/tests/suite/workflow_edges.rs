@@ -1,4 +1,4 @@
-//! Workflows in Rust: refused commits, cancellations, limits and changed code.
+//! Tests Rust workflows with refused commits, cancellations, limits and changed code.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -25,7 +25,7 @@ async fn error_of<I, O: serde::de::DeserializeOwned>(
         .to_string()
 }
 
-/// Starts the run `a`, and stops the worker once it is suspended.
+/// Starts the workflow run `a`, and stops the worker once the run is suspended.
 pub async fn suspend<O>(workflow: &Workflow<(), O>) -> Result<(), Error> {
     let worker = workflow.worker().start();
     workflow.start(Message::new(()).id("a")).await?;
@@ -199,7 +199,7 @@ async fn parallel_branches_of_a_new_run_take_the_new_side_of_a_patch() -> Result
     Ok(())
 }
 
-/// A workflow whose code differs by `version`. `name` selects what differs.
+/// A workflow whose code differs by `version`. `name` selects the kind of change between versions.
 fn versioned_workflow(client: &Client, name: &'static str, version: u32) -> Workflow<(), ()> {
     let child = client.workflow_ref::<(), ()>("child");
     client.workflow(name, move |run: Run, (): ()| async move {
@@ -621,7 +621,7 @@ async fn a_signal_that_nobody_can_receive_does_not_prevent_an_undo() -> Result<(
     Ok(())
 }
 
-/// Collects two signals, and skips those that are not a `T`.
+/// A workflow that collects two signal values, and skips those that do not decode as `T`.
 fn collector<T>(client: &Client) -> Workflow<(), Vec<T>>
 where
     T: serde::de::DeserializeOwned + serde::Serialize + Send + 'static,

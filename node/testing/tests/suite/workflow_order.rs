@@ -1,4 +1,5 @@
-//! Workflows in Rust: what wins when cancellations, signals, deadlines and deployments meet.
+//! Tests which takes effect first in a Rust workflow when cancellations, signals, deadlines and
+//! deployments coincide.
 
 use std::time::{Duration, SystemTime};
 
@@ -77,7 +78,7 @@ async fn a_parent_undoes_a_child_whose_last_step_outlasts_the_cancel() -> Result
     Ok(())
 }
 
-/// Without the fix, the workflow has a bug after its first step.
+/// A workflow that has a bug after its first step, unless `is_fixed` is set.
 fn buggy_workflow(client: &Client, calls: &Calls, is_fixed: bool) -> Workflow<(), u32> {
     let calls = calls.clone();
     let refunds = client.queue::<u32>("refunds");
@@ -254,7 +255,8 @@ async fn a_step_with_a_chosen_id_has_an_idempotency_key_of_its_own() -> Result<(
     let first = consumer.next().await.expect("a step")?;
     let key = first.idempotency_key();
     client.queues().delete("bank").await?;
-    // It could attach to the new queue, and take the step.
+    // Drop the consumer, or it could attach to the recreated queue and take the workflow's next
+    // request.
     drop((first, consumer));
     assert_eq!(state(&workflow, "a").await?, RunState::Parked);
     create(&client, "bank").await?;

@@ -1,4 +1,5 @@
-//! Patches in Rust, while workers with different code take turns and die.
+//! Tests patches (version markers) in Rust workflows, while workers with different code take turns
+//! and die.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use tokio::sync::watch;
 
 use crate::workflows::Calls;
 
-/// Leaves the run `id` behind in the middle of its first step. `code` runs before that step.
+/// Starts the workflow run `id`, and abandons it in the middle of its first step. `code` runs
+/// before that step.
 async fn interrupt(client: &Client, id: &str, code: fn(&Run)) -> Result<(), Error> {
     let (begin, mut begun) = watch::channel(false);
     let hang = move |_: u32| {
@@ -130,7 +132,7 @@ async fn code_must_ask_about_a_recorded_patch_or_deprecate_it() -> Result<(), Er
             },
             0,
         ),
-        // A newer patch is false, because the run has passed it.
+        // `patched` returns false for a patch that was added after the run had passed that point.
         (|run| !run.patched("newer") && run.patched("fee"), 0),
     ];
     for (code, mismatches) in versions {

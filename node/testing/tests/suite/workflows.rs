@@ -1,4 +1,4 @@
-//! Workflows in Rust.
+//! Tests workflows written in Rust.
 
 use std::assert_matches;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 pub const DAY: Duration = Duration::from_secs(86_400);
 
-/// Records the calls of steps.
+/// Records which workflow steps were called.
 #[derive(Clone, Default)]
 pub struct Calls(Arc<Mutex<Vec<String>>>);
 
@@ -170,7 +170,7 @@ async fn changed_code_parks_a_run_until_it_is_patched() -> Result<(), Error> {
     patched.result(run).await
 }
 
-/// The journal and the results exceed one request.
+/// The run's journal and its step results are each too large for one request.
 #[tokio::test]
 async fn large_parallel_results_are_recorded_and_replayed() -> Result<(), Error> {
     let cluster = TestCluster::start().await;

@@ -46,7 +46,8 @@ const UNREADABLE: [&str; 4] = [
     "protocol error",
     "Missing request",
 ];
-/// Some random calls are valid splits, and others then meet the handover.
+/// An expected error: some random calls start a valid shard split, and others then arrive during
+/// its handover.
 const MOVING: &str = "the namespace is moving to another shard";
 /// The prefix for outcomes that indicate a server error instead of bad input.
 const SERVER_ERROR: &str = "a fault of the node";

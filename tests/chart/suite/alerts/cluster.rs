@@ -1,4 +1,4 @@
-//! Clusters of real processes on ports of this host.
+//! Runs clusters of real node processes on local ports.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -128,7 +128,7 @@ impl Cluster {
     /// Checks each node's metrics for duplicate series, which Prometheus 2.42 does not report.
     pub async fn assert_no_duplicate_series(&self) {
         for node in &self.nodes {
-            // A node that has just restarted has few metrics.
+            // Wait until the node is a member: just after a restart it has few metrics.
             let is_member = |page: &String| page.contains(r#"quorate_ready{check="member"} 1"#);
             let metrics = async || {
                 get(node.http_port, "/metrics")

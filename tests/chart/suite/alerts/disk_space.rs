@@ -50,7 +50,8 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster, dir: &Path) {
         )
         .await;
 
-    // This needs no publish: the leader knows that no majority has disk space.
+    // These alerts fire without a publish, because the leader knows that no majority has disk
+    // space.
     let alerts = ["QuorateNewBytesRefused", "QuorateDiskShort"];
     prometheus
         .fires(
@@ -95,7 +96,8 @@ async fn keep_almost_full(cluster: &Cluster, publish: &str) {
     }
 }
 
-/// A reserve between this disk's free space and its size, so that a node considers the disk full.
+/// A disk reserve that is larger than this disk's free space but below its size, so that a node
+/// considers the disk full.
 fn oversized_reserve(dir: &Path) -> String {
     let disk = rustix::fs::statvfs(dir).expect("the disk");
     (disk.f_frsize * u64::midpoint(disk.f_bavail, disk.f_blocks)).to_string()

@@ -17,8 +17,8 @@ use super::rules;
 
 /// How often to poll the alerts.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The longest rule duration is two hours, or one minute here, and a late scrape response restarts
-/// it.
+/// How long to wait for an alert. The longest rule needs two hours, shortened to one minute here,
+/// and a late scrape response restarts that period.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(150);
 
 /// The firing alerts, as pairs of job and alert name.

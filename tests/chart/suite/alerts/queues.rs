@@ -223,7 +223,8 @@ async fn blocked_transit(prometheus: &Prometheus, cluster: &Cluster) {
         .quorate("queue create narrow --partitions 2 --shards 1 --max-length 1")
         .await;
     cluster.quorate("publish narrow first --partition 1").await;
-    // The key belongs to the full partition.
+    // Set up a queue whose expired messages are forwarded to `narrow`. The key used below maps to
+    // its full partition.
     cluster
         .quorate("queue create feeder --ttl 1ms --forward expired=narrow")
         .await;

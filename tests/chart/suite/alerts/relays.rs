@@ -14,12 +14,12 @@ use super::prometheus::Prometheus;
 /// The name of the Prometheus job.
 pub const JOB: &str = "relays";
 const MESSAGE: &str = "the-message";
-/// Well above the longest pause of a push relay.
+/// How long to wait for a push relay's request. It is well above the relay's longest retry pause.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node, and the ports on which its relays serve metrics.
 pub struct Relays {
-    /// The node.
+    /// The single-node cluster.
     pub cluster: Cluster,
     outbox_port: u16,
     push_port: u16,
@@ -50,7 +50,7 @@ impl Relays {
 
     async fn missing_database(&self, prometheus: &Prometheus, dir: &Path) {
         let alert = ["QuorateOutboxStalled"];
-        // The directory has no socket.
+        // Point the relay at a directory with no PostgreSQL socket, so that it cannot connect.
         let line = format!(
             "outbox run --postgres host={} --http-addr 127.0.0.1:{}",
             dir.display(),

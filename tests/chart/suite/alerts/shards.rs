@@ -24,8 +24,8 @@ pub async fn run(prometheus: &Prometheus, cluster: &Cluster) {
     cluster
         .retry_until_success("namespace create busy --partitions 1")
         .await;
-    // The shard lags from the kills if it has not confirmed its namespace yet, and otherwise from
-    // the pause.
+    // Shard 1 lags behind the catalogue either way: if it had confirmed its namespace before the
+    // kills, it misses the pause of rebalancing.
     let outage = async {
         n2.kill().await;
         n3.kill().await;

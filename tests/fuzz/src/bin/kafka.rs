@@ -1,4 +1,4 @@
-//! Kafka requests and record batches.
+//! Fuzzes the decoding of Kafka requests and record batches.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The packets that MQTT clients send.
+//! Fuzzes the decoding of packets that MQTT clients send.
 
 #![no_main]
 

@@ -1,4 +1,4 @@
-//! The commands and headers of STOMP frames.
+//! Fuzzes the parsing of STOMP commands and headers.
 
 #![no_main]
 

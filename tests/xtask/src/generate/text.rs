@@ -1,6 +1,7 @@
 //! Converts the case of names, and wraps comments.
 
-/// Leaves space for three levels of indentation within 100 columns.
+/// The width of generated comments. It leaves space for three levels of indentation within 100
+/// columns.
 const COMMENT_COLUMNS: usize = 84;
 
 pub fn pascal(name: &str) -> String {

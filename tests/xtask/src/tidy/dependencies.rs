@@ -220,7 +220,8 @@ fn simulator_and_workspace_tests_enable_the_same_cargo_features() {
     let edges = "--edges no-build,no-proc-macro";
     let product = resolved_features(&format!("--workspace --exclude xtask {edges}"));
     let package = |line: &str| line.split(' ').take(2).collect::<Vec<_>>().join(" ");
-    // These may be built twice, because no large crate depends on them.
+    // These crates may be built twice with different features, because no large crate depends on
+    // them.
     let may_differ = [
         "quorate-",
         "futures ",

@@ -317,7 +317,7 @@ fn wire_types_are_confined_to_conversion_modules() {
                 "client/src/",
                 "node/raft/",
                 "node/protocols/grpc/src/",
-                // Only passes Raft's cluster-formation types through.
+                // This file only passes Raft's cluster-formation types through.
                 "node/server/src/node.rs",
             ],
         ),

@@ -1,4 +1,5 @@
-//! Operations that name a queue act on all of it, or are refused.
+//! Tests that administrative operations on a partitioned queue act on all its partitions, or are
+//! refused.
 
 use std::assert_matches;
 

@@ -1,4 +1,5 @@
-//! A step that frees space commits, although the message of a fan-in has to wait for that space.
+//! Tests that a transaction that frees space in a full queue commits, even if it completes a fan-in
+//! whose message has to wait for that space.
 
 use quorate_client::{Queue, Quotas};
 
@@ -8,7 +9,7 @@ fn text(bytes: usize, partition: u32) -> Message<String> {
     Message::new("x".repeat(bytes)).key(key_in(partition, 2))
 }
 
-/// An unordered queue with two partitions of one message each.
+/// Creates an unordered queue with two partitions, each limited to one message.
 async fn short_queue(client: &Client) -> (Queue<String, Json>, Consumer<String, Json>) {
     let settings = QueueSettings {
         max_length: Some(1),

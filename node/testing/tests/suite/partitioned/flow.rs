@@ -1,4 +1,4 @@
-//! Producers, consumers, workers and readers.
+//! Tests producers, consumers, workers and readers on partitioned queues.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
@@ -7,7 +7,7 @@ use quorate_client::{Job, Start};
 
 use super::*;
 
-/// Acknowledged messages stay stored while another subscription needs them.
+/// Adds a second subscription, so that acknowledged messages stay stored for readers.
 async fn keep_for_readers(client: &Client) {
     let settings = SubscriptionSettings::default();
     client
@@ -111,7 +111,8 @@ async fn consumer_with_a_credit_of_one_receives_from_all_partitions_fairly() {
         let delivery = next(&mut consumer).await;
         assert!(delivery.attempt == 1 && consumer.try_next().is_none());
         served.push(delivery.value);
-        // The delivery outlives its acknowledgement, and must not count as held.
+        // Keep the delivery alive after the transaction acknowledges it: it must no longer use up
+        // the consumer's credit.
         client.transaction().ack(&delivery).commit().await.unwrap();
         std::mem::forget(delivery);
     }
@@ -216,7 +217,7 @@ async fn lease_stays_valid_when_an_unpartitioned_queue_becomes_partitioned() {
         .commit()
         .await
         .unwrap();
-    // This makes the consumer attach again.
+    // Changing this setting makes the consumer attach again, now to all partitions.
     consumer.set_discard_parked(true);
     fill(&client, 3, 3).await;
     for _ in 0..3 {

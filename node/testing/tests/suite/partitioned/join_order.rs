@@ -1,16 +1,18 @@
-//! The messages of relayed fan-ins and events while their queue, or their namespace, is full.
+//! Tests the order of messages that fan-ins and events publish across partitions, while the target
+//! queue or its namespace is full.
 
 use quorate_client::{Job, Quotas, Transaction};
 
 use super::*;
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// The number of earlier steps. It is large enough that a later step would overtake them if order
-/// were not enforced.
+/// The number of transactions that precede the fan-in or event. It is large enough that a later
+/// message would overtake theirs if order were not enforced.
 const EARLIER: u32 = 12;
 
-/// Runs steps in partition 1 that publish to the full queue `next`, then one that completes a
-/// fan-in or receives an event, and checks that its message arrives last.
+/// Commits transactions in partition 1 that publish to the full queue `next`, then one that
+/// completes a fan-in or receives an event. Asserts that the message of the fan-in or event arrives
+/// last.
 async fn assert_decision_follows(client: &Client, key: String, is_event: bool) {
     let target = client.queue::<u32>("next");
     let keyed = move |value| Message::new(value).key(key.clone());
@@ -224,7 +226,8 @@ async fn fan_in_does_not_wait_for_messages_at_the_byte_quota() {
         keyed("done".into()),
     );
     assert_refused(step.commit().await, &Reason::InTransit);
-    // Its handler would delete the result, and so free the quota.
+    // The fan-in's message must be delivered despite the quota, since its handler would delete the
+    // large result and so free the quota.
     let mut consumer = target.consumer().attach().await.unwrap();
     assert_eq!(
         within_timeout(consumer.next())
@@ -336,7 +339,8 @@ async fn fan_in_commits_while_failure_records_alone_exceed_the_quota() {
         .unwrap();
 }
 
-/// Commits in partition 1, and checks that a call with a short timeout learns of the commit.
+/// Commits a transaction in partition 1 with a short timeout, and asserts that it is reported as
+/// committed but still in transit.
 async fn commit_in_transit(client: &Client, build: impl FnOnce(Transaction) -> Transaction) {
     let source = client.with_timeout(Duration::from_secs(5)).partition(1);
     let done = build(source.transaction()).commit().await;

@@ -1,4 +1,4 @@
-//! Fan-ins and events whose steps run in different partitions.
+//! Tests fan-ins and events whose transactions run in different partitions.
 
 use std::assert_matches;
 
@@ -366,7 +366,8 @@ async fn steps_behind_a_fan_in_for_a_full_queue_keep_their_leases() {
     let keyed = |value| Message::new(value).key(key_in(1, 2));
     publish(&client, (0..3).map(keyed)).await;
     let target = client.queue::<u32>("next");
-    // One step waits in its commit, and one in the buffer.
+    // The first job's commit blocks on the full queue, while another job waits in the worker's
+    // buffer.
     let handler = |jobs: Vec<Job<u32>>| {
         std::future::ready(match jobs[0].value {
             0 => client.transaction().fan_in("f", (0, 1), &target, keyed(0)),
@@ -492,7 +493,8 @@ async fn children_do_not_overtake_their_parents_deletion_of_a_new_or_open_name()
             outcome(child().ack(&next(&mut consumer).await)).await,
             StepOutcome::Kept
         );
-        // This commit returns only after the deletion has arrived.
+        // This commit returns only after the worker's deletion of the fan-in, which was relayed
+        // earlier, has arrived.
         client
             .partition(1)
             .transaction()

@@ -25,7 +25,8 @@ use quorate_client::{
 };
 use quorate_testing::TestCluster;
 
-/// Longer than the 30 s after which a consumer of an unpartitioned queue looks for partitions.
+/// The test timeout. It exceeds the 30 s after which a consumer of an unpartitioned queue looks for
+/// new partitions.
 const TEST_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A cluster with the queue `q`, which is ordered by key and has all its partitions in one shard.
@@ -88,7 +89,7 @@ async fn publish(client: &Client, messages: impl IntoIterator<Item = Message<u32
     }
 }
 
-/// Publishes the numbers below `count`, each to the partition that is its remainder.
+/// Publishes the numbers below `count`, each to partition `number % partitions`.
 async fn fill(client: &Client, partitions: u32, count: u32) {
     publish(
         client,

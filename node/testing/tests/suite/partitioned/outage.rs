@@ -1,4 +1,4 @@
-//! One partition is unreachable.
+//! Tests clients of a partitioned queue while one partition is unreachable.
 
 use std::io;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use tokio::sync::watch;
 
 use super::*;
 
-/// Cuts all connections but the first. Each shard has its own, and the first is that of shard 0.
+/// A connector that can cut all connections but the first. A client has one connection per shard,
+/// and opens the one to shard 0 first.
 #[derive(Clone, Default)]
 pub(super) struct Cut {
     has_first: Arc<AtomicBool>,

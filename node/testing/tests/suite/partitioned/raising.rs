@@ -1,4 +1,4 @@
-//! Raising the partition count while producers and workers are running.
+//! Tests raising the partition count while producers and workers are running.
 
 use std::collections::BTreeMap;
 
@@ -150,7 +150,8 @@ async fn backlog_is_partitioned_in_order_under_a_running_producer_and_consumer()
     client.queues().repartition("q", 4, 1, false).await.unwrap();
     send_round(1).await;
     let subscriptions = client.subscriptions("q");
-    // Without the end of its stream, the consumer would look for partitions only after 30 s.
+    // The server must end the consumer's stream, or the consumer would look for new partitions only
+    // after 30 s.
     let last = client.partition(3).queues();
     let is_attached = until(async || last.stat("q", "").await.unwrap().consumers == 1);
     tokio::time::timeout(Duration::from_secs(20), is_attached)
@@ -164,7 +165,8 @@ async fn backlog_is_partitioned_in_order_under_a_running_producer_and_consumer()
     assert_eq!(waits, [&Obstacle::Partitioning { position: 1 }]);
 
     let last_token = held.iter().map(|it| it.token).max().unwrap();
-    // The leases are from before the partitions, and one of them is settled in a step.
+    // These leases were granted before the queue was partitioned. Settle one in a transaction, and
+    // the rest directly.
     let step = held.pop().unwrap();
     client.transaction().ack(&step).commit().await.unwrap();
     for delivery in held {
@@ -278,9 +280,9 @@ async fn new_leader_does_not_partition_a_queue_that_may_feed_itself() {
     let error = queues.repartition("q", 2, 1, false).await.unwrap_err();
     assert!(error.to_string().contains("Retry in"), "{error}");
     queues.repartition("unlimited", 2, 1, false).await.unwrap();
-    // The partitions of that queue could have published to this one.
+    // The queue `unlimited` is now partitioned, and its partitions could have published to `next`.
     assert_not_partitioned_in_order(&client, "next", "Retry in").await;
-    // This leader has seen every use of a new queue.
+    // A new queue can be partitioned at once, because the current leader has seen every use of it.
     create_keyed("new", Some(9)).await;
     queues.repartition("new", 2, 1, false).await.unwrap();
 }
@@ -327,7 +329,8 @@ async fn queue_whose_workers_have_just_used_keys_is_not_partitioned_in_order() {
     assert_not_partitioned_in_order(&client, "q", "have used KV keys").await;
 }
 
-/// Settles one message in a transaction, and leaves no consumer.
+/// Publishes one message, and acknowledges it in a transaction that `add` extends. Detaches the
+/// consumer afterwards.
 async fn fill_one_and_step(client: &Client, add: impl FnOnce(Transaction) -> Transaction) {
     publish(client, [Message::new(1)]).await;
     let mut consumer = attach(client, 1).await;

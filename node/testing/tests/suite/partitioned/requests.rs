@@ -1,4 +1,4 @@
-//! Requests to a queue whose partitions are all full.
+//! Tests requests to a queue whose partitions are all full.
 
 use std::io;
 use std::sync::Arc;

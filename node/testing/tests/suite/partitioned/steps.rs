@@ -1,4 +1,4 @@
-//! Transactions, local keys and requests.
+//! Tests transactions, partition-local KV keys and request-reply on partitioned queues.
 
 use quorate_client::{Job, REPLY_PARTITION, REPLY_TO};
 
@@ -59,7 +59,7 @@ async fn transaction_is_confined_to_the_partition_of_the_message_it_acks() {
             .is_some()
     );
     assert!(client.kv().get("mine").await.unwrap().is_none());
-    // The clients bound to this partition have shared one producer session.
+    // All clients bound to this partition must have shared one producer session.
     assert_eq!(
         client
             .local_to(&b)

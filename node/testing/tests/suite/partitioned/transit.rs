@@ -1,13 +1,14 @@
-//! Transactions whose messages wait for a full partition.
+//! Tests transactions whose messages wait to be relayed to a full partition.
 
 use quorate_client::{Job, QueueInfo, Tolerance};
 
 use super::*;
 
-/// Enough steps that waiting 2 s for each would exceed [`TEST_TIMEOUT`].
+/// Enough transactions that waiting 2 s for each would exceed [`TEST_TIMEOUT`].
 const STEPS: u32 = 60;
 
-/// `q` has numbered messages in partition 0, and partition 1 of `next` is full.
+/// Starts a cluster in which `q` has numbered messages in partition 0, and partition 1 of `next` is
+/// full.
 async fn start_with_full_target() -> (TestCluster, Client) {
     let (cluster, client) = start(2).await;
     create_with_full_partition(&client, "next", 1).await;
@@ -156,7 +157,8 @@ async fn waiting_transaction_does_not_hold_up_the_later_ones_of_its_client() {
         .transaction()
         .publish(&client.queue::<u32>("next"), follow_up_message(0))
         .commit();
-    // More transactions than a session allows between its oldest open one and its newest.
+    // Commit more transactions than a session allows between its oldest unfinished one and its
+    // newest.
     let later = async {
         for _ in 0..42 {
             let some = (0..100).map(|_| client.transaction().put("key", "1").commit());

@@ -1,4 +1,4 @@
-//! Workflows whose partition is at its quota, or unreachable.
+//! Tests workflows whose partition is at its quota, or unreachable.
 
 use quorate_client::{Fail, QueueSpec, Quotas, Run, RunId, RunState, Step};
 
@@ -39,7 +39,8 @@ async fn signal_overtakes_starts_that_wait_at_the_quota() -> Result<(), Error> {
         };
         client.namespaces().update("default", quotas, None).await?;
 
-        // The key pins each transaction to the source. More than a page of parcels waits.
+        // Writing a KV key pins each transaction to the source partition, so that its messages must
+        // be relayed. More of them will wait than one relay batch holds.
         let at_source = || {
             client
                 .partition(source)
@@ -51,7 +52,7 @@ async fn signal_overtakes_starts_that_wait_at_the_quota() -> Result<(), Error> {
             .publish(&client.queue::<String>("w"), input(&runs[1], 3000))
             .commit()
             .await?;
-        // They also fill the quota of the source.
+        // Publish until the waiting messages fill the source partition's quota too.
         let start = || Message::new("x".repeat(4)).partition(home);
         let publish = || at_source().publish(&client.queue::<String>("w"), start());
         while publish().commit().await.is_ok() {}

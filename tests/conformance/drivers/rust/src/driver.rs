@@ -1,4 +1,4 @@
-//! Runs the protocol's commands against the Rust client.
+//! Runs the conformance suite's commands against the Rust client.
 
 use std::collections::BTreeMap;
 

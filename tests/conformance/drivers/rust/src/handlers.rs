@@ -1,4 +1,4 @@
-//! The handlers that a worker can have.
+//! The worker handlers that the conformance suite can choose from.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 
 use crate::wire::{self, Lease, list, millis, text};
 
-/// The handlers that wait for `finish`, by lease.
+/// The handlers that are waiting for the suite's `finish` command, by lease.
 pub(crate) type Jobs = Arc<Mutex<BTreeMap<Lease, oneshot::Sender<Value>>>>;
 
 /// Reports a handler's cancellation, which a worker performs by dropping it.
@@ -42,7 +42,7 @@ pub(crate) async fn stubborn(jobs: Jobs, job: Job<Value>) -> Result<Handled, Str
     task.await.map_err(|error| error.to_string())?
 }
 
-/// Reports the job, and does what `finish` says.
+/// Reports the job to the test suite, then handles it as the suite's `finish` command says.
 pub(crate) async fn remote(jobs: Jobs, job: Job<Value>) -> Result<Handled, String> {
     let (finish, finished) = oneshot::channel();
     jobs.lock().insert((job.partition(), job.token), finish);

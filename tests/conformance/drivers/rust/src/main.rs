@@ -1,4 +1,5 @@
-//! The Rust client's driver. tests/conformance/README.md describes the protocol.
+//! The Rust client's driver for the conformance suite. tests/conformance/README.md describes the
+//! protocol.
 
 mod driver;
 mod handlers;

@@ -196,7 +196,7 @@ pub(crate) fn outcome(command: &Value) -> Outcome {
     }
 }
 
-/// Adds a step that needs no delivery.
+/// Adds an operation that needs no delivery, such as a KV write, to a transaction.
 pub(crate) fn step(client: &Client, tx: Transaction, step: &Value) -> Transaction {
     let key = text(&step["key"]);
     match text(&step["op"]) {

@@ -1,11 +1,12 @@
-//! The checkout workflow, its bank, and the commands for runs.
+//! The conformance suite's checkout workflow, the bank worker that it calls, and the commands on
+//! workflow runs.
 
 use quorate_client::{Client, Error, Fail, Job, Message, Run, RunError, RunId, Step, Working};
 use serde_json::{Value, json};
 
 use crate::wire::{list, text};
 
-/// Announces a local step.
+/// Tells the test suite that a local workflow step is running.
 async fn announce(step: &'static str, value: Value) -> Result<(), Fail> {
     println!("{}", json!({ "job": { "step": step, "value": value } }));
     Ok(())
