@@ -36,15 +36,15 @@ pub struct Applied {
     pub version: Option<u32>,
     /// The background work that the entry performed, in order.
     pub steps: Vec<Step>,
-    /// The background work that was rolled back, each step with the index of its command. It is
-    /// reported because the command's refusal can depend on it.
+    /// The steps of background work that were rolled back, each with the index of its command. They
+    /// are reported because the command's refusal can depend on them.
     pub undone: Vec<(usize, Step)>,
     /// The number of rows read and written. A long row counts as several.
     pub rows: u64,
 }
 
 impl Applied {
-    /// The steps that the command with this index rolled back.
+    /// The steps of background work that the command with this index rolled back.
     pub fn undone_by(&self, command: usize) -> Vec<Step> {
         self.undone
             .iter()
@@ -99,7 +99,8 @@ fn apply_entry<S: Store>(
     let mut tx = Tx::begin(store, batch.time_ms, Budget { rows_max })?;
     tx.version = batch.format_version;
     tx.deferred = Deferred::of(entry);
-    // An importing shard has only some of its rows, and a release needs the state that was copied.
+    // Skip background work during a shard split. The target has only some of its rows while it
+    // imports, and the source's `EndSplit` must see exactly the state that was copied.
     let is_release = matches!(
         batch.commands[..],
         [Command {
@@ -157,7 +158,8 @@ fn apply_entry<S: Store>(
     })
 }
 
-/// Writes what the commands have deferred, and does the background work that follows from them.
+/// Performs the writes that the entry's commands have deferred, then the background work that those
+/// commands caused.
 fn finish_commands<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     deferred::write(tx)?;
     ops::forward(tx)?;
@@ -196,7 +198,7 @@ fn is_permitted<S: Store>(tx: &mut Tx<'_, S>, caller: Option<Caller>) -> Result<
     }
 }
 
-/// The result of an unreadable entry under [`Bug::UnreadableSkipped`].
+/// The result of an unreadable entry if the simulator has planted [`Bug::UnreadableSkipped`].
 fn skipped_entry(store: &impl Read) -> Result<Applied, StoreError> {
     let next_deadline_ms = time::next_deadline_ms(store)?;
     let replies = Vec::new();

@@ -29,7 +29,7 @@ pub struct Catalogue {
     pub placements: Vec<Placement>,
 }
 
-/// How up to date a shard's catalogue is. Stored as a row of the state.
+/// How up to date a shard's copy of the catalogue is. Stored as a row of the state.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct Progress {
     /// The newest revision that was applied at least in part.
@@ -51,7 +51,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Whether the records are exactly those of one revision.
+    /// Whether the catalogue's records all come from one revision, so no sync is half applied.
     pub fn is_whole(&self) -> bool {
         self.begun == self.complete
     }

@@ -43,7 +43,7 @@ const SCRATCH_BYTES: usize = 512;
 /// The maximum number of cached chunks.
 const MEMOS_MAX: usize = 4;
 
-/// See [`Read::remember`].
+/// A cached chunk row. No other row lies between `key` and `until`. See [`Read::remember`].
 struct Memo {
     key: Bytes,
     value: Bytes,
@@ -240,7 +240,7 @@ impl<'a, S: Store> Digested<'a, S> {
         }
     }
 
-    /// Writes the digest itself.
+    /// Writes the updated digest to its own row.
     pub(crate) fn finish(self) -> Result<(), StoreError> {
         self.store.put(
             &key::digest(),

@@ -64,7 +64,8 @@ pub enum Effect {
         consumer: u64,
         /// The revoked leases.
         lease: Lease,
-        /// The messages were cancelled or dropped, which revokes no later lease.
+        /// Set if the messages were cancelled or dropped. Unlike a requeue, that does not revoke
+        /// the leases ordered after them.
         is_removed: bool,
     },
     /// A KV key was written, was deleted or has expired: wake its watchers.
@@ -85,8 +86,9 @@ pub enum Effect {
         /// The consumer session.
         consumer: u64,
     },
-    /// The outboxes to other partitions have changed.
+    /// The outboxes to other partitions have changed, so the leader may have parcels to relay.
     InTransit,
-    /// Namespaces have left the shard or arrived in it, or a running queue was partitioned.
+    /// A split has moved namespaces out of this shard or into it, or a running queue was
+    /// partitioned.
     Moved,
 }

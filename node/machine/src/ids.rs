@@ -22,8 +22,9 @@ use crate::tables::{QueueId, SubId, key, row};
 use crate::tx::Tx;
 use crate::workflows::journal;
 
-/// Looks up the ids of a batch (0: no id). For each duplicate, returns the position of the message
-/// that already has the id, either in the queue or earlier in the batch.
+/// Looks up the id hashes of a batch, where 0 means that a message has no id. For each duplicate,
+/// returns the position of the message that already has the id, either in the queue or earlier in
+/// the batch.
 pub(crate) fn resolve<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

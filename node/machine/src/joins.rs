@@ -23,10 +23,10 @@ use crate::tables::row::{self, Queue, Value};
 use crate::tables::{Key, QueueId, key};
 use crate::tx::Tx;
 
-/// The KV key that lists the latest relayed steps that were rejected for not matching their
-/// records.
+/// The KV key that lists the latest relayed `Join`s that were rejected because they did not match
+/// the stored state of their fan-in or event.
 pub(crate) const REJECTED_KEY: &str = "$rejected-steps";
-/// The maximum number of missing children to report.
+/// The maximum number of a fan-in's unfinished children to report.
 const MISSING_MAX: usize = 10;
 
 /// Whether the message being published belongs to a fan-in or an event, and so which limits it is
@@ -37,8 +37,9 @@ pub(crate) enum Joining {
     Yes,
     /// The message is exempt from the byte quota, which was checked when the fan-in or event began.
     Exempt,
-    /// Like `Exempt`, but length limits do not apply either, because the message replaces a
-    /// waiter's timer. Otherwise a queue full of timers would refuse the signals for those waiters.
+    /// Like `Exempt`, but length limits do not apply either, because the message replaces the
+    /// delayed message that serves as an event's timer. Otherwise a queue full of timers would
+    /// refuse the signals that end them.
     Replacing,
 }
 
@@ -46,7 +47,7 @@ impl Joining {
     pub(crate) fn of(parcel: &Parcel) -> Self {
         match parcel.is_join {
             false => Self::No,
-            // Allow for the added headers, which include the event.
+            // Allow for the headers added to the message, which include the event's payload.
             true if parcel.messages.len() <= KEPT_MESSAGE_BYTES_MAX + 2 * EVENT_BYTES_MAX => {
                 Self::Exempt
             }
@@ -54,7 +55,7 @@ impl Joining {
         }
     }
 
-    /// Runs `publish` in this mode, unless the current mode is already more permissive.
+    /// Runs `publish` with this exemption from limits, unless the current one is already wider.
     pub(crate) fn in_scope<S: Store, T>(
         self,
         tx: &mut Tx<'_, S>,
@@ -78,17 +79,18 @@ pub(crate) enum Record {
         timeout: Continuation,
     },
     ExpiredFanIn(Children),
-    /// A waiter, whose timer is a delayed message in this partition.
+    /// A wait for an event. Its timer is a delayed message in this partition.
     Waiting(Continuation),
-    /// A waiter that has no timer, because the queue refused the timer, or because the timer would
-    /// have used up this partition's limits for another partition's message.
+    /// A wait for an event that has no timer message. Either the queue refused the timer, or the
+    /// timer would have used up this partition's limits for another partition's message.
     WaitingWithoutTimer(Continuation),
     /// The event was signalled before there was a waiter.
     Early(String),
-    /// The event came after the timeout.
+    /// The event was signalled after the wait had timed out.
     Late(String),
     Delivered,
-    /// This partition has relayed a step for this key. Treated as if there were no record.
+    /// This partition has relayed a `Join` for this key to the partition that stores the join's
+    /// state. Treated as if there were no record.
     Relayed,
 }
 
@@ -96,14 +98,14 @@ pub(crate) enum Record {
 pub(crate) struct Children {
     pub(crate) of: u32,
     pub(crate) remaining: u32,
-    /// A bit for each child, in Base64.
+    /// A bitmap of the fan-in's finished children, in Base64.
     done: String,
     /// The queue that gets a message when the fan-in completes. Older clients do not record it.
     #[serde(default)]
     pub(crate) queue: String,
 }
 
-/// A message that is published later.
+/// A message that is published later, when a fan-in or an event completes or times out.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Continuation {
     pub(crate) queue: String,
@@ -113,25 +115,25 @@ pub(crate) struct Continuation {
     /// delayed message, which becomes due by itself.
     #[serde(default)]
     pub(crate) due_ms: u64,
-    /// The partition that has the record, as `namespace@partition`. It is stored here because a
-    /// timeout has no command that names the partition.
+    /// The partition that stores the join's state, as `namespace@partition`. It is kept here
+    /// because a timeout has no command that names the partition.
     #[serde(default)]
     pub(crate) namespace: String,
     /// For a waiter without a timer: its queue's [`epoch`] when the wait began, if the queue
     /// existed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) epoch: Option<[u64; 2]>,
-    /// The position of a waiter's timer. The timer's id is not enough to find it, because a late
-    /// message of the previous waiter may take over that id.
+    /// The position of the delayed message that serves as the wait's timer. Its id is not enough to
+    /// find it, because a late message of the previous wait may take over that id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) timer: Option<u64>,
-    /// When a waiter without a timer was cancelled.
+    /// When the wait was cancelled, for a wait that has no timer message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) cancelled_ms: Option<u64>,
 }
 
-/// A queue's epoch. It changes when the queue is purged or recreated, both of which end the queue's
-/// waiters.
+/// A queue's id and purge count. They change when the queue is recreated or purged, both of which
+/// end the waits for events in that queue.
 pub(crate) fn epoch(id: QueueId, queue: &Queue) -> [u64; 2] {
     [id.queue, queue.waiter_purges]
 }
@@ -146,7 +148,7 @@ pub(crate) struct Rejections {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Rejection {
     pub(crate) key: String,
-    /// Empty for a signal.
+    /// The queue that the rejected `Join` named; empty for a signal.
     pub(crate) queue: String,
     pub(crate) reason: String,
 }
@@ -183,7 +185,7 @@ impl Children {
         self.of.saturating_sub(self.remaining)
     }
 
-    /// The first children that are not done.
+    /// The indexes of the fan-in's first few unfinished children.
     pub(crate) fn missing(&self) -> Vec<u32> {
         let bits = self.decode_bitmap();
         (0..self.of)
@@ -251,7 +253,7 @@ impl Record {
         self.is_open() || matches!(self, Self::ExpiredFanIn(_))
     }
 
-    /// When the state machine has to handle the record's timeout; 0: never.
+    /// When the state machine has to handle the timeout of this fan-in or event. 0 means never.
     pub(crate) fn due_ms(&self) -> u64 {
         match self {
             Self::TimedFanIn { timeout: then, .. }
@@ -262,8 +264,9 @@ impl Record {
     }
 }
 
-/// Whether this is a waiter's message. Such a message is deduplicated by its record instead of its
-/// id, because the previous waiter for the same name may still be in the queue.
+/// Whether this message is published by a wait for an event. Such a message is deduplicated by the
+/// event's record instead of its id, because the previous wait's message for the same name may
+/// still be in the queue.
 pub(crate) fn is_waiter(message: &Message) -> bool {
     message.id.starts_with(EVENT_PREFIX)
         && message
@@ -272,19 +275,19 @@ pub(crate) fn is_waiter(message: &Message) -> bool {
             .any(|header| header.name == EVENT_HEADER || header.name == TIMEOUT_HEADER)
 }
 
-/// The tag that indexes a relayed step by the queue and key of its message. `None` if the message
-/// has no key.
+/// The hash that indexes a relayed `Join` in its outbox by the queue and key of its message. `None`
+/// if the message has no key.
 pub(crate) fn message_tag(queue: &str, key: &[u8]) -> Option<u64> {
     (!key.is_empty()).then(|| lane_of(&[queue.as_bytes(), b"\0", key].concat()) | 2)
 }
 
-/// The tag that indexes a relayed step or removal by the name of its fan-in or event. The two low
-/// bits distinguish the kinds of tag on one parcel.
+/// The hash that indexes a relayed `Join` in its outbox by the name of its fan-in or event. The two
+/// low bits distinguish the kinds of tag on one parcel.
 pub(crate) fn name_tag(key: &str, is_removal: bool) -> u64 {
     lane_of(key.as_bytes()) << 2 | u64::from(is_removal)
 }
 
-/// The second tag of a relayed signal. It replaces the [`message_tag`], since a signal has no
+/// The second index tag of a relayed signal. It replaces the [`message_tag`], since a signal has no
 /// message.
 pub(crate) fn signal_tag(key: &str) -> u64 {
     name_tag(key, false) | 2
@@ -347,12 +350,13 @@ pub(crate) fn untimed_waiter(
 pub(crate) enum Found {
     Nothing,
     Record(Record),
-    /// The key holds a value that is not a record.
+    /// The KV key holds a value that is not the record of a fan-in or event.
     Other,
 }
 
 impl Found {
-    /// Returns the record, if any. Refuses `join` if it does not match the record.
+    /// Returns the stored record of the fan-in or event, if any. Refuses `join` if it does not
+    /// match that record.
     pub(crate) fn into_matching_record(self, join: &Join) -> Result<Option<Record>, Refusal> {
         let refuse = |problem: String| {
             Err(Refusal::Invalid {

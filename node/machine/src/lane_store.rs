@@ -1,4 +1,4 @@
-//! Reads and writes the lanes of order `key`.
+//! Reads and writes lanes: the state of each message key in a subscription with order `key`.
 //!
 //! Since version 4, lanes share pages, which an entry reads and writes once. A page covers the
 //! hashes above the previous page's upper bound, up to its own bound. Earlier versions give each
@@ -18,13 +18,14 @@ use crate::versions::PAGED_LANES;
 /// Part of the format.
 const PAGE_BYTES_MIN: usize = lane_page::BYTES_MAX / 4;
 
-/// Caches the pages that an entry has read. Lanes are written only at the end of the entry, so the
-/// cache stays valid.
+/// Caches the pages of lanes (per-key ordering state) that a Raft entry has read. Lanes are written
+/// only at the end of the entry, so the cache stays valid.
 #[derive(Default)]
 pub(crate) struct LaneStore {
-    /// Whether some lane of the subscription has a row of its own.
+    /// Whether some lane (per-key state) of the subscription has its own row instead of being in a
+    /// page.
     has_singles: BTreeMap<SubId, bool>,
-    /// Keyed by each page's upper bound.
+    /// The cached pages, keyed by the highest key hash that each covers.
     pages: BTreeMap<LaneId, Page>,
 }
 
@@ -37,7 +38,7 @@ struct Page {
 }
 
 impl LaneStore {
-    /// The encoded lane, without the current entry's changes.
+    /// Reads the encoded state of one message key (a lane), without the current entry's changes.
     pub(crate) fn get(
         &mut self,
         store: &impl Read,
@@ -90,7 +91,8 @@ impl LaneStore {
         self.pages.retain(|bound, _| bound.sub != sub);
     }
 
-    /// Writes the lanes that have changed, given in ascending order with their old and new values.
+    /// Writes the lanes (per-key states) that have changed, given in ascending order with their old
+    /// and new values.
     pub(crate) fn write<'a, S: Store>(
         mut self,
         rows: &mut Digested<'_, S>,
@@ -116,7 +118,8 @@ impl LaneStore {
                 page.changes.push((id.lane, new));
             }
         }
-        // In reverse order, so that a page is merged only into one that is already final.
+        // Write the pages in reverse order, so that a page is merged only into one that is already
+        // final.
         let mut changed = self
             .pages
             .into_iter()
@@ -162,7 +165,7 @@ fn write_page<S: Store>(
     )
 }
 
-/// The page that covers a hash, with its bound.
+/// Reads the page of lanes that covers a key hash. Also returns the highest hash that it covers.
 fn read_covering_page(store: &impl Read, id: LaneId) -> Result<Option<(u64, Bytes)>, StoreError> {
     let found = store.first(
         &key::lane_page(id.sub, id.lane),
@@ -173,7 +176,7 @@ fn read_covering_page(store: &impl Read, id: LaneId) -> Result<Option<(u64, Byte
         .transpose()
 }
 
-/// The first encoded lanes of a subscription, in ascending order of their hashes.
+/// The first `limit` encoded lanes (per-key states) of a subscription, in order of their hashes.
 pub(crate) fn list(
     store: &impl Read,
     sub: SubId,

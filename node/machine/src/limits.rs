@@ -36,7 +36,7 @@ pub const CHUNK_MESSAGES_WITH_ROWS_MAX: usize = 2560;
 pub const JOINED_MESSAGES_MAX: usize = 256;
 /// The byte limit of a chunk that publishes share.
 pub const JOINED_BYTES_MAX: usize = 256 * 1024;
-/// A trace row takes no more events once it reaches this size.
+/// A row of a queue's trace takes no more message lifecycle events once it reaches this size.
 pub const TRACE_ROW_BYTES: usize = 16 * 1024;
 
 /// Rows that an entry may always touch to trim traces.
@@ -66,9 +66,11 @@ pub const FORWARD_ROWS_MIN: u64 = 1024;
 /// copies are dropped.
 pub const FORWARDS_WAITING_MAX: u64 = 100_000;
 
-/// A queue with this many pending copies refuses publishes.
+/// A queue refuses publishes once this many of its dead letters and other copies wait for their
+/// targets.
 pub const PENDING_COPIES_MAX: u64 = 100_000;
-/// A queue with this many bytes of pending copies refuses publishes.
+/// A queue refuses publishes once this many bytes of its dead letters and other copies wait for
+/// their targets.
 pub const PENDING_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 /// Maximum number of a namespace's routed message copies that wait for their first delivery
@@ -93,7 +95,8 @@ pub const OUTBOX_RETRY_MS_MAX: u64 = 5000;
 pub const OUTBOXES_AT_FULL_RATE: u64 = 1024;
 /// The maximum header names used to sort one queue's waiting dead letters into separate outboxes.
 pub const CLASS_HEADERS_MAX: usize = 64;
-/// How long the automatic deletion of a queue is postponed while it has pending copies.
+/// How long the automatic deletion of a queue is postponed while its dead letters or other copies
+/// wait for their targets.
 pub const DELETION_RETRY_MS: u64 = 1000;
 
 /// The overhead charged to the byte quota for an exchange or binding: its keys, index row and
@@ -132,7 +135,7 @@ pub const ENTRY_BYTES_MAX: usize = COMMAND_BYTES_MAX + ENTRY_HEAD_BYTES_MAX;
 
 const _: () = assert!(ENTRY_BYTES_MAX < u32::MAX as usize);
 
-/// The maximum records in one step of copying the catalogue.
+/// The maximum records in one `SyncCatalogue` command.
 pub const SYNC_RECORDS_MAX: usize = 128;
 
 /// The maximum size of the encoded list of nodes and shards, in bytes.
@@ -143,8 +146,8 @@ pub const LAYOUT_BYTES_MAX: usize = 512 << 10;
 pub const TRANSIT_BYTES_MAX: u64 = 64 << 20;
 /// The maximum changes to a namespace's partitioned queues that may wait to reach a partition.
 pub const DEFINITIONS_IN_TRANSIT_MAX: u64 = 1024;
-/// The maximum parcels that one entry creates. Beyond it, commands that would add parcels are
-/// postponed.
+/// The maximum parcels (batches for other partitions) that one Raft entry creates. Beyond it,
+/// commands that would add parcels are postponed.
 pub const ENTRY_PARCELS_MAX: u64 = 2048;
 /// The maximum queues that a transaction reaches through exchanges, in a partition other than 0.
 pub const PARTITION_FAN_OUT_MAX: u64 = 1000;
@@ -198,14 +201,14 @@ pub const LOG_SETTINGS_BYTES_MAX: usize = 4096;
 
 /// Messages without a key avoid a partition whose outbox has made no progress for this long.
 pub const STALLED_OUTBOX_MS: u64 = 1000;
-/// Maximum number of parcels in one query that asks whether their messages are still in transit to
-/// further partitions.
+/// When a source partition asks whether its relayed parcels have been passed on to their final
+/// partitions, one query names at most this many parcels.
 pub const ONWARD_QUESTION_MAX: usize = 4096;
-/// The extra delay on a waiter's timer if its message belongs to another partition. It lets the
-/// timeout replace the timer before the timer falls due.
+/// The extra delay on an event's timer message if the waiting message belongs to another partition.
+/// It lets the timeout cancel the timer and relay that message before the timer is delivered here.
 pub const JOIN_TIMER_MARGIN_MS: u64 = 5000;
-/// How long a waiter's timeout is postponed if a subscription has not scanned the waiter's timer
-/// yet.
+/// How long an event's timeout is postponed if a subscription has not yet scanned the delayed
+/// message that serves as its timer.
 pub const JOIN_RETRY_MS: u64 = 20;
 /// Maximum number of event timers (delayed messages) removed from a queue in one attempt to set its
 /// limits. A timer counts once for each subscription.
@@ -214,28 +217,30 @@ pub const TIMERS_WITHDRAWN_MAX: usize = 256;
 /// its creation time instead.
 pub const DEFINITION_LATE_MS: u64 = 1000;
 
-/// The highest limit on the entries of a journal.
+/// The highest configurable limit on the entries of a workflow run's journal.
 pub const JOURNAL_ENTRIES_MAX: u64 = 1_000_000;
-/// The lowest limit on the entries of a journal.
+/// The lowest configurable limit on the entries of a workflow run's journal.
 pub const JOURNAL_ENTRIES_MIN: u64 = 10;
-/// The highest limit on the size of a journal.
+/// The highest configurable limit on the size of a workflow run's journal.
 pub const JOURNAL_BYTES_MAX: u64 = 1 << 30;
-/// The lowest limit on the size of a journal.
+/// The lowest configurable limit on the size of a workflow run's journal.
 pub const JOURNAL_BYTES_MIN: u64 = 64 << 10;
-/// The shortest time for which finished runs can be kept.
+/// The shortest configurable time for which finished workflow runs are kept.
 pub const KEEP_RUNS_MS_MIN: u64 = 1000;
 /// Messages and KV keys written by workflow steps may use up to twice the byte quota, plus this
 /// many bytes.
 pub const STEPS_RESERVE_BYTES: u64 = 16 << 20;
-/// Rows that an entry may always touch to deliver outcomes and clean up journals.
+/// Rows that a Raft entry may always touch to deliver the outcomes of workflow steps and to clean
+/// up journals.
 pub const WORKFLOW_ROWS_MIN: u64 = 1024;
 /// Maximum number of workflow runs that a discard job ends at a time. Ending one may copy its input
 /// to its journal.
 pub const RUNS_DISCARDED_MAX: u64 = 8;
-/// The most rows in one import of a split.
+/// The maximum rows in one `Import` command of a shard split.
 pub const IMPORT_ROWS_MAX: usize = 1024;
 
 /// How often partition 0 checks whether a newly partitioned queue has finished its old messages.
 pub const CUT_CHECK_MS: u64 = 250;
-/// Maximum parked messages that one such check skips.
+/// The maximum parked messages to skip in one check of whether a newly partitioned queue has
+/// finished its old messages.
 pub const CUT_PARKED_MAX: u64 = 512;

@@ -15,7 +15,7 @@ pub struct Message {
     /// An optional key that groups related messages.
     #[prost(bytes = "bytes", tag = "2")]
     pub key: Bytes,
-    /// Such as `orders.eu.created`; may be empty.
+    /// The routing subject, such as `orders.eu.created`; may be empty.
     #[prost(string, tag = "3")]
     pub subject: String,
     /// Names and values, in the producer's order.
@@ -27,16 +27,17 @@ pub struct Message {
     /// MIME type of the body; may be empty.
     #[prost(string, tag = "6")]
     pub content_type: String,
-    /// The delay from publishing to delivery, in milliseconds; 0: none.
+    /// The delay from publishing to delivery, in milliseconds. 0 means no delay.
     #[prost(uint64, tag = "7")]
     pub delay_ms: u64,
-    /// The delivery time, in milliseconds since 1970; 0: immediately.
+    /// The delivery time, in milliseconds since 1970. 0 means immediately.
     #[prost(uint64, tag = "8")]
     pub deliver_at_ms: u64,
-    /// The time to live after it becomes due, in milliseconds; 0: the queue's setting.
+    /// The message's time to live after it becomes due, in milliseconds. 0 means that the queue's
+    /// setting applies.
     #[prost(uint64, tag = "9")]
     pub ttl_ms: u64,
-    /// 0 to 127; the highest goes first.
+    /// The priority, from 0 to 127. The highest is delivered first.
     #[prost(uint32, tag = "10")]
     pub priority: u32,
     /// The message's partition, if the producer chose one. Since version 6.
@@ -119,7 +120,7 @@ pub struct Header {
     /// The header's name, which need not be unique.
     #[prost(string, tag = "1")]
     pub name: String,
-    /// Any bytes.
+    /// The header's value, which may be any bytes.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
 }

@@ -125,7 +125,7 @@ pub(crate) fn schedule<S: Store>(
     )
 }
 
-/// Removes the first `count` copies of a row.
+/// Removes the first `count` copies from one row of an outbox.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     outbox: &mut Outbox,
@@ -165,7 +165,7 @@ pub(crate) fn check_backpressure(queue: &Queue) -> Result<(), Refusal> {
     })
 }
 
-/// Whether too many copies of the queue's own messages are pending.
+/// Whether too many of the queue's dead letters and other copies wait for their targets.
 pub(crate) fn is_full(queue: &Queue) -> bool {
     queue.pending.saturating_sub(queue.inbound) >= PENDING_COPIES_MAX
         || queue.pending_bytes >= PENDING_BYTES_MAX

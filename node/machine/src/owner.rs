@@ -81,7 +81,7 @@ pub(crate) struct Owners {
     known: BTreeMap<u64, Vec<Vec<Grant>>>,
     /// If set, heirs stand in for deleted users, and bindings need a grant on their target.
     is_current_topology: bool,
-    /// If set, a grant for a binding's topics stands in for one on its source.
+    /// If set, a grant on the topics of a binding's key can replace a grant on its source exchange.
     has_topic_grants: bool,
 }
 
@@ -107,7 +107,8 @@ impl Owners {
         let to = Subject::Queue(&row.binding.target);
         let checks_target = self.is_current_topology;
         let is_topic = self.has_topic_grants && row.binding.source == topics::EXCHANGE;
-        // A member of a group must not need `publish`, with which it could forge messages.
+        // A member of an MQTT shared subscription must not need `publish`, with which it could
+        // forge messages.
         let is_group =
             is_topic && (row.binding.target).starts_with(topics::MQTT_SHARED_QUEUE_PREFIX);
         let topic = Subject::Topic(&row.binding.key);

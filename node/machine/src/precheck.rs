@@ -97,8 +97,8 @@ pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop
         .filter(|to| !["", quorate_terms::routing::EXCHANGES].contains(&to.queue.as_str()))
     {
         let (id, partitions) = lookup::whole_queue(store, &command.namespace, queue)?;
-        // The transaction's settles may free capacity for its publishes.
-        // Steps have a larger quota, and signals are not stored in the queue.
+        // The transaction's settles may free capacity for its publishes. Workflow steps have a
+        // larger quota, and signals are not stored in the queue.
         let is_for_run = command.record.is_some() || !command.addresses.is_empty();
         if command.settle.is_empty() && !is_for_run && !may_be_relayed(partitions) {
             check_capacity(store, id, *attributes, lengths)?;

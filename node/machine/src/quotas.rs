@@ -64,8 +64,8 @@ pub(crate) fn check_stored<S: Store>(
 }
 
 /// By how much a transaction may exceed the byte quota, so that workers can drain a namespace that
-/// is over it. The transaction must not add more messages, fan-ins and events than it acknowledges
-/// messages: each fan-in or event can later add a message without quota.
+/// is over it. The transaction must acknowledge at least as many messages as it adds messages,
+/// fan-ins and events, because each fan-in or event can later add a message without quota.
 pub(crate) fn draining_allowance<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,

@@ -89,7 +89,7 @@ pub enum Refusal {
     /// There is a namespace of that name.
     #[error("namespace {0:?} already exists")]
     NamespaceExists(String),
-    /// A namespace with queues or keys is not deleted.
+    /// A namespace cannot be deleted while it has queues or keys.
     #[error("the namespace is not empty: queues: {queues}, keys: {keys}")]
     NamespaceInUse {
         /// The number of queues.
@@ -97,7 +97,8 @@ pub enum Refusal {
         /// The number of keys.
         keys: u64,
     },
-    /// A namespace is not deleted while confirmed messages wait for the named queue.
+    /// A namespace cannot be deleted while it holds confirmed messages that wait to be relayed to
+    /// the named queue.
     #[error(
         "the namespace has messages in transit for the queue {0:?}, which does not exist. Create that queue \
          to receive them, and then consume them or delete it"
@@ -125,14 +126,15 @@ pub enum Refusal {
         /// `consumers`, `an exclusive consumer`, `messages`, `bindings` or `exchanges`.
         what: &'static str,
     },
-    /// The named queue would miss the message, because its binding or route is stopped.
+    /// The named queue would miss the message, because the owner of its binding or route lacks
+    /// permission.
     #[error(
         "queue {0:?} should get the message, but its binding or route is stopped because its owner lacks \
          permission; restore the permission, or remove the binding or route"
     )]
     Stopped(String),
-    /// The request could overtake an earlier step of a fan-in or event that is delayed by an
-    /// outage.
+    /// The request could overtake an earlier change to the same fan-in or event, which an outage is
+    /// delaying.
     #[error(
         "earlier steps of {name:?} may be waiting for shard {shard}, which is down; retry when it is back"
     )]
@@ -142,8 +144,8 @@ pub enum Refusal {
         /// The shard that is down.
         shard: u32,
     },
-    /// The message would overtake the message of an earlier fan-in or event step that is stuck in
-    /// transit.
+    /// The message would overtake the message of an earlier `Join` that is stuck in transit between
+    /// partitions.
     #[error(
         "an earlier fan-in or event for this queue and key waits for a partition which is down or full"
     )]
@@ -182,7 +184,7 @@ pub enum Refusal {
     /// The user or its grants have changed since the command was authorized.
     #[error("the user was modified concurrently")]
     AccessChanged,
-    /// The namespace has left this shard in a split, or has not arrived yet.
+    /// A shard split has moved the namespace out of this shard, or has not finished moving it here.
     #[error("the namespace is moving to another shard")]
     Moved,
     /// The settings were changed since they were read.
@@ -193,7 +195,7 @@ pub enum Refusal {
         /// The settings' revision.
         current: u64,
     },
-    /// A queue has at least one subscription.
+    /// A queue's last subscription cannot be deleted.
     #[error("cannot delete the last subscription of a queue")]
     LastSubscription,
     /// The position is outside what the queue stores.
@@ -255,13 +257,14 @@ pub enum Refusal {
         /// The limit.
         limit: u64,
     },
-    /// The entry has done enough routing or relaying. The command can be proposed again.
+    /// The Raft entry has reached its limit on routing or relaying work. The command can be
+    /// proposed again.
     #[error("the leader is busy routing messages of this namespace")]
     Postponed,
-    /// The leader has not validated the messages against this queue's current rule.
+    /// The leader has not validated the messages against this queue's current schema.
     #[error("the schema or the routes of {0:?} changed during the request")]
     Unvalidated(String),
-    /// A body breaks its queue's rule. Only the leader's service reports this.
+    /// A message body violates its queue's schema. Only the leader's service reports this.
     #[error("the body{} does not match the schema of {queue:?}: {}{problem}", of_message(*.index), prefix(.pointer))]
     SchemaViolation {
         /// The queue.
@@ -447,7 +450,7 @@ impl std::fmt::Display for Part {
 /// The actual state when a precondition fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, thiserror::Error)]
 pub enum Found {
-    /// The version of the key; 0: it is absent.
+    /// The KV key's version, or 0 if the key is absent.
     #[error("{}", describe_version(*.0))]
     Version(u64),
     /// The last position of the queue.

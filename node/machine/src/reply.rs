@@ -44,7 +44,7 @@ pub enum Reply {
     Unparked {
         /// How many messages were redriven or discarded by this entry.
         messages: u64,
-        /// The id of the job that handles the rest; 0: none.
+        /// The id of the background job that handles the remaining messages, or 0 if none remain.
         job: u64,
     },
     /// The reply to [`crate::command::OpenProducer`].
@@ -64,7 +64,7 @@ pub enum Reply {
     },
     /// The reply to [`crate::command::Relay`].
     Relayed {
-        /// The partition has everything below this number.
+        /// The partition has received all messages below this relay number.
         next: u64,
         /// Why the partition accepts no more for now. `None` if it stopped only because the entry
         /// was full.
@@ -76,7 +76,7 @@ pub enum Reply {
     /// The reply to a [`crate::command::Relay`] that delivers parcels out of order, or whose source
     /// has not learned the result of the last such relay.
     Overtaken {
-        /// The partition has everything below this number.
+        /// The partition has received all messages below this relay number.
         next: u64,
         /// Parcels that the partition has also received, out of order. The source must delete them
         /// before its next relay.
@@ -130,7 +130,7 @@ pub struct SubCreated {
 pub struct Unparked {
     /// How many messages were redriven or discarded by this entry.
     pub messages: u64,
-    /// The id of the job that handles the rest; 0: none.
+    /// The id of the background job that handles the remaining messages, or 0 if none remain.
     pub job: u64,
 }
 
@@ -198,7 +198,7 @@ pub struct Transacted {
     /// The relay numbers of the messages for other partitions: see [`crate::read::in_transit`].
     #[prost(message, optional, tag = "7")]
     pub transit: Option<Span>,
-    /// The result of each of its joins.
+    /// The `JoinOutcome` of each of the transaction's joins.
     #[prost(enumeration = "crate::command::JoinOutcome", repeated, tag = "8")]
     pub outcomes: Vec<i32>,
     /// Set if the transaction has a `Record` for a workflow run's journal.
@@ -303,7 +303,7 @@ pub struct Left {
     pub first_position: u64,
     /// The number of messages.
     pub count: u32,
-    /// What became of them.
+    /// What happened to the messages instead of being requeued.
     pub how: LeftHow,
 }
 

@@ -1,5 +1,5 @@
-//! Refuses messages that the leader has not validated against their queue's current rule. This
-//! closes the gap between the leader's lookup of a rule and the command's place in the log.
+//! Refuses messages that the leader has not validated against their queue's current schema rule.
+//! This closes the gap between the leader's lookup of the rule and the command's place in the log.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -15,7 +15,8 @@ use crate::tx::Tx;
 use crate::versions::JOINS;
 use crate::workflows::settings::unsupported;
 
-/// Checks a queue's settings, after an update has kept those that it omits.
+/// Checks a queue's schema settings. For an update, call this after the omitted settings are filled
+/// in.
 pub(crate) fn check_settings(queue: &QueueSettings) -> Result<(), Refusal> {
     let id = crate::settings::in_range("schema_id", queue.schema_id(), 0, 1, i32::MAX as u64)?;
     if id != 0 && queue.schema_prefix() {
@@ -30,7 +31,7 @@ pub(crate) fn check_settings(queue: &QueueSettings) -> Result<(), Refusal> {
     }
 }
 
-/// Records that a queue of the namespace has got these settings.
+/// If these queue settings have a schema, records that the namespace has had a queue with one.
 pub(crate) fn note<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -42,7 +43,8 @@ pub(crate) fn note<S: Store>(
     Ok(())
 }
 
-/// Checks a batch that has passed the rule `passed`.
+/// Refuses a batch unless the queue has no schema, or its schema rule is `passed`, the one that the
+/// leader validated against.
 pub(crate) fn check_batch<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -55,13 +57,15 @@ pub(crate) fn check_batch<S: Store>(
     }
 }
 
-/// Checks the queues that a transaction's batches and joins name.
+/// Checks that the leader validated a transaction against the current schema of each queue that its
+/// batches and joins name.
 pub(crate) fn check_named<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     command: &Transact,
 ) -> Result<(), Stop> {
-    // This is how a partition learns that the queues of other partitions may have rules.
+    // A validated transaction tells this partition that queues in other partitions may have
+    // schemas.
     if !command.validated.is_empty() {
         tx.namespace(namespace)?.has_rules = true;
     }
@@ -79,7 +83,8 @@ pub(crate) fn check_named<S: Store>(
     Ok(())
 }
 
-/// Checks a queue that gets the transaction's messages with these indexes.
+/// Checks that the leader validated the transaction's messages with these indexes against the
+/// queue's current schema.
 pub(crate) fn check_routed<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Transact,
@@ -90,7 +95,8 @@ pub(crate) fn check_routed<S: Store>(
     if !has_rules(tx, id.namespace)? {
         return Ok(());
     }
-    // A fan-out does not load the queues that it leaves to later entries.
+    // Read the row directly if it is not cached: a fan-out does not load the queues that it leaves
+    // to later entries.
     let rule = match tx.loaded_queue(id) {
         Some(row) => row.settings.rule(),
         None => row::get::<Queue>(tx.rows.uncharged_store(), &key::queue(id))?
@@ -111,7 +117,7 @@ pub(crate) fn check_routed<S: Store>(
     }
 }
 
-/// Whether the transaction's message with this index breaks the queue's rule.
+/// Whether the transaction's message with this index violates the queue's schema.
 pub(crate) fn is_invalid(command: &Transact, queue: &str, index: u32) -> bool {
     find(command, queue).is_some_and(|it| it.invalid.binary_search(&index).is_ok())
 }

@@ -16,8 +16,8 @@ use crate::tables::row::{self, Ids, Link, Pin};
 use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 
-/// Stores a row with one reference, which the caller has to [`release`]. The new row holds a
-/// reference to each shared row in `holds`.
+/// Stores a shared body row with one reference, which the caller has to [`release`]. The new row
+/// holds a reference to each shared row in `holds`.
 pub(crate) fn create<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -136,7 +136,7 @@ fn delete_body<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Resu
     tx.rows.forget_body(&key::body(queue, first))
 }
 
-/// Links a new chunk to the body of its message.
+/// Links a new single-message chunk to the shared row that holds the message's body.
 pub(crate) fn link<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

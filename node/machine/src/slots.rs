@@ -12,7 +12,8 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::row::{self, Consumer, Lane, Namespace, Producer, Queue, Sub};
 use crate::tables::{Key, LaneId, QueueId, SubId, key};
 
-/// A header row that is worth keeping decoded during an entry.
+/// A frequently used row, such as a queue's or a subscription's, that is kept decoded while an
+/// entry is applied.
 pub(crate) trait Header: Message + Default + Clone {
     type Id: Ord + Copy;
     fn key(id: Self::Id) -> Key;

@@ -25,8 +25,8 @@ pub trait Read {
         self.get(key)
     }
 
-    /// Like [`Read::get`], but never charged to an entry's work budget, which older format versions
-    /// spend without this read.
+    /// Like [`Read::get`], but never charged to an entry's work budget. Entries of older format
+    /// versions did not make this read, and their cost must not change.
     fn get_uncharged(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.get(key)
     }

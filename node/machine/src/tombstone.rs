@@ -92,7 +92,8 @@ fn floor(counters: &Namespace) -> Tombstone {
     }
 }
 
-/// Merges the oldest tombstone into the floor.
+/// Merges the oldest queue tombstone into the namespace's floor: the position and token at which
+/// names without a tombstone start.
 fn merge_oldest<S: Store>(
     tx: &mut Tx<'_, S>,
     counters: &mut Namespace,

@@ -60,8 +60,8 @@ pub(crate) struct Sent {
     pub(crate) span: Option<Span>,
     /// The relayed parcel that the current command is receiving.
     pub(crate) via: Option<Via>,
-    /// Whether the parcel in `via` is a join step that [is behind](Parcel::is_behind) earlier
-    /// messages.
+    /// Whether the parcel in `via` is a `Join` that [is behind](Parcel::is_behind) earlier messages
+    /// for its queue.
     pub(crate) is_behind: bool,
     parcels: u64,
     /// How many of `parcels` were made before the current command.
@@ -120,8 +120,8 @@ pub(crate) fn check_capacity<S: Store>(
         }
         .into());
     }
-    // Child runs, signals and commands get a higher limit, so that an outbox full of waiting starts
-    // still accepts the messages that let runs finish.
+    // Child runs, signals and commands get a higher limit, so that an outbox full of new workflow
+    // runs still accepts the messages that let runs finish.
     let quarters = match address.map(Address::kind) {
         None => 4,
         Some(AddressKind::Step) => 5,

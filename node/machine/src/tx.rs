@@ -31,18 +31,19 @@ pub(crate) struct Tx<'a, S: Store> {
     pub(crate) now_ms: u64,
     /// Format version of this entry.
     pub(crate) version: u32,
-    /// The shard's part in a split.
+    /// Whether the shard is currently the source or the target of a split.
     pub(crate) role: Role,
-    /// Whether the entry is a lone `EndSplit`, before which no row but the time has changed.
+    /// Whether the entry's only command is `EndSplit`, so that no row but the time has changed
+    /// before that command.
     pub(crate) is_state_unchanged: bool,
     pub(crate) effects: Vec<Effect>,
     /// The consumers that attached [once](crate::command::Attach::once).
     pub(crate) attached_once: BTreeSet<u64>,
     /// The background work performed so far.
     pub(crate) steps: Vec<Step>,
-    /// The steps that the current command has rolled back.
+    /// The steps of background work that the current command has rolled back.
     pub(crate) undone: Vec<Step>,
-    /// The events of queues that have tracing enabled.
+    /// The message lifecycle events recorded so far, for queues that have tracing enabled.
     pub(crate) traced: Vec<(QueueId, Event)>,
     /// The messages to forward after the commands.
     pub(crate) unsent: Vec<Unsent>,
@@ -65,7 +66,8 @@ pub(crate) struct Tx<'a, S: Store> {
     /// By how many bytes the current write may exceed the byte quota, so that draining or
     /// compaction can proceed.
     pub(crate) quota_allowance: u64,
-    /// Whether outcomes or journals may be waiting for [`crate::workflows::finish_entry`].
+    /// Whether outcomes of workflow steps, or journals to clean up, may be waiting for
+    /// [`crate::workflows::finish_entry`].
     pub(crate) has_workflow_work: bool,
     /// See [`Tx::has_unsent`].
     pub(crate) some_unsent: Option<bool>,
@@ -76,7 +78,7 @@ pub(crate) struct Tx<'a, S: Store> {
     last_needed_by: Option<SubId>,
     /// Caches the most recently looked-up user.
     last_caller: Option<(u64, Caller)>,
-    /// The user id of the current command; 0: anonymous, or no user.
+    /// The user id of the current command. 0 means anonymous, or no user.
     pub(crate) caller: u64,
     namespaces: Slots<Namespace>,
     queues: Slots<Queue>,
@@ -457,7 +459,7 @@ impl<'a, S: Store> Tx<'a, S> {
         self.producers.load(&self.rows, id)
     }
 
-    /// The lane of a key; a new one if it has none.
+    /// The ordering state (lane) of a message key; an empty one if none is stored.
     pub(crate) fn lane(&mut self, id: LaneId) -> Result<&mut Lane, StoreError> {
         let read = |_: &Key| {
             self.rows.charge_rows(1); // one row in every version, however the lane is stored
@@ -466,8 +468,8 @@ impl<'a, S: Store> Tx<'a, S> {
         Ok(self.lanes.load_with(id, read)?.get_or_insert_default())
     }
 
-    /// Drops the cached lanes of a retired subscription id. Its rows will be swept, and must not be
-    /// written back.
+    /// Drops the cached per-key state (lanes) of a retired subscription id. Its rows will be swept,
+    /// and must not be written back.
     pub(crate) fn forget_lanes(&mut self, sub: SubId) {
         self.lanes.retain(|id| id.sub != sub);
         self.lane_store.forget(sub);

@@ -167,7 +167,7 @@ pub fn active(store: &impl Read) -> Result<u32, StoreError> {
     Ok(row::get_u32(store, &key::version())?.unwrap_or(FIRST))
 }
 
-/// Reads an entry whole, and decompresses its messages.
+/// Decodes a whole entry, and decompresses its messages.
 ///
 /// # Errors
 /// A build that supports `versions` cannot read the entry.

@@ -23,13 +23,14 @@ const BATCH_ROWS: u64 = 12;
 const ID_ROWS: u64 = 4;
 /// The rows to write a KV key and its deadline.
 const PUT_ROWS: u64 = 8;
-/// The rows for a join, which reads and writes its record, and may cancel a timer and publish.
+/// The rows for a change to a fan-in or event, which reads and writes its record, and may cancel a
+/// timer and publish.
 const JOIN_ROWS: u64 = 2 * PUT_ROWS + SMALL + BATCH_ROWS;
-/// The rows to change a journal, and to wake, suspend or end its run.
+/// The rows to change a workflow run's journal, and to wake, suspend or end the run.
 const RUN_ROWS: u64 = 96;
 /// The rows to check a precondition.
 const REQUIRE_ROWS: u64 = 4;
-/// The rows to find a range of leases, and to split the runs at both of its ends.
+/// The rows to find a range of leases, and to split the stored ranges at both of its ends.
 const RANGE_ROWS: u64 = 16;
 
 pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
@@ -42,8 +43,9 @@ pub(crate) fn batch(messages: usize, attributes: u32) -> u64 {
     BATCH_ROWS + messages as u64 * (ids + expiries)
 }
 
-/// The weight of a settle range. An acknowledged range is one run without ordering, and up to one
-/// per message with keys, so this assumes something in between. Requeuing works message by message.
+/// The weight of a settle range. An acknowledged range is stored in one row without ordering, and
+/// in up to one per message with keys, so this assumes something in between. Requeuing works
+/// message by message.
 pub(crate) fn range(range: &SettleRange) -> u64 {
     let count = u64::from(range.count);
     let each = match Outcome::try_from(range.outcome) {

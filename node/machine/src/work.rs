@@ -43,9 +43,9 @@ pub enum Kind {
     /// `end`. If no such lease was left, it moved to the subscription's new id. Done by the seek or
     /// purge itself, or by a tick before any deadline.
     Followed,
-    /// Leases end.
+    /// Leases expire.
     Lease,
-    /// Backoffs end.
+    /// Retry backoffs end, so their messages are ready again.
     Retry,
     /// A producer session is checked for idleness.
     Producer,
@@ -61,7 +61,8 @@ pub enum Kind {
     Kv,
     /// An unused queue expires. The following steps belong to its deletion.
     Unused,
-    /// The outbox `first` is due. [`Kind::Retried`] follows after the commands.
+    /// The retry timer of the outbox with the id `first` fires. [`Kind::Retried`] follows after the
+    /// commands.
     Outbox,
     /// The status of a finished message expires.
     Status,
@@ -73,9 +74,9 @@ pub enum Kind {
     /// A timeout is due, for a fan-in or for a waiter whose message has no timer in its own
     /// partition. The following steps belong to its publish.
     Join,
-    /// The finished run at the position `first` is no longer kept.
+    /// The finished workflow run at the position `first` expires.
     Runs,
-    /// A newly partitioned queue is checked for messages from before its cut.
+    /// A newly partitioned queue is checked for unfinished messages from before its partitioning.
     Cut,
     /// The parked messages in this range that match the selector were redriven or discarded, by a
     /// command or by the job of the preceding step.
@@ -88,9 +89,11 @@ pub enum Kind {
     /// A redrive or discard is unfinished. `first` is the job's id, and `time_ms` is when it
     /// continues.
     JobLeft,
-    /// A subscription that was behind has scanned this range. A tick does this after all deadlines.
+    /// A subscription that was behind has scanned the messages `first..end`. A tick does this after
+    /// all deadlines.
     Seen,
-    /// A subscription scanned this range during the command that created it or moved it.
+    /// A subscription scanned the messages `first..end` during the command that created it or moved
+    /// it.
     Begun,
     /// The consumer `first` detached, and keeps its leases from the position `end` on until ticks
     /// release them.
@@ -108,7 +111,7 @@ pub enum Kind {
     /// or an earlier entry left unfinished. An unfinished subscription without this step assigned
     /// nothing.
     Assigned,
-    /// A publish left this range unscanned by the subscription.
+    /// A publish left the messages `first..end` for the subscription to scan later.
     Unseen,
     /// Forwarding was attempted for the `end` oldest waiting messages, and the next `first`
     /// messages were moved to their outbox without an attempt. Recorded after an entry's commands.
@@ -119,15 +122,15 @@ pub enum Kind {
     Retried,
     /// A publish added the messages `first..end` to the chunk of an earlier publish in this entry.
     Joined,
-    /// A join that can no longer be refused tries to store a message. `first` is 1 if the byte
-    /// quota prevents that. The following steps belong to its publish.
+    /// A fan-in or event that can no longer be refused tries to store its message. `first` is 1 if
+    /// the byte quota prevents that. The following steps belong to its publish.
     JoinStores,
-    /// The outcome of a step was sent to the run at the position `first` of the partition `sub`.
-    /// `queue` is the [`number_of_key`] of the encoded outcome, and `end` the kind of the entry.
-    /// Recorded after an entry's commands.
+    /// The outcome of a workflow step was sent to the run at the position `first` of the partition
+    /// `sub`. `queue` is the [`number_of_key`] of the encoded outcome, and `end` the kind of its
+    /// journal entry. Recorded after a Raft entry's commands.
     Outcome,
-    /// The unread signal `end` of the finished run at the position `first` was forwarded. Recorded
-    /// after an entry's commands.
+    /// The unread signal `end` of the finished workflow run at the position `first` was forwarded.
+    /// Recorded after an entry's commands.
     Unread,
 }
 
@@ -151,8 +154,8 @@ pub(crate) struct Budget {
     pub(crate) rows_max: u64,
 }
 
-/// The most rows touched for a message that may have its own run: to remove it from one run, add it
-/// to another, and complete it.
+/// The most rows touched for a message that is stored as its own run (range): to remove it from one
+/// run, add it to another, and complete it.
 const ROWS_PER_MESSAGE: u64 = 20;
 /// The most rows touched for a message in order `key`, where other messages of its key may move
 /// too.

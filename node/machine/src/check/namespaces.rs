@@ -101,7 +101,7 @@ pub(super) fn check(store: &impl Read) -> Result<(), String> {
     Ok(())
 }
 
-/// Per namespace, the bytes charged for appender rows and for failure rows.
+/// Sums the bytes charged to each namespace for Kafka producers' state and for failure reasons.
 fn counted_bytes(store: &impl Read) -> Result<BTreeMap<u32, [u64; 2]>, String> {
     let mut sums = BTreeMap::<u32, [u64; 2]>::new();
     for (key, value) in scan(store, &key::all(Table::Log))? {

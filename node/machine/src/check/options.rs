@@ -46,8 +46,8 @@ pub(super) fn check(store: &impl Read, view: &mut View) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that each tenant's counters match its runs, and that a tenant within its limits offers
-/// its first throttled run for delivery.
+/// Checks that each rate-limited tenant's counters match its messages, and that a tenant within its
+/// limits offers its first throttled messages for delivery.
 pub(super) fn check_tenants(
     store: &impl Read,
     view: &mut View,
@@ -96,7 +96,7 @@ pub(super) fn check_tenants(
     })
 }
 
-/// Checks that no consumer is waiting while the limits allow a delivery.
+/// Checks that no consumer is waiting while the rate and concurrency limits allow a delivery.
 pub(super) fn check_deliveries(
     store: &impl Read,
     id: SubId,

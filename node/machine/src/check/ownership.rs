@@ -27,7 +27,7 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     let Some(chosen) = namespaces.iter().nth(nth as usize) else {
         return Ok(());
     };
-    // With only one namespace there is nothing to divide.
+    // With only one namespace, the second part would be the whole state, so skip it.
     for (is_chosen, what) in [(false, "without"), (true, "with only")] {
         if is_chosen && namespaces.len() == 1 {
             break;
@@ -45,7 +45,7 @@ pub fn check_ownership(store: &impl Read, turn: u64) -> Result<(), String> {
     Ok(())
 }
 
-/// The state without what a split has left behind.
+/// Copies the state, without the rows of namespaces that a split has moved to another shard.
 pub fn served_rows(store: &impl Read) -> Result<MemoryStore, String> {
     let departed = Role::read(store).map_err(failed)?.departed_ids();
     let rows = owned_rows(store)?.into_iter();
@@ -56,8 +56,8 @@ pub fn served_rows(store: &impl Read) -> Result<MemoryStore, String> {
         .collect())
 }
 
-/// Checks that the target of a split has exactly the rows of the namespaces that `source` is about
-/// to release, with its time and counters.
+/// Checks that the target shard of a split has exactly the rows of the namespaces that `source` is
+/// about to hand over, and the same time and id counters.
 pub fn check_import(source: &impl Read, target: &impl Read, split: &Split) -> Result<(), String> {
     let mut ids = BTreeSet::new();
     for name in split.names() {

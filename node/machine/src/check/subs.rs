@@ -136,8 +136,8 @@ fn backlog_bytes(
     Ok(bytes)
 }
 
-/// Checks that lease tokens are unique and were issued, and that every holder is attached to this
-/// subscription (P4).
+/// Checks that lease tokens are unique and were issued, and that every consumer with a lease is
+/// attached to this subscription (guarantee P4).
 fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result<(), String> {
     let mut spans = Vec::new();
     for run in runs {
@@ -175,8 +175,8 @@ fn check_tokens(store: &impl Read, id: SubId, sub: &Sub, runs: &[Run]) -> Result
     })
 }
 
-/// Checks that every deliverable message has been leased, and that order `total` has a single
-/// holder (P3).
+/// Checks that every deliverable message has been leased, and that in order `total` only one
+/// consumer holds leases (guarantee P3).
 fn check_assignment(
     store: &impl Read,
     id: SubId,

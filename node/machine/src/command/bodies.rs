@@ -15,15 +15,15 @@ use crate::compression::is_compressed;
 use crate::limits::JOINED_BYTES_MAX;
 use crate::versions::Unreadable;
 
-/// Tags of the fields of [`Bodies`].
+/// The protobuf tags of the fields of [`Bodies`].
 const PLACES_TAG: u32 = 4;
 const BYTES_TAG: u32 = 5;
 
 /// The grouped messages of an entry, encoded after the fields of [`Batch`]. Since version 3.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Bodies {
-    /// For each publish of the entry, in order: 0 if its messages are in the command, or else their
-    /// offset in `bytes` plus 1. Empty if all are 0.
+    /// For each publish of the entry, in order, where its messages are: their offset in `bytes`
+    /// plus 1, or 0 if they are in the command. Empty if all are 0.
     #[prost(uint32, repeated, tag = "4")]
     places: Vec<u32>,
     #[prost(bytes = "bytes", tag = "5")]
@@ -76,8 +76,8 @@ impl Op {
     }
 }
 
-/// The message batches that have an entry in `Bodies::places`. Log appends are excluded, since they
-/// never share a chunk.
+/// The message batches that have an element in `Bodies::places`. Appends to log queues are
+/// excluded, since they never share a chunk.
 fn groupable_batches<'a>(ops: impl Iterator<Item = &'a mut Op>) -> Vec<Part<'a>> {
     ops.filter(|op| !matches!(op, Op::Append(_)))
         .flat_map(Op::batches)

@@ -40,7 +40,7 @@ pub struct Layout {
     /// that shard. A new cluster stores this before the layout has a revision. Since version 7.
     #[prost(uint32, tag = "9")]
     pub voters: u32,
-    /// The latest split. Since version 7.
+    /// The latest shard split, which moves namespaces to a new shard. Since version 7.
     #[prost(message, optional, tag = "10")]
     pub split: Option<Split>,
 }
@@ -117,12 +117,12 @@ pub struct ShardEntry {
     /// recovery. A replica whose history has a lower value missed that recovery. Since version 7.
     #[prost(uint64, tag = "8")]
     pub numbers_from: u64,
-    /// For a shard that a split has created: how many imports a replica must have applied before it
-    /// serves. Since version 7.
+    /// For a shard that a split has created: how many `Import` commands a replica must have applied
+    /// before it serves requests. Since version 7.
     #[prost(uint64, tag = "9")]
     pub imports: u64,
-    /// Whether an operator has placed its replicas, so that only repairs move them. Since
-    /// version 7.
+    /// Whether an operator has chosen the nodes of the shard's replicas, so that only repairs move
+    /// them. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_pinned: bool,
     /// The node that an operator has chosen as its leader, if any. Since version 7.
@@ -152,7 +152,7 @@ pub struct Placement {
     /// The last position, lease token and KV version used by an earlier namespace of this name.
     #[prost(message, required, tag = "6")]
     pub floor: Floor,
-    /// Whether a split has moved it, so that its rows in other shards are outdated.
+    /// Whether a split has moved the namespace, so that its rows in other shards are outdated.
     /// Since version 7.
     #[prost(bool, tag = "7")]
     pub was_split: bool,
@@ -196,7 +196,7 @@ pub struct HeirCopy {
     /// The deleted user.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The id of the heir: the user who performed the deletion.
+    /// The id of the user who performed the deletion, and so inherits the exchanges and bindings.
     #[prost(uint64, tag = "2")]
     pub heir: u64,
     /// The deleted user's last grants.
@@ -281,7 +281,7 @@ impl SyncCatalogue {
 }
 
 impl Layout {
-    /// The split that is under way.
+    /// The shard split that is under way, if any.
     pub fn open_split(&self) -> Option<&Split> {
         self.split.as_ref().filter(|split| split.is_open())
     }
@@ -329,7 +329,7 @@ impl ShardEntry {
         self.wants(node) || self.from == node
     }
 
-    /// Whether a move is under way.
+    /// Whether one of the shard's replicas is being moved to another node.
     pub fn is_moving(&self) -> bool {
         !self.from.is_empty() || !self.to.is_empty()
     }

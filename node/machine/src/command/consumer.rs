@@ -26,7 +26,7 @@ pub struct Attach {
     /// A label for display.
     #[prost(string, tag = "7")]
     pub name: String,
-    /// Deliveries pause while the consumer holds this many bytes; 0: the default.
+    /// Deliveries pause while the consumer holds this many bytes. 0 means the default.
     #[prost(uint64, tag = "8")]
     pub credit_bytes: u64,
     /// A [`Role`](super::Role). Since version 5.
@@ -90,7 +90,7 @@ pub struct Detach {
     /// in the meantime is not ended.
     #[prost(uint64, tag = "2")]
     pub generation: u64,
-    /// The consumer did not detach itself: it disconnected and did not return in time.
+    /// Set if the consumer did not detach itself, but disconnected and did not return in time.
     #[prost(bool, tag = "3")]
     pub died: bool,
 }
@@ -128,8 +128,8 @@ pub struct SettleRange {
     /// A duration in milliseconds, whose meaning depends on the [`Outcome`].
     #[prost(uint64, tag = "5")]
     pub delay_ms: u64,
-    /// For [`Outcome::Retry`] and [`Outcome::Park`]: number of the reason in [`Settle::reasons`],
-    /// counted from 1; 0: none.
+    /// For [`Outcome::Retry`] and [`Outcome::Park`]: the number of the failure reason in
+    /// [`Settle::reasons`], counted from 1. 0 means no reason.
     #[prost(uint32, tag = "6")]
     pub reason: u32,
 }
@@ -146,12 +146,13 @@ impl SettleRange {
 pub enum Outcome {
     /// Invalid: the range is refused.
     Unspecified = 0,
-    /// Done.
+    /// The message was processed, and is done.
     Ack = 1,
-    /// Failed: counts an attempt; ready again after `delay_ms`, or the subscription's backoff if
-    /// that is 0. Since version 6, a delay of 1 means immediately.
+    /// Processing failed, which counts as an attempt. The message is ready again after `delay_ms`,
+    /// or after the subscription's backoff if that is 0. Since version 6, a delay of 1 means
+    /// immediately.
     Retry = 2,
-    /// Returned or deferred: counts no attempt; ready again after `delay_ms`.
+    /// The message is returned without counting an attempt, and is ready again after `delay_ms`.
     Release = 3,
     /// Still being processed: the lease ends `delay_ms` from now, or after the subscription's lease
     /// time if that is 0.

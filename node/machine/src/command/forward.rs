@@ -1,19 +1,20 @@
 //! Forward rules, which copy the messages that a subscription gives up on to another queue
 //! (dead-lettering).
 
-/// For each event, the queue in the same namespace that gets a copy; empty for none.
+/// Dead-letter queues: for each reason to give up on a message, the queue in the same namespace
+/// that receives a copy. An empty name means that no copy is made.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Forward {
-    /// For messages that exceeded the limit on failures or on consumer deaths.
+    /// The dead-letter queue for messages that exceeded the limit on failures or consumer deaths.
     #[prost(string, tag = "1")]
     pub exhausted: String,
-    /// For messages that a consumer parked.
+    /// The dead-letter queue for messages that a consumer parked.
     #[prost(string, tag = "2")]
     pub parked: String,
-    /// For messages whose time to live expired.
+    /// The dead-letter queue for messages whose time to live expired.
     #[prost(string, tag = "3")]
     pub expired: String,
-    /// For messages removed by a queue limit or by retention.
+    /// The dead-letter queue for messages removed by a queue limit or by retention.
     #[prost(string, tag = "4")]
     pub dropped: String,
 }
@@ -48,7 +49,7 @@ impl ForwardOn {
 }
 
 impl Forward {
-    /// The queue that gets a copy on an event; empty for none.
+    /// The dead-letter queue for messages that are given up for the reason `on`; empty if none.
     pub fn to(&self, on: ForwardOn) -> &str {
         match on {
             ForwardOn::Unspecified => "",
@@ -59,7 +60,7 @@ impl Forward {
         }
     }
 
-    /// The queues that get copies, with duplicates.
+    /// The names of all the dead-letter queues. A name may occur more than once.
     pub fn queues(&self) -> impl Iterator<Item = &str> {
         let all = [&self.exhausted, &self.parked, &self.expired, &self.dropped];
         all.into_iter()

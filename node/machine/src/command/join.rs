@@ -3,7 +3,8 @@
 
 use bytes::Bytes;
 
-/// One step of a fan-in or an event, as a part of a transaction.
+/// One change to a fan-in or an event, such as a finished child or a signal. It is applied as part
+/// of a transaction, and is also called a step.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Join {
     /// The KV key of the join's record: `fan-in/NAME` or `event/NAME`.
@@ -12,14 +13,14 @@ pub struct Join {
     /// A [`JoinKind`].
     #[prost(enumeration = "JoinKind", tag = "2")]
     pub kind: i32,
-    /// For a child: its index, from 0.
+    /// For a fan-in's child: the child's index, from 0.
     #[prost(uint32, tag = "3")]
     pub index: u32,
     /// For a fan-in: the number of children.
     #[prost(uint32, tag = "4")]
     pub of: u32,
-    /// The timeout of a wait or a fan-in, counted from when the record's partition applies this
-    /// step.
+    /// The timeout of a wait or a fan-in. It starts when the partition that stores the join's state
+    /// applies this `Join`.
     #[prost(uint64, tag = "5")]
     pub timeout_ms: u64,
     /// The queue that `message` is published to. Empty for a signal.
@@ -28,27 +29,27 @@ pub struct Join {
     /// The encoded message to publish when the join completes or times out.
     #[prost(bytes = "bytes", tag = "7")]
     pub message: Bytes,
-    /// For a signal: the event's JSON.
+    /// For a signal: the event's payload, as JSON.
     #[prost(string, tag = "8")]
     pub event: String,
-    /// The partition that stores the join's record. This is 0, unless the leader found a record
-    /// that an older client wrote in another partition.
+    /// The partition that stores the join's state. This is 0, unless the leader found state that an
+    /// older client wrote in another partition.
     #[prost(uint32, tag = "9")]
     pub home: u32,
-    /// If set, cancels the event's waiter in `queue`, or deletes the join's record if `queue` is
-    /// empty, instead of applying a step. Used only between partitions.
+    /// If set, this `Join` cancels the message that waits for the event in `queue`, or deletes the
+    /// join's state if `queue` is empty. Used only between partitions.
     #[prost(bool, tag = "10")]
     pub removes: bool,
-    /// With `removes`: keeps the record if the join is still incomplete. See
+    /// With `removes`: keeps the join's state if the join is still incomplete. See
     /// [`Join::is_continued`].
     #[prost(bool, tag = "11")]
     pub keeps_open: bool,
 }
 
 impl Join {
-    /// Whether a transaction's first step with this key is a child or a signal. If so, deleting the
-    /// key in that transaction does not delete an incomplete join's record. Key writes are applied
-    /// before steps, so the step would otherwise find its record gone.
+    /// Whether a transaction's first `Join` with this key is a finished child or a signal. If so,
+    /// deleting the key in that transaction keeps the state of an incomplete join. Key writes are
+    /// applied first, so the `Join` would otherwise find that state gone.
     pub fn is_continued(all: &[Self], key: &str) -> bool {
         all.iter()
             .find(|join| join.key == key)
@@ -76,14 +77,15 @@ pub enum JoinKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum JoinOutcome {
-    /// The step completed the join, and the join's message is published.
+    /// This `Join` completed the fan-in or event, whose message is now published.
     Delivered = 0,
-    /// The step is recorded, and the join is still open.
+    /// This `Join` is recorded, and the fan-in or event is still incomplete.
     Kept = 1,
-    /// The join had timed out, or its waiter was cancelled.
+    /// The fan-in or event had already timed out, or the wait for the event was cancelled.
     Late = 2,
-    /// The step repeats an earlier one, and has no effect.
+    /// This `Join` repeats an earlier one, and has no effect.
     Duplicate = 3,
-    /// The record is in another partition, which applies the step exactly once.
+    /// The join's state is in another partition. This `Join` is relayed there and applied exactly
+    /// once.
     Relayed = 4,
 }

@@ -11,17 +11,17 @@ use crate::limits::TTL_MS_MAX;
 /// The retention count of a log that keeps everything. JSON can represent it exactly.
 pub const UNLIMITED_COUNT: u64 = (1 << 53) - 1;
 
-/// Kafka's defaults.
+/// Kafka's default limits on the age and size of a log segment.
 const SEGMENT_MS: u64 = 7 * 24 * 60 * 60 * 1000;
 const SEGMENT_BYTES: u64 = 1 << 30;
 
 /// The settings of a log queue.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct LogSettings {
-    /// Batches older than this are deleted; 0: no limit.
+    /// Batches older than this are deleted. 0 means no limit.
     #[prost(uint64, tag = "1")]
     pub retention_ms: u64,
-    /// A batch is deleted once this many bytes follow it; 0: no limit.
+    /// A batch is deleted once this many bytes of newer batches follow it. 0 means no limit.
     #[prost(uint64, tag = "2")]
     pub retention_bytes: u64,
     /// If set, only the latest message of each key is kept.

@@ -27,10 +27,10 @@ pub struct Reschedule {
 /// Selects the parked messages that match all given criteria.
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Selector {
-    /// From this position on; 0: from the first.
+    /// Selects messages from this position on. 0 means from the first.
     #[prost(uint64, tag = "1")]
     pub from_position: u64,
-    /// Up to this position; 0: to the last.
+    /// Selects messages up to this position. 0 means up to the last.
     #[prost(uint64, tag = "2")]
     pub to_position: u64,
     /// Only messages with this key.
@@ -71,7 +71,7 @@ pub struct Unpark {
     /// The messages to act on.
     #[prost(message, required, tag = "5")]
     pub selector: Selector,
-    /// Maximum messages per second; 0: no limit.
+    /// Maximum messages per second. 0 means no limit.
     #[prost(uint32, tag = "6")]
     pub per_second: u32,
 }

@@ -31,16 +31,16 @@ pub struct PutNamespace {
 /// A namespace's resource limits. A zero means the system's default limit.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Quotas {
-    /// Queues.
+    /// The maximum number of queues.
     #[prost(uint64, tag = "1")]
     pub queues: u64,
-    /// Subscriptions of all its queues.
+    /// The maximum number of subscriptions, over all of the namespace's queues.
     #[prost(uint64, tag = "2")]
     pub subscriptions: u64,
-    /// Consumer sessions.
+    /// The maximum number of consumer sessions.
     #[prost(uint64, tag = "3")]
     pub consumers: u64,
-    /// Stored bytes: messages, and keys and values of the KV.
+    /// The maximum stored bytes: messages, and keys and values of the KV.
     #[prost(uint64, tag = "4")]
     pub bytes: u64,
     /// Messages published per second. Enforced by the leader.
@@ -49,10 +49,11 @@ pub struct Quotas {
     /// Connections with open producers or consumers. Enforced by the leader.
     #[prost(uint64, tag = "6")]
     pub connections: u64,
-    /// Keys in the KV; 0: [`KV_KEYS_MAX`]. Since version 6.
+    /// The maximum number of keys in the KV. 0 means [`KV_KEYS_MAX`]. Since version 6.
     #[prost(uint64, tag = "7")]
     pub keys: u64,
-    /// Remembered idempotency keys; 0: [`IDEMPOTENCY_KEYS_DEFAULT`]. Since version 6.
+    /// The maximum number of remembered idempotency keys. 0 means [`IDEMPOTENCY_KEYS_DEFAULT`].
+    /// Since version 6.
     #[prost(uint64, tag = "8")]
     pub idempotency_keys: u64,
 }

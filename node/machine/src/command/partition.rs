@@ -18,25 +18,26 @@ pub struct PartitionQueue {
     /// If set, the command raises the partition count of an existing queue instead of creating one.
     #[prost(bool, tag = "3")]
     pub raises: bool,
-    /// The caller accepts that keys move to other partitions without their order.
+    /// If set, the caller accepts that message keys move to other partitions, and so may be
+    /// delivered out of order.
     #[prost(bool, tag = "4")]
     pub remaps_keys: bool,
     /// Set by the leader if the namespace has too few partitions. The command is then checked for
     /// other errors, but always refused.
     #[prost(bool, tag = "5")]
     pub lacks_partitions: bool,
-    /// If set, repeating a queue's current partition count does not make the namespace's local KV
-    /// keys follow that count. Since version 7.
+    /// If set, repeating a queue's current partition count changes nothing. Otherwise it can make
+    /// the namespace spread its local KV keys over that many partitions. Since version 7.
     #[prost(bool, tag = "6")]
     pub is_idempotent: bool,
-    /// If set, the partitions stop waiting for the messages from before the queue was partitioned.
-    /// Since version 7.
+    /// If set, the new partitions start delivering without waiting for partition 0 to finish the
+    /// messages from before the queue was partitioned. Since version 7.
     #[prost(bool, tag = "7")]
     pub releases: bool,
 }
 
-/// Delivers the oldest parcels of one outbox to their target partition, which skips any parcels
-/// that it already has.
+/// Delivers the oldest parcels (batches) of one outbox to their target partition, which skips any
+/// parcels that it already has.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Relay {
     /// The target, as `namespace@partition`.
@@ -88,7 +89,8 @@ pub struct AvoidPartitions {
 pub enum Cargo {
     /// Messages that belong in the target partition.
     Placed = 0,
-    /// Messages for a queue that the source partition does not have. Partition 0 passes them on.
+    /// Messages for a queue that the source partition does not have. They go to partition 0, which
+    /// chooses their partitions and passes them on.
     Unplaced = 1,
     /// Each parcel is one encoded [`Definition`].
     Definitions = 2,
@@ -110,7 +112,7 @@ impl Cargo {
 /// consecutive relay numbers, which a shard never reuses.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Parcel {
-    /// The number of the first message.
+    /// The relay number of the first message.
     #[prost(uint64, tag = "1")]
     pub number: u64,
     /// As in [`super::Publish`].
@@ -136,12 +138,13 @@ pub struct Parcel {
     /// partition. The messages wait until the target partition has that definition too.
     #[prost(uint64, tag = "8")]
     pub defined: u64,
-    /// Whether the parcel holds the message of a fan-in or an event. Since version 7.
+    /// Whether the parcel holds the message that a fan-in or an event publishes when it ends. Since
+    /// version 7.
     #[prost(bool, tag = "9")]
     pub is_join: bool,
-    /// Set on a join step if its source partition still holds earlier messages for the step's
-    /// queue. Also set on the stored parcel with that step's message, which is not relayed until
-    /// the earlier messages have left. Since version 7.
+    /// Set on a relayed `Join` if its source partition still holds earlier messages for the join's
+    /// queue. Also set on the parcel with the join's resulting message, which then waits until
+    /// those earlier messages have left. Since version 7.
     #[prost(bool, tag = "10")]
     pub is_behind: bool,
     /// Links the parcel's single message to a workflow run. Since version 7.
@@ -212,11 +215,12 @@ pub struct Definition {
     /// Sorted by name.
     #[prost(message, repeated, tag = "5")]
     pub subs: Vec<SubDefinition>,
-    /// Its id in partition 0, which distinguishes it from earlier and later queues of the same
-    /// name.
+    /// The queue's id in partition 0, which distinguishes it from earlier and later queues of the
+    /// same name.
     #[prost(uint64, tag = "6")]
     pub origin: u64,
-    /// The relay number of the sender's last definition from before a data loss.
+    /// The relay number of the last definition of this queue that the sender has from before a data
+    /// loss.
     #[prost(uint64, tag = "7")]
     pub known: u64,
     /// Partition 0 has lost the definitions between `known` and this number, if there were any.
@@ -256,7 +260,7 @@ pub struct SubDefinition {
     /// Its forward rules.
     #[prost(message, required, tag = "4")]
     pub forward: Forward,
-    /// The user who set `forward`; 0: none.
+    /// The id of the user who set `forward`, or 0 if the rules have no owner.
     #[prost(uint64, tag = "5")]
     pub owner: u64,
     /// Its options.
@@ -268,12 +272,13 @@ pub struct SubDefinition {
     /// Where the subscription starts in a partition that does not have it yet.
     #[prost(message, required, tag = "8")]
     pub start: Start,
-    /// The other partitions deliver nothing until partition 0 has finished its messages below this
-    /// position; 0 once it has. Since version 7.
+    /// Keeps the order by key after a running queue is partitioned: the other partitions deliver
+    /// nothing until partition 0 has finished its messages below this position. 0 once it has.
+    /// Since version 7.
     #[prost(uint64, tag = "9")]
     pub cut: u64,
-    /// No later lease has a lower token, so that a key's tokens rise across the cut. Since
-    /// version 7.
+    /// The lowest token for new leases, so that a key's fencing tokens keep rising when the key
+    /// moves to another partition. Since version 7.
     #[prost(uint64, tag = "10")]
     pub token_floor: u64,
 }

@@ -67,7 +67,8 @@ pub struct Publish {
     /// message anyway, so this saves the state machine from doing it again.
     #[prost(uint32, tag = "9")]
     pub attributes: u32,
-    /// The [rule](super::QueueSettings::rule) that the new messages have passed. Since version 7.
+    /// The [schema rule](super::QueueSettings::rule) against which the leader validated the new
+    /// messages. Since version 7.
     #[prost(uint32, tag = "10")]
     pub rule: u32,
 }

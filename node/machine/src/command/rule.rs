@@ -1,13 +1,16 @@
-//! What commands say about the schemas of queues. The leader validates bodies, and the state
-//! machine only checks that it used each queue's current *rule*. Since version 7.
+//! Schema validation in commands. A queue's *rule* identifies the schema that its message bodies
+//! must match. The leader validates the bodies, and the state machine only checks that the leader
+//! used each queue's current rule. Since version 7.
 
 use super::QueueSettings;
 
-/// The rule of a queue with [`QueueSettings::schema_prefix`]. Any other rule is a schema's id.
+/// The schema rule of a queue with [`QueueSettings::schema_prefix`]. Any other nonzero rule is a
+/// schema's id.
 pub const PREFIX_RULE: u32 = u32::MAX;
 
 impl QueueSettings {
-    /// What the queue requires of bodies; 0: nothing.
+    /// The queue's schema rule: the id of the schema that message bodies must match, or
+    /// `PREFIX_RULE`. 0 means that bodies are not validated.
     pub fn rule(&self) -> u32 {
         match self.schema_prefix() {
             true => PREFIX_RULE,
@@ -21,20 +24,22 @@ impl QueueSettings {
     }
 }
 
-/// States that a transaction's messages for one queue have passed a rule.
+/// States that the leader validated a transaction's messages for one queue against that queue's
+/// schema.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Validated {
-    /// The queue. This covers every batch and join that names it.
+    /// The queue's name. The validation covers every batch and join that names this queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// See [`QueueSettings::rule`].
+    /// The schema rule that the leader used. See [`QueueSettings::rule`].
     #[prost(uint32, tag = "2")]
     pub rule: u32,
-    /// The routed messages that it covers too, as ascending indexes among all messages of the
-    /// transaction.
+    /// The messages routed to the queue that were validated too, as ascending indexes among all
+    /// messages of the transaction.
     #[prost(uint32, repeated, tag = "3")]
     pub routed: Vec<u32>,
-    /// Those that break the rule. The queue rejects them, if the transaction tolerates that.
+    /// The indexes of the routed messages that violate the schema. The queue rejects them, if the
+    /// transaction tolerates rejections.
     #[prost(uint32, repeated, tag = "4")]
     pub invalid: Vec<u32>,
 }

@@ -1,6 +1,6 @@
 //! Queue and subscription settings.
 
-/// Settings of a queue. A zero means that there is no such rule.
+/// Settings of a queue. A zero means that the setting is off.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct QueueSettings {
     /// The default time to live of a message, counted from when it is due, in milliseconds.
@@ -21,7 +21,7 @@ pub struct QueueSettings {
     /// The retention policy.
     #[prost(message, required, tag = "6")]
     pub retain: Retain,
-    /// The size limit of its trace, in bytes.
+    /// The size limit of the queue's trace of message lifecycle events, in bytes.
     #[prost(uint64, tag = "7")]
     pub trace_bytes: u64,
     /// A [`Compression`]. If a command leaves it unspecified, an existing queue keeps its current
@@ -44,7 +44,8 @@ pub struct QueueSettings {
     /// The id of the schema that bodies must match.
     #[prost(uint64, optional, tag = "13")]
     pub schema_id: Option<u64>,
-    /// Whether bodies must name a version of the queue's subject, and match it.
+    /// Whether each message body must name a version of the queue's subject in the schema registry,
+    /// and match that version.
     #[prost(bool, optional, tag = "14")]
     pub schema_prefix: Option<bool>,
 }
@@ -114,13 +115,13 @@ pub struct Retain {
     /// limits are deleted even if they are not done.
     #[prost(bool, tag = "1")]
     pub until_done: bool,
-    /// Keeps a batch for this many milliseconds after it was published; 0: no limit.
+    /// Keeps a batch for this many milliseconds after it was published. 0 means no limit.
     #[prost(uint64, tag = "2")]
     pub for_ms: u64,
-    /// Keeps a batch until this many encoded bytes follow it; 0: no limit.
+    /// Keeps a batch until this many encoded bytes of newer messages follow it. 0 means no limit.
     #[prost(uint64, tag = "3")]
     pub bytes: u64,
-    /// Keeps a batch until this many messages follow it; 0: no limit.
+    /// Keeps a batch until this many newer messages follow it. 0 means no limit.
     #[prost(uint64, tag = "4")]
     pub count: u64,
     /// Keeps the latest message of each key. Every message then needs a key. Fixed when the queue
@@ -156,11 +157,11 @@ pub struct Settings {
     /// The longest backoff, in milliseconds.
     #[prost(uint64, tag = "4")]
     pub backoff_last_ms: u64,
-    /// The percentage by which a backoff may be shortened. The amount is derived from the entry
-    /// that records the failure.
+    /// The percentage by which a backoff may be shortened. The actual amount is derived from the
+    /// Raft entry that records the failure, so all replicas agree on it.
     #[prost(uint32, optional, tag = "5")]
     pub jitter_percent: Option<u32>,
-    /// A message is exhausted after this many failures; 0: never.
+    /// After this many failed attempts, `on_exhausted` applies to a message. 0 means no limit.
     #[prost(uint32, tag = "6")]
     pub max_attempts: u32,
     /// An [`OnExhausted`]; only with `max_attempts`.
@@ -172,14 +173,15 @@ pub struct Settings {
     /// If set, messages are acknowledged before they are sent, so each is delivered at most once.
     #[prost(bool, tag = "9")]
     pub auto_ack: bool,
-    /// The maximum backlog, in messages; 0: no limit.
+    /// The maximum backlog, in messages. 0 means no limit.
     #[prost(uint64, tag = "10")]
     pub max_lag: u64,
     /// An [`OnFull`]: what happens to a publish that would grow the backlog beyond `max_lag`; only
     /// with `max_lag`.
     #[prost(enumeration = "OnFull", tag = "11")]
     pub on_lag: i32,
-    /// A message is also exhausted once this many consumers in a row have died while holding it.
+    /// `on_exhausted` also applies to a message once this many consumers in a row have died while
+    /// holding it.
     #[prost(uint32, tag = "12")]
     pub max_deaths: u32,
 }

@@ -13,8 +13,8 @@ use crate::versions::BATCHED;
 
 /// Tag of [`Batch::commands`].
 const COMMANDS_TAG: u32 = 3;
-/// The largest entry whose messages are grouped. Grouping may make an entry slightly longer, so an
-/// entry near the size limit is left as it is.
+/// The largest entry whose messages are grouped by queue after the commands. Grouping may make an
+/// entry slightly longer, so an entry near the size limit is left as it is.
 const GROUPED_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4;
 
 /// A command with its encoded length and its weight, which are computed once.

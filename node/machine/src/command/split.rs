@@ -1,10 +1,12 @@
-//! The records and commands with which a shard hands some of its namespaces to a new one.
+//! Shard splits: the records and commands with which a shard hands some of its namespaces to a new
+//! shard.
 
 use bytes::Bytes;
 
 use super::Placement;
 
-/// The cluster's latest split, as the catalogue records it.
+/// The cluster's latest shard split, which moves namespaces to a new shard, as the catalogue
+/// records it.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Split {
     /// The shard that gives up the namespaces.
@@ -16,10 +18,10 @@ pub struct Split {
     /// The moving namespaces, with the placements that they have afterwards.
     #[prost(message, repeated, tag = "3")]
     pub placements: Vec<Placement>,
-    /// How far it has got.
+    /// The split's progress; a `SplitState`.
     #[prost(enumeration = "SplitState", tag = "4")]
     pub state: i32,
-    /// Why it is cancelled or has failed.
+    /// Why the split is being cancelled or has failed.
     #[prost(string, tag = "5")]
     pub reason: String,
     /// The size of the namespaces when the split began.
@@ -33,18 +35,19 @@ pub struct Split {
 pub enum SplitState {
     /// The target's Raft group is forming.
     Forming = 0,
-    /// The source sends its rows to the target.
+    /// The source shard sends the namespaces' rows to the target shard.
     Copying = 1,
-    /// The source is asked to abort. It may have released the namespaces already.
+    /// The source shard is asked to abort the split. It may have handed over the namespaces
+    /// already.
     Cancelling = 2,
-    /// The namespaces are placed in the target.
+    /// The catalogue now places the namespaces in the target shard.
     Done = 3,
-    /// The source has aborted, and the target is deleted.
+    /// The source shard has aborted the split, and the target shard is deleted.
     Failed = 4,
 }
 
 impl Split {
-    /// Whether the catalogue has yet to record its outcome.
+    /// Whether the split is still under way: the catalogue has not recorded its outcome yet.
     pub fn is_open(&self) -> bool {
         !matches!(self.state(), SplitState::Done | SplitState::Failed)
     }
@@ -55,19 +58,20 @@ impl Split {
     }
 }
 
-/// Stores rows of the source in the target of a split.
+/// During a shard split, stores rows copied from the source shard in the target shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Import {
-    /// Identifies the sender. Only that leader knows which rows have changed since it sent them.
+    /// Identifies the source shard's leader that sends the rows. Only that leader knows which rows
+    /// have changed since it sent them.
     #[prost(uint64, tag = "1")]
     pub sender: u64,
-    /// Counts from 0. A repeat is skipped, and a gap is refused.
+    /// The import's sequence number, from 0. A repeated number is skipped, and a gap is refused.
     #[prost(uint64, tag = "2")]
     pub number: u64,
-    /// The source's replicated time.
+    /// The source shard's replicated time.
     #[prost(uint64, tag = "3")]
     pub time_ms: u64,
-    /// The source's row of id counters.
+    /// The source shard's encoded row of id counters.
     #[prost(bytes = "bytes", tag = "4")]
     pub counters: Bytes,
     /// The rows to write or delete.
@@ -86,14 +90,15 @@ pub struct ImportedRow {
     pub value: Option<Bytes>,
 }
 
-/// Releases the namespaces of a split, or aborts it. This is the split's only commit point.
+/// Ends a split in its source shard, which either hands over the namespaces or aborts. This is the
+/// split's only commit point.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct EndSplit {
-    /// What the source records.
+    /// The outcome that the source shard stores.
     #[prost(message, required, tag = "1")]
     pub outcome: SplitOutcome,
-    /// For a release: the digest of the state that the target has copied. The command must be alone
-    /// in its entry.
+    /// For a handover: the digest of the state that the target shard has copied. The command must
+    /// then be alone in its entry.
     #[prost(bytes = "bytes", tag = "2")]
     pub digest: Bytes,
 }
@@ -107,7 +112,7 @@ pub struct SplitOutcome {
     /// The number of [`Import`] commands that make up the copy; 0 if the split was aborted.
     #[prost(uint64, tag = "2")]
     pub imports: u64,
-    /// Why it was aborted.
+    /// Why the split was aborted.
     #[prost(string, tag = "3")]
     pub reason: String,
 }

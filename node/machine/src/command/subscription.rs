@@ -7,7 +7,7 @@ use crate::message::Header;
 #[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
 pub struct Filter {
     /// A pattern of subjects: tokens between dots, `*` for any one token, a last `>` for one or
-    /// more. Empty: any subject.
+    /// more. An empty pattern matches any subject.
     #[prost(string, tag = "1")]
     pub subject: String,
     /// Headers that a message must have, with these values.
@@ -150,7 +150,7 @@ pub struct Seek {
     pub to: Start,
 }
 
-/// Options of a subscription, since version 6. A zero means none.
+/// Options of a subscription, since version 6. A zero means that the option is off.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct SubOptions {
     /// How long the status of a finished message with an id is kept, in milliseconds.

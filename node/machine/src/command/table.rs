@@ -408,7 +408,7 @@ operations! {
         ),
         access: Access::Queue(Manage, &c.create.name),
     }
-    /// Accepts messages or definitions from another partition.
+    /// Accepts messages or queue definitions that another partition relays.
     39 Relay {
         validate: validate::relay(c),
         precheck: Ok(()),
@@ -456,7 +456,7 @@ operations! {
         audit: None,
         access: Access::Queue(Permission::Publish, &c.queue),
     }
-    /// Begins or resolves a transaction in one partition.
+    /// Begins, commits or aborts a Kafka transaction in one partition.
     44 Mark {
         reply: () = Reply::Done => (),
         validate: validate::mark(c),
@@ -485,7 +485,7 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Stores rows in the target of a split.
+    /// Stores copied rows in the target shard of a split.
     47 Import {
         validate: validate::import(c),
         precheck: Ok(()),
@@ -494,7 +494,7 @@ operations! {
         audit: None,
         access: Access::ClusterAdmin,
     }
-    /// Releases the namespaces of a split, or aborts it.
+    /// In the source shard of a split, hands over the namespaces or aborts the split.
     48 EndSplit {
         validate: validate::end_split(c),
         precheck: Ok(()),

@@ -22,11 +22,11 @@ pub struct QueueOptions {
     /// The queue is deleted when its last consumer leaves.
     #[prost(bool, tag = "2")]
     pub auto_delete: bool,
-    /// The queue is deleted after this long without consumers or renewal, in milliseconds; 0:
+    /// The queue is deleted after this long without consumers or renewal, in milliseconds. 0 means
     /// never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
-    /// Exchanges cap priorities at this value; 0: no limit.
+    /// Exchanges cap priorities at this value. 0 means no limit.
     #[prost(uint32, tag = "4")]
     pub max_priority: u32,
     /// The header whose value becomes the key of a message that arrives through an exchange without
@@ -56,10 +56,12 @@ pub struct QueueOptions {
 /// bodies.
 #[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
 pub struct ReadyLimit {
-    /// If set, the length limit is 0. The settings store it as 1, because 0 means no limit there.
+    /// Set if the queue's length limit is 0. The queue's settings then store 1, because 0 means no
+    /// limit there.
     #[prost(bool, tag = "1")]
     pub zero_length: bool,
-    /// If set, the byte limit is 0. The settings store it as 1, because 0 means no limit there.
+    /// Set if the queue's byte limit is 0. The queue's settings then store 1, because 0 means no
+    /// limit there.
     #[prost(bool, tag = "2")]
     pub zero_bytes: bool,
 }
@@ -146,7 +148,7 @@ pub struct Exchange {
     /// If set, clients cannot publish to the exchange.
     #[prost(bool, tag = "3")]
     pub internal: bool,
-    /// The exchange for messages that match no binding; empty: none.
+    /// The exchange for messages that match no binding; empty if there is none.
     #[prost(string, tag = "4")]
     pub alternate: String,
     /// Metadata for users and gateways.

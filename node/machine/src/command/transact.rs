@@ -15,7 +15,7 @@ pub struct Transact {
     #[prost(string, tag = "1")]
     pub namespace: String,
     /// The producer session that deduplicates the transaction, as returned in
-    /// [`crate::reply::ProducerOpened`]; 0: none.
+    /// [`crate::reply::ProducerOpened`]. 0 means no session.
     #[prost(uint64, tag = "2")]
     pub producer: u64,
     /// The session's current epoch. Any other value is refused.
@@ -63,7 +63,7 @@ pub struct Transact {
     /// other than 0. Since version 6.
     #[prost(message, repeated, tag = "16")]
     pub exchange_routes: Vec<super::ExchangeRoute>,
-    /// Steps of fan-ins and events, applied after all other parts. Since version 7.
+    /// Changes to fan-ins and events, applied after all other parts. Since version 7.
     #[prost(message, repeated, tag = "17")]
     pub joins: Vec<super::Join>,
     /// A [`QuotaUse`] for the keys that the transaction writes. Only the node sets it. Since
@@ -81,7 +81,8 @@ pub struct Transact {
     /// message is a workflow's step, the step fails. Since version 7.
     #[prost(uint32, repeated, tag = "21")]
     pub failures: Vec<u32>,
-    /// The rules that its messages have passed, sorted by queue. Since version 7.
+    /// The schema rules against which the leader validated the messages, sorted by queue. Since
+    /// version 7.
     #[prost(message, repeated, tag = "22")]
     pub validated: Vec<super::Validated>,
 }
@@ -180,7 +181,7 @@ pub struct RequireVersion {
     /// The key.
     #[prost(string, tag = "1")]
     pub key: String,
-    /// Its version; 0: the key is absent.
+    /// The required version. 0 means that the key must be absent.
     #[prost(uint64, tag = "2")]
     pub version: u64,
 }
@@ -274,7 +275,7 @@ pub struct Put {
     /// Deletes the key. `value` must then be empty.
     #[prost(bool, tag = "3")]
     pub delete: bool,
-    /// The key's time to live, in milliseconds; 0: it never expires.
+    /// The key's time to live, in milliseconds. 0 means that the key never expires.
     #[prost(uint64, tag = "4")]
     pub ttl_ms: u64,
 }

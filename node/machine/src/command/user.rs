@@ -24,7 +24,7 @@ pub struct PutUser {
 #[derive(Clone, PartialEq, prost::Message)]
 #[prost(skip_debug)]
 pub struct User {
-    /// Hash of the password, as a PHC string; empty: the user has none.
+    /// Hash of the password, as a PHC string; empty if the user has no password.
     #[prost(string, tag = "1")]
     pub password: String,
     /// API tokens, in order of creation.
@@ -77,7 +77,7 @@ pub struct ApiToken {
     /// SHA-256 of the secret.
     #[prost(bytes = "bytes", tag = "2")]
     pub hash: Bytes,
-    /// When it expires, in milliseconds since 1970; 0: never.
+    /// When the token expires, in milliseconds since 1970. 0 means never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
 }
@@ -137,7 +137,7 @@ pub enum Permission {
 /// command was authorized.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, prost::Message)]
 pub struct Caller {
-    /// Id of the user; 0: anonymous, while the cluster has no users.
+    /// The user's id. 0 means anonymous, which is allowed while the cluster has no users.
     #[prost(uint64, tag = "1")]
     pub user: u64,
     /// The user's revision.

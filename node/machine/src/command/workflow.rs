@@ -35,7 +35,7 @@ pub struct Record {
     /// entry existed before this record, the run is ready at once.
     #[prost(uint64, tag = "8")]
     pub seen: u64,
-    /// Depending on `then`: what the run waits for, why it parks or fails, or the seed after a
+    /// Depending on `then`: what the run waits for, why it parks or fails, or its new seed after a
     /// restart. A failure may include a stack trace, as in [`quorate_terms::failure`].
     #[prost(string, tag = "9")]
     pub text: String,
@@ -67,7 +67,7 @@ pub enum Then {
     Retry = 7,
 }
 
-/// An entry of a journal. The state machine does not interpret names or values.
+/// An entry of a workflow run's journal. The state machine does not interpret names or values.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Entry {
     /// An [`EntryKind`].
@@ -92,10 +92,10 @@ pub struct Entry {
     /// The queue of a step's message.
     #[prost(string, tag = "7")]
     pub queue: String,
-    /// The start of a step's argument, for display.
+    /// The first part of a workflow step's argument, for display.
     #[prost(string, tag = "8")]
     pub argument: String,
-    /// A hash of the whole argument.
+    /// A hash of the step's whole argument.
     #[prost(fixed64, tag = "9")]
     pub fingerprint: u64,
     /// A step's attempt, from 1.
@@ -130,7 +130,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// An entry without contents.
+    /// A journal entry of this kind, with all other fields empty.
     pub fn of(kind: EntryKind) -> Self {
         Self {
             kind: kind.into(),
@@ -151,7 +151,7 @@ impl Entry {
         bytes as u64 + ENTRY_OVERHEAD_BYTES
     }
 
-    /// Whether it is a signal that the run has not consumed.
+    /// Whether this entry is a signal that the workflow run has not consumed yet.
     pub fn is_unread(&self) -> bool {
         self.kind() == EntryKind::Signal && self.link == 0
     }
@@ -201,7 +201,7 @@ pub enum EntryKind {
     Elapsed = 39,
     /// A wait ended because it was no longer needed.
     Withdrawn = 40,
-    /// The run took the new branch of a patch.
+    /// The run took the new branch of a patch (a versioned change to the workflow's code).
     Patched = 41,
     /// The run has failed, and is undoing its steps (compensation).
     Compensating = 42,
@@ -303,19 +303,19 @@ pub struct RunRef {
     pub position: u64,
 }
 
-/// The outcome of a step's message, on its way to the run.
+/// The outcome of a workflow step that a queue's consumer handled, on its way to the calling run.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StepOutcome {
-    /// The run.
+    /// The calling workflow run.
     #[prost(message, required, tag = "1")]
     pub caller: RunRef,
-    /// The entry for its journal.
+    /// The entry to append to the run's journal.
     #[prost(message, required, tag = "2")]
     pub entry: Entry,
     /// The partition of the step's message.
     #[prost(uint32, tag = "3")]
     pub source: u32,
-    /// The id of the namespace that stores that partition.
+    /// The id of the namespace that stores the partition `source`.
     #[prost(uint32, tag = "4")]
     pub namespace: u32,
 }

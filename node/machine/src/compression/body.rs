@@ -35,7 +35,8 @@ impl Body {
         is_compressed(&self.stored)
     }
 
-    /// The uncompressed metadata of the message at `index`, if the row is compressed.
+    /// The fields of the message at `index` other than its body and content type, which a
+    /// compressed row also stores uncompressed. `None` for a plain row.
     pub(crate) fn head(&self, index: usize) -> Option<Bytes> {
         let heads = self
             .heads

@@ -126,7 +126,8 @@ pub(crate) fn plain_bytes(stored: &[u8]) -> usize {
     }
 }
 
-/// Whether the blocks, if any, are complete, and have one head for each of their messages.
+/// Whether the compressed blocks, if any, are complete and hold uncompressed metadata for each of
+/// their messages.
 pub(crate) fn is_well_formed(lengths: &[u32], stored: &Bytes) -> bool {
     if !is_compressed(stored) {
         return true;

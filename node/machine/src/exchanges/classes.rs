@@ -18,7 +18,8 @@ use crate::tables::key;
 use crate::tables::row::{Class, Unsent};
 use crate::tx::Tx;
 
-/// Computes a message's class for each prefix of the header list `names`, coarsest first.
+/// Computes a dead letter's routing class (a hash of its routing keys and headers) for each prefix
+/// of the header list `names`, coarsest first.
 fn classes_of(message: &Message, names: &[String]) -> Vec<Class> {
     let keys = message.routing_keys();
     let mut hash = 0;
@@ -46,13 +47,13 @@ fn classes_of(message: &Message, names: &[String]) -> Vec<Class> {
     all
 }
 
-/// The class of a message by its routing keys alone.
+/// A dead letter's routing class, computed from its routing keys alone.
 pub(crate) fn class_by_routing_keys(message: &Message) -> Class {
     classes_of(message, &[]).swap_remove(0)
 }
 
-/// Finds a class of this message that is finer than `of.class` and already has dead letters waiting
-/// in it.
+/// Finds a routing class of this dead letter that is finer than `of.class` and already has dead
+/// letters waiting in its outbox.
 pub(crate) fn find_waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,
@@ -81,8 +82,8 @@ pub(crate) fn find_waiting_class<S: Store>(
     Ok(None)
 }
 
-/// The class for a dead letter that has to wait. `named` lists the headers that are matched by the
-/// bindings on the dead letter's path.
+/// The routing class, and so the outbox, for a dead letter that has to wait. `named` lists the
+/// headers that are matched by the bindings on the dead letter's path.
 pub(crate) fn finest_class<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

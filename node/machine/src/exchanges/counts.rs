@@ -8,8 +8,8 @@ use crate::tables::{Key, key, row};
 use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 
-/// A prefix gets its counter when it has this many rows, and keeps the counter until its last row
-/// is removed.
+/// A key prefix gets a counter row when it has this many bindings, and keeps the counter until its
+/// last binding is removed.
 const COUNTED_FROM: u64 = 32;
 
 /// Reads the counter without charging the work budget, because entries of earlier versions did not
@@ -25,7 +25,8 @@ pub(crate) fn of<S: Store>(tx: &Tx<'_, S>, prefix: &Key) -> Result<u64, StoreErr
     )
 }
 
-/// Updates the counter after a row was added. `before` is the previous number of rows.
+/// Updates the counter of a key prefix after a binding was added under it. `before` is the previous
+/// number of bindings.
 pub(crate) fn increment<S: Store>(
     tx: &mut Tx<'_, S>,
     prefix: &Key,

@@ -12,7 +12,8 @@ use crate::versions::OUTBOXES;
 
 pub(crate) struct DeadRoutes {
     pub working: Targets,
-    /// The queues that only stopped bindings lead to, in the order of their names.
+    /// The queues, sorted by name, that are reachable only through stopped bindings: those whose
+    /// owners lack permission.
     pub stopped: Vec<String>,
     /// The headers that are matched by the bindings on the dead letter's path.
     pub headers: BTreeSet<String>,

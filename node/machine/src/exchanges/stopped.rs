@@ -1,4 +1,5 @@
-//! Finds the queues that a publish would miss because their bindings are stopped. Since version 7.
+//! Finds the queues that a publish would miss because their bindings are stopped: the bindings'
+//! owners lack permission. Since version 7.
 
 use super::walk::{Targets, Walk};
 use crate::error::Stop;

@@ -63,7 +63,7 @@ impl<'m> Walk<'m> {
         }
     }
 
-    /// Creates a walk for routing a dead letter. Unlike a publish, a dead letter may start at an
+    /// Creates the routing state for a dead letter. Unlike a publish, a dead letter may start at an
     /// internal exchange. Since version 6 it may also exceed the limit on queues per message,
     /// because outboxes spread the work over several entries.
     pub(super) fn of_dead_letter<S: Store>(tx: &Tx<'_, S>, namespace: u32) -> Self {
@@ -73,7 +73,7 @@ impl<'m> Walk<'m> {
         }
     }
 
-    /// Makes the walk also follow bindings that are stopped because their owners lack permission.
+    /// Makes routing also follow bindings that are stopped because their owners lack permission.
     pub(super) fn ignoring_owners(self) -> Self {
         Self {
             ignores_owners: true,

@@ -31,14 +31,14 @@ use crate::tables::{Key, QueueId, SubId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The maximum messages that one step indexes.
+/// The maximum messages that one compaction step adds to the key index.
 const STEP_MESSAGES: u64 = 256;
 /// How often compaction checks whether a subscription has finished with a chunk.
 const BLOCKED_RETRY_MS: u64 = 10_000;
 
 enum Progress {
     Made,
-    /// Nothing can be done before this time.
+    /// Compaction cannot proceed before this time.
     WaitsUntil(u64),
     Idle,
 }
@@ -84,7 +84,8 @@ pub(crate) fn run<S: Store>(tx: &mut Tx<'_, S>, timer: &[u8]) -> Result<(), Stor
         index_next_messages,
     ] {
         match step(tx, id, settings)? {
-            // The same tick continues after other due work, if its budget allows.
+            // Schedule the next step for now, so that this tick continues compacting after other
+            // due work, if its budget allows.
             Progress::Made => return schedule(tx, id, tx.now_ms),
             Progress::WaitsUntil(at_ms) => schedule(tx, id, at_ms)?,
             Progress::Idle => {}
@@ -217,8 +218,8 @@ pub(crate) fn resume<S: Store>(
     Ok(())
 }
 
-/// Calls [`resume`] for a chunk that pending copies no longer refer to. Reads nothing unless the
-/// queue is a log.
+/// Calls [`resume`] for a chunk that pending dead letters and other copies no longer refer to.
+/// Reads nothing unless the queue is a log.
 pub(crate) fn after_unpin<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -248,7 +249,8 @@ pub(crate) fn copy_allowance<S: Store>(
         .find_queue(id)?
         .as_ref()
         .and_then(|queue| queue.log?.size);
-    // `replaced_bytes` omits chunks that retention has passed, so measure this chunk too.
+    // `replaced_bytes` omits chunks that are outside the retention limits, so measure this chunk
+    // too.
     let own = match chunk::at(&tx.rows, id, first)? {
         Some(chunk) => size::removed_bytes(&chunk, &info(&tx.rows, id, &chunk)?),
         None => 0,
@@ -401,7 +403,7 @@ fn mark_removed<S: Store>(
     Ok(())
 }
 
-/// Removes the index rows that point into a chunk.
+/// Removes the rows of the compaction key index that point into a chunk.
 pub(super) fn unindex<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -442,7 +444,8 @@ fn rewrite_sparse_chunk<S: Store>(
         tx.version >= JOINS && !is_empty && tx.rows.get(&key::pin(id, chunk.first))?.is_some();
     let is_needed = chunks::is_needed(tx, id, &chunk)?;
     if is_pinned || is_needed && tx.version >= JOINS && !is_unread(tx, id, &chunk)? {
-        // Skip this chunk, so that it does not delay the others. `resume` schedules it again.
+        // Skip this chunk, so that it does not delay the rewriting of the others. `resume`
+        // schedules it again.
         tx.rows.delete(&Key::read(&place)?)?;
         return Ok(Progress::Made);
     }

@@ -52,14 +52,16 @@ pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Store
     Ok(())
 }
 
-/// Configures the log queues from the key `at` on. Returns true if none is left.
+/// Starts measuring the size of each log queue from the key `at` on, within the work budget.
+/// Returns true if none is left.
 pub(crate) fn upgrade<S: Store>(
     tx: &mut Tx<'_, S>,
     at: &mut Option<Key>,
     until: u64,
 ) -> Result<bool, StoreError> {
     let all = key::all(Table::Queue);
-    // Entries of version 6 can still follow the one that raised the version.
+    // Check the entry's version: entries of version 6 can still follow the one that raised the
+    // active version.
     while tx.version >= JOINS && tx.rows.touched() < until {
         let Some((row, _)) = tx.rows.first(at.as_ref().unwrap_or(&all), &all.end())? else {
             return Ok(true);
@@ -141,8 +143,8 @@ pub(crate) fn chunk_info_if_measured<S: Store>(
         .transpose()
 }
 
-/// The bytes that retention counts after the oldest chunk. Chunks that are not compacted yet do not
-/// count, because they would push out keys that fit after compaction.
+/// The size of the log after its oldest chunk, as retention counts it. Chunks that are not
+/// compacted yet do not count, because they would push out keys that fit after compaction.
 pub(crate) fn retained_after(queue: &Queue, oldest: &Chunk, info: &LogChunk) -> u64 {
     let log = queue.log.unwrap_or_default();
     let size = log.size.unwrap_or_default();

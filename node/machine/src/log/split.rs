@@ -26,8 +26,8 @@ pub(super) fn can_split<S: Store>(
     Ok((is_plain || tx.version >= JOINS) && tx.queue(id)?.ready_limit.is_none())
 }
 
-/// Splits a chunk. The remaining stretches keep their positions and their byte offsets in the
-/// queue.
+/// Splits a compacted chunk into one chunk per range of remaining messages. They keep their
+/// positions and their byte offsets in the queue.
 pub(super) fn split<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

@@ -17,7 +17,7 @@ pub(super) struct Bounds {
     rows_max: u64,
     /// The total subscriptions of the queues that the transaction has published to.
     reached: u64,
-    /// The queues whose copies are left to later entries.
+    /// The queues whose copies of routed messages are left to later Raft entries.
     pub(super) deferred: BTreeSet<QueueId>,
 }
 
@@ -65,7 +65,8 @@ impl Bounds {
         queue: QueueId,
     ) -> Result<(), Stop> {
         self.reached += tx.queue(queue)?.subs.len() as u64;
-        // A later batch must not overtake deferred copies.
+        // Refuse a batch for a queue whose earlier routed messages were left to later entries,
+        // because it would overtake them.
         if self.reached <= TRANSACTION_REACH_MAX && !self.deferred.contains(&queue) {
             return Ok(());
         }

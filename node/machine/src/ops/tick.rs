@@ -98,7 +98,7 @@ fn awaits_consumers<S: Store>(tx: &Tx<'_, S>) -> Result<bool, StoreError> {
         && tx.version.max(versions::active(tx.rows.uncharged_store())?) >= JOINS)
 }
 
-/// The part of a deadline's work that was done.
+/// The queue, subscription and range of positions that a tick processed for one deadline.
 struct Part {
     queue: u64,
     sub: u32,
@@ -107,7 +107,7 @@ struct Part {
 }
 
 impl Part {
-    /// The result for work that has already recorded its own steps.
+    /// An empty `Part`, for work that has already recorded its own progress in `Tx::steps`.
     const REPORTED: Self = Self {
         queue: 0,
         sub: 0,
@@ -215,7 +215,7 @@ fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
     }))
 }
 
-/// The run that a deadline refers to, if its subscription still exists.
+/// The run (range of messages) that a deadline refers to, if its subscription still exists.
 fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run)>, StoreError> {
     let mut fields = Fields::of(row);
     let first = fields.u64()?;
@@ -230,7 +230,7 @@ fn run_of<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<(SubId, Run
     Ok(Some((sub, run)))
 }
 
-/// The position up to which the work budget allows processing a run message by message.
+/// The position up to which the work budget allows processing a range of messages one by one.
 fn end_within_budget<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -251,7 +251,7 @@ fn lease_end_within_budget<S: Store>(
     Ok(run.first + (to - run.first).div_ceil(of_key))
 }
 
-/// Expires the leases of a run.
+/// Expires the range of leases that a deadline refers to.
 fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, StoreError> {
     let Some((sub, run)) = run_of(tx, row)? else {
         return Ok(None);
@@ -264,7 +264,8 @@ fn expire_leases<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part
         complete_leased(tx, sub, &part, Why::Acknowledged)?;
         return Ok(Some(Part::of_sub(sub, run.first, run.end())));
     }
-    // In order `total`, all later leases are requeued with the first, whichever run they are in.
+    // In order `total`, all later leases are requeued with the first, so the whole range expires at
+    // once.
     let to = if tx.sub(sub)?.has_total_order() {
         run.end()
     } else {

@@ -103,8 +103,8 @@ pub(crate) fn transact<S: Store>(tx: &mut Tx<'_, S>, command: &Transact) -> Done
             joins::apply(tx, namespace, command, index, &mut done)?;
             bounds.check(tx)?;
         }
-        // Repeat the deletions: the joins may have completed a fan-in or event that was still open,
-        // and so was kept, the first time.
+        // Repeat the key deletions. The first pass kept any incomplete fan-in or event, which the
+        // transaction's joins may have completed since.
         for put in command
             .put
             .iter()
@@ -301,7 +301,8 @@ fn take_parked<S: Store>(
     let queue = lookup::queue(&tx.rows, &command.namespace, &one.queue)?;
     let sub = lookup::sub(&tx.rows, queue, &one.subscription)?;
     settings::forbid_removal(tx, queue)?;
-    // The step would fail, although its copy can still take effect.
+    // Refuse to move a workflow step's message: the step would fail, although the moved copy could
+    // still take effect.
     if outcomes::is_awaited(tx, sub, one.position)? {
         return Err(Refusal::InUse {
             name: one.queue.clone(),

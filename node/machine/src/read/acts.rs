@@ -13,13 +13,13 @@ use crate::tables::{Key, Table, key, row};
 pub struct Acts {
     /// The records.
     pub acts: Vec<(u64, Recorded)>,
-    /// Where the next page starts; 0: there are no more.
+    /// The number at which the next page starts, or 0 if this is the last page.
     pub next: u64,
 }
 
-/// Lists audit records from number `from` (0: the first), skipping those before `since_ms`. Returns
-/// at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so a page
-/// may be short.
+/// Lists audit records from number `from` (0 means the first), skipping those before `since_ms`.
+/// Returns at most `limit` (0 or more than 1000 mean 1000). A non-empty `user` filters by name, so
+/// a page may be short.
 pub fn acts(
     store: &impl Read,
     since_ms: u64,

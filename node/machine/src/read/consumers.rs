@@ -70,8 +70,8 @@ pub fn consumer(store: &impl Read, consumer: u64) -> Result<Option<ConsumerInfo>
     Ok(rows::current_sub(store, &row)?.map(|sub| to_consumer_info(consumer, sub, row)))
 }
 
-/// Whether a split has taken a consumer's namespace, or its session is gone altogether. Fails only
-/// if the store does.
+/// Whether a split has moved a consumer's namespace to another shard, or its session no longer
+/// exists. Fails only if the store does.
 pub fn consumer_has_left(store: &impl Read, consumer: u64) -> Result<bool, StoreError> {
     let role = Role::read(store)?;
     let row = row::get::<Consumer>(store, &key::consumer(consumer))?;

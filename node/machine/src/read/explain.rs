@@ -19,7 +19,7 @@ const EXAMINED_MAX: usize = 100;
 /// consumers are identified by their labels.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// A fan-in for this queue waits for children.
+    /// A fan-in that publishes to this queue is waiting for unfinished children.
     FanIn {
         /// Its name.
         name: String,
@@ -29,33 +29,33 @@ pub enum Obstacle {
         of: u32,
         /// The indexes of the first few children that are not done.
         missing: Vec<u32>,
-        /// When it times out; 0: never.
+        /// When the fan-in times out. 0 means never.
         until_ms: u64,
     },
-    /// Steps of fan-ins or events relayed from other partitions were rejected because they did not
-    /// match their records.
+    /// Changes to fan-ins or events that other partitions relayed were rejected, because they did
+    /// not match the stored state.
     StepRejected {
-        /// The KV key of the last rejected step's record.
+        /// The KV key of the fan-in or event in the last rejection.
         name: String,
-        /// Why the last rejected step did not match.
+        /// Why the last rejected change did not match.
         reason: String,
         /// How many of the recent rejections concern this queue.
         steps: u64,
     },
     /// The subscription is paused.
     Paused {
-        /// Since when.
+        /// When the subscription was paused.
         since_ms: u64,
     },
     /// The queue was partitioned while it ran, and the new partitions wait until partition 0 has
     /// finished the older messages.
     Partitioning {
-        /// The first such message; 0 outside partition 0.
+        /// The position of the first unfinished older message; 0 outside partition 0.
         position: u64,
     },
     /// No consumer is attached.
     NoConsumer {
-        /// Since when.
+        /// Since when no consumer has been attached.
         since_ms: u64,
     },
     /// A consumer is disconnected. It gets no messages, and its leases are released when its
@@ -82,22 +82,22 @@ pub enum Obstacle {
     RateLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// Its value.
+        /// The tenant: the value of that header.
         tenant: Bytes,
         /// When the next delivery is allowed.
         until_ms: u64,
-        /// How many messages are known to wait for it.
+        /// How many messages are known to be held back by the limit.
         messages: u64,
     },
     /// As many messages are leased as the concurrency limit allows.
     ConcurrencyLimit {
         /// The header that names tenants; empty if the limit is for the whole subscription.
         header: String,
-        /// Its value.
+        /// The tenant: the value of that header.
         tenant: Bytes,
         /// The limit.
         limit: u32,
-        /// How many messages are known to wait for it.
+        /// How many messages are known to be held back by the limit.
         messages: u64,
     },
     /// All messages are done.
@@ -109,7 +109,7 @@ pub enum Obstacle {
     },
     /// Messages are not due yet.
     Delayed {
-        /// How many.
+        /// The number of delayed messages.
         messages: u64,
     },
     /// Consumers died while holding these messages. Each message must now be delivered alone to an
@@ -117,7 +117,7 @@ pub enum Obstacle {
     Alone {
         /// The position of the first such message.
         position: u64,
-        /// How many.
+        /// The number of such messages.
         messages: u64,
     },
     /// A message is waiting for its backoff, and blocks the messages ordered after it.
@@ -140,7 +140,7 @@ pub enum Obstacle {
         /// How many messages wait behind it.
         behind: u64,
     },
-    /// A key is parked.
+    /// A message key is parked, so none of its messages is delivered.
     KeyParked {
         /// The key.
         key: Bytes,
@@ -162,12 +162,12 @@ pub enum Obstacle {
     },
     /// Messages failed and wait for their backoff.
     Failed {
-        /// How many.
+        /// The number of messages that wait for their backoff.
         messages: u64,
     },
     /// Messages are parked, but block no other messages.
     Parked {
-        /// How many.
+        /// The number of parked messages.
         messages: u64,
     },
     /// Messages are leased to consumers.
@@ -233,7 +233,7 @@ pub fn explain(
     }
     add_nonblocking_obstacles(store, id, &stat, &mut found)?;
     if sub.is_workflow {
-        // A waiting run is stored as a retrying message, but it has not failed.
+        // A suspended workflow run is stored as a retrying message, but it has not failed.
         found.retain(|one| !matches!(one, Obstacle::Retrying { .. } | Obstacle::Failed { .. }));
     }
     Ok((found, stat))
@@ -334,7 +334,7 @@ fn holder(store: &impl Read, id: SubId, position: u64) -> Result<(String, u64), 
     ))
 }
 
-/// Order `total`: the obstacle at the first message in line that is not leased, if any.
+/// In order `total`, the obstacle at the first unleased message, if any.
 fn total_order_obstacle(
     store: &impl Read,
     id: SubId,

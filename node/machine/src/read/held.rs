@@ -17,8 +17,8 @@ pub struct Held {
     /// The leases in the order in which they were granted, which is mostly by priority and then by
     /// position.
     pub leases: Vec<Lease>,
-    /// Leases with this token or a later one were assigned after this read. Earlier ones are in
-    /// `leases`, or no longer held.
+    /// Leases with this token or a later one were assigned after the state was read. Earlier ones
+    /// are in `leases`, or no longer held.
     pub next_token: u64,
 }
 

@@ -1,5 +1,5 @@
-//! Reads the records of fan-ins and events: where they are, whether a step would be accepted, and
-//! which fan-ins are stalled.
+//! Reads the state of fan-ins and events: which partition stores it, whether a `Join` would be
+//! accepted, and which fan-ins are stalled.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -24,9 +24,9 @@ use crate::tables::row::{Namespace, Transit};
 use crate::tables::{Key, key, row};
 use crate::{lookup, quotas};
 
-/// The maximum number of incomplete fan-ins in one explanation.
+/// The maximum number of incomplete fan-ins that `explain` reports for one queue.
 const FAN_INS_LISTED: usize = 20;
-/// The steps for one blocked target may fill about `1 / BACKLOG_SHARE` of an outbox.
+/// The relayed `Join`s for one blocked queue may fill about `1 / BACKLOG_SHARE` of an outbox.
 const BACKLOG_SHARE: u64 = 8;
 
 /// The numbers and ids of a namespace's partitions in this shard.
@@ -46,7 +46,7 @@ fn own_partitions(store: &impl Read, namespace: &str) -> Result<BTreeMap<u32, u3
     Ok(found)
 }
 
-/// The lowest of this shard's partitions of a namespace that has a record under the key.
+/// The lowest partition of a namespace in this shard that stores a fan-in or event under `key`.
 pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option<u32>, ReadError> {
     let key = KvKey::of(key)?;
     for (number, id) in own_partitions(store, namespace)? {
@@ -57,7 +57,7 @@ pub fn join_home(store: &impl Read, namespace: &str, key: &str) -> Result<Option
     Ok(None)
 }
 
-/// The outboxes in which this shard's partitions of a namespace relay steps.
+/// The outboxes through which this shard's partitions of a namespace relay `Join`s.
 pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>, ReadError> {
     let mut found = Vec::new();
     for id in own_partitions(store, namespace)?.into_values() {
@@ -69,10 +69,10 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
     Ok(found)
 }
 
-/// Refuses a step that this partition would refuse if the step's transaction ran here. A full queue
-/// does not cause a refusal, because a relayed step's message can wait for space. The message needs
-/// only the fields that decide whether its queue accepts it. If `removes` is set, the check assumes
-/// that the transaction deletes the join's record first.
+/// Refuses a `Join` that this partition would refuse if its transaction ran here. A full queue does
+/// not cause a refusal, because a relayed join's message can wait for space. The message needs only
+/// the fields that decide whether its queue accepts it. If `removes` is set, the check assumes that
+/// the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
     crate::validate::join(&Join {
         removes: false,
@@ -101,8 +101,8 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
         }
     }
     if record.is_none() || join.kind() == JoinKind::Timeout {
-        // Do not count pinned bytes: messages in transit may be waiting for this step's
-        // acknowledgement, and their source partitions already limit them.
+        // Do not count pinned bytes: messages in transit may be waiting for this `Join` to be
+        // acknowledged, and their source partitions already limit them.
         let holds = Namespace {
             pinned_bytes: 0,
             ..quotas::read_usage(store, id)?
@@ -132,9 +132,9 @@ pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(),
     Ok(())
 }
 
-/// Refuses a step if too many messages for its queue are waiting to be relayed. The source
-/// partition keeps each step until the step's message has arrived. All queues share one outbox for
-/// steps, so a single full queue must not be able to fill it.
+/// Refuses a `Join` if too many messages for its queue are waiting to be relayed. The source
+/// partition keeps each `Join` until its message has arrived. All queues share one outbox for
+/// joins, so a single full queue must not be able to fill it.
 fn check_backlog(store: &impl Read, namespace: &str, queue: &str) -> Result<(), ReadError> {
     for outbox in outboxes(store, Some(namespace))?
         .into_iter()
@@ -170,16 +170,16 @@ fn joins_outbox(store: &impl Read, namespace: &str) -> Result<Key, ReadError> {
     ))
 }
 
-/// Whether a partition is relaying so many steps that it must refuse new steps for any queue with a
-/// backlog.
+/// Whether a partition is relaying so many `Join`s that it must refuse new ones for any queue with
+/// a backlog.
 pub fn is_crowded_with_joins(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let outbox: Transit = row::get(store, &joins_outbox(store, namespace)?)?.unwrap_or_default();
     Ok(exceeds_share(outbox.messages, outbox.bytes))
 }
 
-/// For each given queue and message key, finds the last step that this partition is still relaying
-/// whose message has that queue and key. `messages` is consumed only if the partition is relaying
-/// any steps.
+/// For each given queue and message key, finds the last `Join` that this partition is still
+/// relaying whose message has that queue and key. `messages` is consumed only if the partition is
+/// relaying any.
 pub fn joins_ahead<'a>(
     store: &impl Read,
     namespace: &str,
@@ -202,19 +202,20 @@ pub fn joins_ahead<'a>(
     Ok(found)
 }
 
-/// Whether other partitions of the namespace could be relaying steps.
+/// Whether the namespace has partitioned queues, so that other partitions could be relaying
+/// `Join`s.
 pub fn has_partitioned_queues(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     Ok(quotas::read_usage(store, lookup::namespace(store, namespace)?)?.partitioned_queues > 0)
 }
 
-/// Which kinds of earlier relayed steps for the same join a request must wait for.
+/// Which earlier relayed changes to the same fan-in or event a request must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Earlier {
-    /// Only removals.
+    /// Only deletions of the fan-in or event, and cancellations of its wait.
     Removals,
-    /// Removals and signals.
+    /// Deletions, cancellations and signals.
     Signals,
-    /// Removals and all steps.
+    /// All changes, including deletions and cancellations.
     Steps,
 }
 
@@ -253,8 +254,8 @@ fn last_tagged(
     last.map(|(place, _)| key::last_u64(&place)).transpose()
 }
 
-/// Whether a step could still complete the join under `key`, because the join lacks a child, its
-/// signal or its waiter.
+/// Whether the fan-in or event under `key` can still complete, because it lacks a child, its signal
+/// or its waiter.
 pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let Ok(key) = KvKey::of(key) else {
@@ -265,8 +266,8 @@ pub fn awaits_step(store: &impl Read, namespace: &str, key: &str) -> Result<bool
         Found::Record(record) => return Ok(record.is_open()),
         _ => return Ok(false),
     };
-    // Check the timer's message too, because the record does not change when the timer fires or is
-    // cancelled.
+    // Check the timer's delayed message too, because the event's record does not change when the
+    // timer fires or is cancelled.
     let Some(timer) = then.timer else {
         return Ok(false);
     };
@@ -291,7 +292,7 @@ pub fn may_have_old_joins(store: &impl Read, namespace: &str) -> Result<bool, Re
 }
 
 /// A queue's obstacles from joins: the first few incomplete fan-ins that it waits for, and the last
-/// rejected step that was relayed for it.
+/// relayed `Join` for it that was rejected.
 pub(super) fn obstacles(
     store: &impl Read,
     namespace: u32,

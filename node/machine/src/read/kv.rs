@@ -23,7 +23,7 @@ pub struct KvEntry {
     pub version: u64,
     /// The value.
     pub value: Bytes,
-    /// When it expires, by replicated time in milliseconds; 0: never.
+    /// When the key expires, in milliseconds of replicated time. 0 means never.
     pub expires_ms: u64,
 }
 

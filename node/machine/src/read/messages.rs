@@ -152,7 +152,8 @@ pub fn messages(
 /// A page under construction, with the counters that limit it.
 struct PageBuilder {
     page: Page,
-    /// Gaps from this position on are superseded messages, which do not count as missing.
+    /// Gaps from this position on are messages superseded by a later one of their key, which do not
+    /// count as missing.
     missing_end: u64,
     /// Positions skipped after a data loss, which always count as missing.
     skipped: Vec<Skipped>,

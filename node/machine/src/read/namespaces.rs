@@ -47,8 +47,8 @@ pub fn namespace(store: &impl Read, name: &str) -> Result<NamespaceInfo, ReadErr
     Ok(to_namespace_info(name.as_str(), read_usage(store, id)?))
 }
 
-/// Lists the namespaces whose names sort after `after` (empty: from the first), in byte order, and
-/// says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
+/// Lists the namespaces whose names sort after `after` (all of them if it is empty), in byte order,
+/// and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
 pub fn namespaces(
     store: &impl Read,
     after: &str,

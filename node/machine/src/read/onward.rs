@@ -48,8 +48,8 @@ pub fn first_parcel(
     first.map(|(order, _)| key::last_u64(&order)).transpose()
 }
 
-/// The source partition and number of the relayed parcel from which the parcel `number` was
-/// created.
+/// The source partition and relay number of the received parcel whose messages the parcel `number`
+/// passes on.
 pub fn made_of(store: &impl Read, number: u64) -> Result<Option<(u32, u64)>, StoreError> {
     let stored = row::get::<StoredParcel>(store, &key::parcel(number))?;
     Ok(stored
@@ -119,8 +119,8 @@ fn legacy_marker(
     let Some(span) = marker.as_ref().and_then(|marker| marker.onward) else {
         return Ok(None);
     };
-    // If the source is in this shard too, the span may include the source's own parcels. Those are
-    // waiting for this answer, so ignore them.
+    // If the source is in this shard too, the range of relay numbers may include the source's own
+    // parcels. Those are waiting for the result of this query, so ignore them.
     for placed in outboxes(store, Some(&outbox.namespace))?
         .iter()
         .filter(|it| it.queue == outbox.queue)

@@ -68,7 +68,7 @@ struct Stretch {
     state: State,
 }
 
-/// Reads messages from position `from` (0: the oldest) that are in `state`, or all unfinished
+/// Reads messages from position `from` (0 means the oldest) that are in `state`, or all unfinished
 /// messages if `state` is `None`. Returns at most `count` (0 means 20, more than 1000 mean 1000),
 /// and the position to continue from, which is 0 at the end of the queue. A call reads at most
 /// [`PEEK_ROWS_MAX`] rows and [`PEEK_BYTES_MAX`] bytes, so a page may be short. Refused if there is
@@ -185,7 +185,8 @@ fn stretch_at(
     }
     let covering = runs::before(store, id, at.saturating_add(1))?.filter(|run| run.end() > at);
     if let Some(run) = covering {
-        // A waiting run may mix parked and unparked keys, so check each message.
+        // A range of messages that wait behind their keys may mix parked and unparked keys, so
+        // check each message.
         let singly = run.state == runs::State::Waiting && sub.queued_parked > 0;
         let state = match run.state {
             runs::State::Leased { .. } => State::Leased,
@@ -229,7 +230,7 @@ struct Page {
 }
 
 impl Page {
-    /// Adds the messages of a stretch. Returns the first position that did not fit.
+    /// Adds a range of messages to the page. Returns the first position that did not fit.
     fn add(&mut self, store: &impl Read, stretch: &Stretch) -> Result<Option<u64>, StoreError> {
         let mut at = stretch.first;
         while at < stretch.end {

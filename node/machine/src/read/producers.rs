@@ -26,9 +26,9 @@ pub struct ProducerInfo {
     pub ttl_ms: u64,
 }
 
-/// Lists a namespace's producer sessions whose names sort after `after` (empty: from the first), in
-/// byte order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean
-/// 1000). Refused if there is no such namespace.
+/// Lists a namespace's producer sessions whose names sort after `after` (all of them if it is
+/// empty), in byte order, and says whether there are more. Returns at most `limit` (0 or more than
+/// 1000 mean 1000). Refused if there is no such namespace.
 pub fn producers(
     store: &impl Read,
     namespace: &str,

@@ -60,7 +60,7 @@ pub struct SubInfo {
     pub stat: Stat,
 }
 
-/// Lists a namespace's queues whose names sort after `after` (empty: from the first), in byte
+/// Lists a namespace's queues whose names sort after `after` (all of them if it is empty), in byte
 /// order, and says whether there are more. Returns at most `limit` (0 or more than 1000 mean 1000).
 /// Refused if there is no such namespace.
 pub fn queues(

@@ -100,8 +100,8 @@ pub fn routing(
     })
 }
 
-/// The queues with a rule that exchanges route messages to, sorted by name. Unlike [`routing`], it
-/// leaves it to the state machine to refuse messages.
+/// The queues with a schema that exchanges route these messages to, sorted by name. Unlike
+/// [`routing`], it leaves it to the state machine to refuse messages.
 pub fn reached_queues(
     store: &impl Read,
     namespace: &str,

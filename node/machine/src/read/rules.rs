@@ -1,4 +1,4 @@
-//! Finds the queues whose bodies the leader must validate.
+//! Finds the queues whose message bodies the leader must validate against a schema.
 
 use super::error::ReadError;
 use crate::lookup;
@@ -7,28 +7,29 @@ use crate::store::{Read, StoreError};
 use crate::tables::row::{self, Namespace, Queue};
 use crate::tables::{QueueId, key};
 
-/// A queue that has a rule. Partitions send these to each other, so the tags are frozen.
+/// A queue whose message bodies must match a schema. Partitions send these to each other, so the
+/// protobuf tags are frozen.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct QueueRule {
     /// The queue.
     #[prost(string, tag = "1")]
     pub queue: String,
-    /// See [`crate::command::QueueSettings::rule`].
+    /// Identifies the schema. See [`crate::command::QueueSettings::rule`].
     #[prost(uint32, tag = "2")]
     pub rule: u32,
-    /// Whether the queue is a Kafka topic, which takes tombstones.
+    /// Whether the queue is a Kafka topic, which accepts tombstones (records without a body).
     #[prost(bool, tag = "3")]
     pub is_topic: bool,
 }
 
-/// Whether this partition knows that a queue of its namespace has had a rule.
+/// Whether this partition knows that some queue of its namespace has ever had a schema.
 pub fn has_rules(store: &impl Read, namespace: &str) -> Result<bool, ReadError> {
     let id = lookup::namespace(store, namespace)?;
     let row: Option<Namespace> = row::get(store, &key::namespace(id))?;
     Ok(row.is_some_and(|row| row.has_rules))
 }
 
-/// A queue's rule; `None` if it has none, or is not in this partition.
+/// A queue's schema rule; `None` if the queue has no schema, or is not in this partition.
 pub fn rule(
     store: &impl Read,
     namespace: &str,

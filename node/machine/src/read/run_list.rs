@@ -18,7 +18,8 @@ use crate::workflows::journal;
 /// How many runs a workflow has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RunCounts {
-    /// The runs in each state of [`RunState::ALL`]. Finished ones count while they are kept.
+    /// The number of runs in each state of [`RunState::ALL`]. Finished runs count only while they
+    /// are retained.
     pub by_state: [u64; RunState::ALL.len()],
     /// All runs that have ever finished.
     pub total: Endings,

@@ -19,7 +19,8 @@ use crate::workflows::settings::Limits;
 
 /// Maximum number of parked runs to search for the one that blocks a key.
 const PARKED_SEARCH_MAX: usize = 1000;
-/// How long after a patch's first use workers without it may still be running.
+/// How long after the first use of a patch (a versioned change to a workflow's code) workers with
+/// the old code may still be running.
 const DEPLOYMENT_MS: u64 = 3_600_000;
 
 /// A workflow run, without its journal.
@@ -37,15 +38,16 @@ pub struct RunInfo {
     pub started_ms: u64,
     /// When it ended; 0 while it is unfinished.
     pub ended_ms: u64,
-    /// What it waits for, in the state `Waiting`.
+    /// In the state `Waiting`: what the run waits for.
     pub waiting_for: String,
-    /// When it is ready again, in the state `Waiting`; 0 if only a new entry wakes it.
+    /// In the state `Waiting`: when the run is ready again, or 0 if only a new journal entry wakes
+    /// it.
     pub wakes_ms: u64,
-    /// Why it failed, parked or is retried.
+    /// Why the run failed, was parked or is being retried.
     pub error: String,
     /// The label of the consumer that executes it.
     pub worker: String,
-    /// How many of its signals it has not consumed.
+    /// How many signals the run has received but not consumed.
     pub unread: u64,
     /// Whether it was asked to cancel.
     pub is_cancelled: bool,
@@ -80,7 +82,8 @@ pub struct RunDetails {
     pub settings: Settings,
     /// How many workers the workflow has.
     pub workers: u32,
-    /// The patches that other runs had taken an hour before this one was started.
+    /// The patches (versioned code changes) that other runs had taken at least an hour before this
+    /// run started.
     pub earlier_patches: Vec<String>,
 }
 

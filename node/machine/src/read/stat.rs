@@ -47,8 +47,8 @@ pub struct Stat {
     /// Positions that a new or moved subscription has not scanned yet. Not included in the counts
     /// above.
     pub unseen: u64,
-    /// Copies that are waiting for their target queues, summed over all subscriptions of the queue.
-    /// Not included in the counts above.
+    /// Dead letters and other copies that are waiting for their target queues, summed over all
+    /// subscriptions of the queue. Not included in the counts above.
     pub pending_copies: u64,
 }
 
@@ -75,7 +75,8 @@ pub fn stat(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Resul
 pub struct Readiness {
     /// The queue's id.
     pub queue: u64,
-    /// Whether the subscription is paused, or waits for the old messages in partition 0.
+    /// Whether the subscription is paused, or waits for partition 0 to finish the messages from
+    /// before the queue was partitioned.
     pub is_paused: bool,
     /// The subscription's statistics.
     pub stat: Stat,

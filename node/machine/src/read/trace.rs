@@ -17,7 +17,7 @@ use crate::tables::{EventKind, Key, QueueId, Table, key};
 pub struct Trace {
     /// What happened.
     pub events: Vec<TraceEvent>,
-    /// Where the next page starts; 0: there is no more.
+    /// The trace row at which the next page starts, or 0 if this is the last page.
     pub next: u64,
 }
 
@@ -33,7 +33,7 @@ pub struct TraceEvent {
     pub subscription: String,
     /// The consumer that holds or held it; 0 if the event involves no lease.
     pub consumer: u64,
-    /// Token of that lease.
+    /// The token of the consumer's lease.
     pub token: u64,
     /// Which attempt it was.
     pub attempt: u32,
@@ -45,7 +45,7 @@ pub struct TraceEvent {
     pub reason: String,
 }
 
-/// Reads a message's events, starting at trace row `from` (0: the first). Refused if the queue
+/// Reads a message's events, starting at trace row `from` (0 means the first). Refused if the queue
 /// keeps no trace, or never had that position.
 pub fn trace(
     store: &impl Read,

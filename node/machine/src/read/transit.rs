@@ -34,18 +34,18 @@ pub struct Outbound {
     pub cargo: Cargo,
     /// As in [`Relay`].
     pub queue: String,
-    /// How many messages or definitions it holds.
+    /// How many messages or queue definitions the outbox holds.
     pub messages: u64,
 }
 
-/// A parcel in an outbox.
+/// A parcel (a batch of messages) that waits in an outbox to another partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The numbers of its messages.
+    /// The relay numbers of the parcel's messages.
     pub numbers: Range<u64>,
     /// The partitions that must receive the parcel; empty if its queue was deleted.
     pub targets: Range<u32>,
-    /// For a definition: its queue.
+    /// If the parcel holds a queue definition: the queue's name.
     pub queue: String,
 }
 
@@ -99,8 +99,9 @@ pub fn has_outbox(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> 
     Ok(store.get(outbox)?.is_some() && !is_ignored(store, outbox)?)
 }
 
-/// Whether a split is moving an outbox. Only some of its parcels may be here, and if the later ones
-/// were relayed, their target would take the earlier ones for duplicates.
+/// Whether a shard split is moving this outbox, so that it must not be relayed. Only some of its
+/// parcels may be here, and if the later ones were relayed, their target would take the earlier
+/// ones for duplicates.
 fn is_ignored(store: &impl Read, outbox: &[u8]) -> Result<bool, StoreError> {
     Ok(Role::read(store)?.ignores(key::namespace_of_transit(outbox)?))
 }
@@ -246,7 +247,7 @@ pub fn in_transit(store: &impl Read, span: Span) -> Result<Option<Bytes>, StoreE
         .transpose()
 }
 
-/// The number of a queue's latest definition that has not reached all partitions yet, if any.
+/// The relay number of a queue's latest definition that has not reached all partitions yet, if any.
 pub fn defining(
     store: &impl Read,
     namespace: &str,
@@ -272,7 +273,8 @@ pub fn partitions(store: &impl Read, namespace: &str, queue: &str) -> Result<u32
     Ok(lookup::whole_queue(store, namespace, queue)?.1)
 }
 
-/// Whether the other partitions of a subscription wait for older messages in this one.
+/// Whether a subscription's other partitions deliver nothing until this one has finished the
+/// messages from before the queue was partitioned.
 ///
 /// # Errors
 /// The subscription does not exist, or the store failed.

@@ -21,11 +21,11 @@ const OUTBOXES_MAX: usize = 100;
 /// identified by its subscription and target queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Warning {
-    /// The target does not exist.
+    /// A forward rule's target queue does not exist.
     NoTarget(String, String),
-    /// The rule's owner was deleted, or lacks a permission for it.
+    /// A forward rule is stopped, because its owner was deleted or lacks a permission for it.
     RuleStopped(String, String),
-    /// Rules lead from the target back to this queue, where a copy is not forwarded again.
+    /// Forward rules lead from the target back to this queue, where a copy is not forwarded again.
     Cycle(String, String),
     /// The route's owner was deleted, or may not consume all its subjects.
     RouteStopped(String),
@@ -35,11 +35,13 @@ pub enum Warning {
     /// Dead-lettering to this exchange is stopped, because none of the rule's owners has the
     /// required permissions.
     DeadLetterStopped(String),
-    /// Copies are blocked. The fields are their target, their number and the reason.
+    /// Dead letters or forwarded copies are blocked. The fields are their target, their number and
+    /// the reason.
     CopiesBlocked(String, u64, Blocked),
     /// A queue with a dead-letter exchange has dropped this many copies.
     CopiesDropped(u64),
-    /// The new partitions of this subscription wait for the message at this position.
+    /// After the queue was partitioned, the new partitions of this subscription wait for partition
+    /// 0 to finish the message at this position.
     Partitioning(String, u64),
 }
 

@@ -1,4 +1,5 @@
-//! Builds the imports of a split from the source's state, which keeps changing meanwhile.
+//! Builds the `Import` commands of a shard split from the source shard's state, which keeps
+//! changing meanwhile.
 
 use std::collections::BTreeSet;
 
@@ -13,9 +14,10 @@ use crate::store::{Read, StoreError};
 use crate::tables::ownership::{Scanned, can_move, namespace_of_key, owner_of, scan};
 use crate::tables::{Key, Table, key};
 
-/// The size of an import, unless a single row is larger.
+/// The maximum size of an `Import` command, unless a single row is larger.
 const IMPORT_BYTES: usize = 512 << 10;
-/// The most searches for one import. The caller holds up the shard's commits meanwhile.
+/// The maximum store lookups for one `Import` command. The caller holds up the shard's commits
+/// meanwhile.
 const SEARCHES_MAX: usize = 4 * IMPORT_ROWS_MAX;
 
 /// Scans the rows of the moving namespaces once, and sends again those that change afterwards.
@@ -52,7 +54,8 @@ impl Rows {
 }
 
 impl Copier {
-    /// Begins a copy. `sender` must differ from that of any earlier copier of this split.
+    /// Begins copying the namespaces of a shard split. `sender` must differ from that of any
+    /// earlier copier of this split.
     ///
     /// # Errors
     /// A namespace is not in this shard, or the store failed.
@@ -68,8 +71,8 @@ impl Copier {
         })
     }
 
-    /// Notes keys that entries have written or deleted. All of them up to the state of the next
-    /// import must be noted before it is built.
+    /// Records the keys that applied entries have written or deleted, so that their rows are sent
+    /// again. Call it for all entries in the store before building the next import from that store.
     pub fn note_changes(&mut self, keys: impl IntoIterator<Item = Bytes>) {
         for key in keys {
             let is_scanned = self.cursor.as_ref().is_none_or(|at| key[..] < at[..]);
@@ -87,7 +90,8 @@ impl Copier {
     /// The store failed.
     pub fn next_import(&mut self, store: &impl Read) -> Result<Import, StoreError> {
         let mut rows = Rows::default();
-        // Changes and the scan take turns at going first, so that neither starves.
+        // Alternate between adding scanned rows first and changed rows first, so that neither
+        // starves.
         if self.imports.is_multiple_of(2) {
             self.add_scanned(store, &mut rows)?;
         }
@@ -108,7 +112,8 @@ impl Copier {
     fn add_changed(&mut self, store: &impl Read, rows: &mut Rows) -> Result<(), StoreError> {
         while let Some(key) = self.changed.first().cloned() {
             let mut value = store.get(&key)?;
-            // Some keys are only numbers, which another namespace may have taken since.
+            // Check the row's owner again: some keys are only numbers, which another namespace may
+            // have taken since.
             if let Some(found) = &value
                 && !owner_of(store, &key, found.clone())?.goes_with(&self.namespaces)
             {
@@ -149,7 +154,8 @@ impl Copier {
         self.cursor.is_none().then_some(self.changed.len())
     }
 
-    /// The total size of the keys of those rows, also during the scan.
+    /// The total size of the keys of the changed rows that are left to send. Available during the
+    /// scan too.
     pub fn changed_bytes(&self) -> usize {
         self.changed_bytes
     }

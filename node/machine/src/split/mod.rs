@@ -23,7 +23,7 @@ use crate::tables::ownership::{owner_of, row_owner};
 use crate::tables::{Key, Table, key, row};
 use crate::tx::Tx;
 
-/// The namespaces that have left a shard, and whose rows are not swept yet.
+/// The namespaces that a split has moved out of this shard, and whose rows are not deleted yet.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Departure {
     #[prost(uint32, repeated, tag = "1")]
@@ -36,8 +36,8 @@ pub(crate) struct Departure {
     /// The key at which the sweep continues; empty before it begins.
     #[prost(bytes = "bytes", tag = "4")]
     pub cursor: Bytes,
-    /// Whether only producers and jobs are left. They go last, because other rows find their
-    /// namespace through them.
+    /// Whether only the rows of producers and jobs are left. They are deleted last, because other
+    /// rows find their namespace through them.
     #[prost(bool, tag = "5")]
     pub is_last_pass: bool,
 }
@@ -53,7 +53,7 @@ pub(crate) struct Importing {
     pub count: u64,
 }
 
-/// A shard's part in a split.
+/// Whether a shard is currently the source or the target of a split.
 pub(crate) enum Role {
     Ordinary,
     Importing(Importing),
@@ -82,7 +82,8 @@ impl Role {
         matches!(self, Self::Importing(_))
     }
 
-    /// Whether the shard may have rows of this namespace that it must not act on.
+    /// Whether a split is moving this namespace in, or has moved it out, so that the shard must not
+    /// act on its rows.
     pub(crate) fn ignores(&self, namespace: u32) -> bool {
         match self {
             Self::Ordinary => false,
@@ -120,7 +121,7 @@ pub fn has_left(store: &impl Read, name: &str) -> Result<bool, StoreError> {
     Ok(departure.names.iter().any(|left| left == name))
 }
 
-/// Whether rows of namespaces that have left are still stored.
+/// Whether the shard still stores rows of namespaces that a split has moved away.
 ///
 /// # Errors
 /// The store failed.
@@ -136,8 +137,9 @@ pub fn outcome(store: &impl Read) -> Result<SplitOutcome, StoreError> {
     Ok(row::get(store, &key::split_outcome())?.unwrap_or_default())
 }
 
-/// Whether a command concerns rows that this shard must not act on. Commands that name a namespace
-/// find that out themselves, but those of sessions and relays name only a number.
+/// Whether a command concerns a namespace that a split has moved out or is moving in. Commands that
+/// name a namespace detect that in their own lookup, but those of sessions and relays carry only an
+/// id.
 pub(crate) fn belongs_to_other_shard<S: Store>(
     tx: &Tx<'_, S>,
     op: &Op,
@@ -167,7 +169,7 @@ pub(crate) fn belongs_to_other_shard<S: Store>(
     Ok(false)
 }
 
-/// Whether a row belongs to a namespace that has left.
+/// Whether a row belongs to a namespace that a split has moved to another shard.
 pub(crate) fn is_departed_row<S: Store>(
     tx: &Tx<'_, S>,
     key: &[u8],

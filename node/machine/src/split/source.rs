@@ -1,4 +1,4 @@
-//! Ends a split in its source, and deletes the rows of the namespaces that have left.
+//! Ends a split in its source shard, and deletes the rows of the namespaces that have moved away.
 
 use std::collections::BTreeSet;
 
@@ -19,9 +19,11 @@ use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
 use crate::{lookup, read};
 
-/// A release reads the whole garbage table, so it waits while that has more rows.
+/// Handing over namespaces reads the whole garbage table, so it is postponed while that table has
+/// more rows than this.
 const GARBAGE_ROWS_MAX: u64 = 2048;
-/// The sweep waits this long, so that requests which were already admitted still learn of the move.
+/// The delay before the rows of moved namespaces are deleted, so that requests which were already
+/// admitted still learn of the move.
 const SWEEP_DELAY_MS: u64 = 15_000;
 
 pub(crate) fn end<S: Store>(tx: &mut Tx<'_, S>, command: &EndSplit) -> Done {
@@ -57,7 +59,8 @@ fn has_too_much_garbage(rows: &impl Read) -> Result<bool, StoreError> {
     for _ in 0..=GARBAGE_ROWS_MAX {
         match rows.first(&from, &end)? {
             None => return Ok(false),
-            // That task visits the queues of all namespaces.
+            // Wait for the pending measurement of log sizes too, because it visits the queues of
+            // all namespaces.
             Some((row, _)) if row == key::unmeasured_logs()[..] => return Ok(true),
             Some((row, _)) => from = Key::read(&row)?.next(),
         }
@@ -103,7 +106,8 @@ pub(crate) fn stop_serving<'n, S: Store>(
     Ok(store_departure(tx, departure)?)
 }
 
-/// Starts the timer of the sweep, because the catalogue now routes requests to the target.
+/// Starts the timer for deleting the rows of moved namespaces. Call once the catalogue routes their
+/// requests to the target shard.
 pub(crate) fn schedule_sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     match &tx.role {
         Role::Departed(departure) if departure.sweep_at_ms.is_none() => {
@@ -117,7 +121,7 @@ pub(crate) fn schedule_sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreEr
     }
 }
 
-/// Deletes rows of the namespaces that have left, within a tick's budget.
+/// Deletes rows of the namespaces that a split has moved away, within a tick's budget.
 pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut departure = match &tx.role {
         Role::Departed(it) if it.sweep_at_ms.is_some_and(|at| at <= tx.now_ms) => it.clone(),

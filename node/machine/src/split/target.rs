@@ -1,4 +1,4 @@
-//! Fills the target of a split, and activates it.
+//! Imports rows into the target shard of a split, and activates that shard.
 
 use quorate_simpoint::{Bug, planted};
 
@@ -12,7 +12,8 @@ use crate::tables::row::{self, Ids, Namespaces};
 use crate::tables::{Key, Table, key};
 use crate::tx::Tx;
 
-/// Begins or ends the import, as a new layout of the shard's catalogue says.
+/// Starts importing if the new layout makes this shard the target of a split, and activates the
+/// shard once the layout shows the split as complete.
 pub(crate) fn follow_layout<S: Store>(
     tx: &mut Tx<'_, S>,
     shard: u32,
@@ -21,7 +22,8 @@ pub(crate) fn follow_layout<S: Store>(
     let entry = layout.shard(shard).filter(|entry| entry.is_active);
     match tx.role {
         Role::Ordinary if layout.is_split_target(shard) => store_progress(tx, Importing::default()),
-        // A replica that was recovered without the last imports must never serve.
+        // Serve only after applying as many imports as the layout requires. A replica that was
+        // recovered without the last ones must never serve.
         Role::Importing(done) if entry.is_some_and(|it| (1..=done.count).contains(&it.imports)) => {
             tx.role = Role::Ordinary;
             tx.effects.extend([Effect::Moved, Effect::InTransit]);
@@ -50,7 +52,8 @@ pub(crate) fn import<S: Store>(tx: &mut Tx<'_, S>, command: Import) -> Done {
         .into_iter()
         .try_for_each(|it| store_row(tx, it))?;
     inherit_counters(tx, row::decode(&key::ids(), command.counters)?)?;
-    // The shard's own clock could be ahead of the source's, and would then end leases early.
+    // Use the source shard's time. This shard's own clock could be ahead of it, and would then end
+    // leases early.
     if !planted(Bug::ImporterUsesOwnClock) {
         tx.now_ms = command.time_ms;
         tx.rows.put(&key::now(), row::of_u64(command.time_ms))?;
@@ -83,14 +86,16 @@ fn store_row<S: Store>(tx: &mut Tx<'_, S>, row: ImportedRow) -> Result<(), Store
     }
 }
 
-/// Continues the source's numbering, which keys, values and clients refer to.
+/// Takes over the source shard's id counters, because the imported rows and clients refer to ids
+/// issued from them.
 fn inherit_counters<S: Store>(tx: &mut Tx<'_, S>, source: Ids) -> Result<(), StoreError> {
     let own: Ids = row::get(&tx.rows, &key::ids())?.unwrap_or_default();
     let ids = Ids {
         last_node: own.last_node,
         last_user: own.last_user,
         last_act: own.last_act,
-        // A recovery of either shard may have raised these.
+        // Keep the higher value of these counters, since a recovery of either shard may have raised
+        // them.
         last_producer: own.last_producer.max(source.last_producer),
         last_consumer: own.last_consumer.max(source.last_consumer),
         data_loss_epoch: own.data_loss_epoch.max(source.data_loss_epoch),

@@ -34,7 +34,7 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// How many consumers are searched for an idle one to deliver a suspect message to.
+/// How many consumers are searched for an idle one that can take a suspected poison message.
 pub(super) const IDLE_SEARCH_MAX: u64 = 16;
 /// The minimum rows touched to lease messages to one more consumer.
 const ROWS_PER_LEASE: u64 = 8;
@@ -54,7 +54,8 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
     // subscription.
     let mut some_left = true;
     while budget.has_remaining(tx) {
-        // Subscriptions that have not had a turn yet sort first.
+        // Subscriptions that assignment has not reached yet sort before those that it has already
+        // served.
         let Some((row, _)) = tx.rows.first(&all, &all.end())? else {
             some_left = false;
             break;
@@ -77,7 +78,8 @@ pub(crate) fn assign_all<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError>
     Ok(())
 }
 
-/// Whether an earlier entry left the subscription unfinished, and it is still waiting for its turn.
+/// Whether an earlier entry ran out of budget before assigning all of this subscription's messages,
+/// and the subscription has not been served since.
 fn is_unfinished<S: Store>(tx: &Tx<'_, S>, id: SubId) -> Result<bool, StoreError> {
     let left = |reached| Ok::<_, StoreError>(tx.rows.get(&key::unassigned(reached, id))?.is_some());
     Ok(left(true)? || left(false)?)
@@ -228,7 +230,8 @@ pub(super) fn highest_priority_waiting<S: Store>(
         .collect())
 }
 
-/// Leases suspect messages, one to each idle consumer. Returns whether the budget ran out.
+/// Leases suspected poison messages, one to each idle consumer. Returns whether the work budget ran
+/// out.
 fn assign_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -264,8 +267,8 @@ fn assign_suspects<S: Store>(
     Ok(false)
 }
 
-/// The consumer that is reserved for suspect messages while there are any: the oldest one with
-/// credit. `None` if all of that consumer's credit is in use.
+/// The consumer that is reserved for suspected poison messages while there are any: the oldest one
+/// with credit. `None` if all of that consumer's credit is in use.
 fn reserved_for_suspects<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -389,7 +392,8 @@ fn lease_available<S: Store>(
             _ => runs::first_ready(&tx.rows, id, 0)?,
         };
         take -= match run {
-            // In order `key` each message of a run is leased on its own.
+            // In order `key`, each message is leased separately, so the work budget limits their
+            // number.
             Some(run) => {
                 let limit = if sub.is_keyed() {
                     take.min(budget.count(tx, rows_per_message(true)))
@@ -495,7 +499,7 @@ fn count_within_byte_credit<S: Store>(
     }
 }
 
-/// Leases up to `limit` messages from the front of a ready run.
+/// Leases up to `limit` messages from the front of a run (range) of ready messages.
 fn lease_ready<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -526,12 +530,14 @@ fn lease_new<S: Store>(
     let first = tx.sub(id)?.cursor;
     let count = count_within_byte_credit(tx, id, consumer, first, count)?;
     tx.sub(id)?.cursor += count;
-    // No lane to update: a message in the tail has no key, or the order ignores keys.
+    // There is no per-key state to update: a message at or after the cursor has no key, or the
+    // order ignores keys.
     budget.none_yet = false;
     lease_run(tx, id, consumer, Run::fresh(first, count, State::Ready))
 }
 
-/// Leases a run that has already been removed from the rows and counters.
+/// Leases a range of messages that has already been removed from the subscription's rows and
+/// counters.
 pub(super) fn lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

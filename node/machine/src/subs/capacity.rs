@@ -33,8 +33,8 @@ pub(crate) fn check_capacity<S: Store>(
         .map(u64::from)
         .sum::<u64>()
         .saturating_sub(shared.into());
-    // Backpressure does not apply to copies: two queues could otherwise block each other's copies
-    // forever.
+    // Backpressure does not apply to dead letters and other copies: two queues could otherwise
+    // block each other's copies forever.
     if !is_copy && !lengths.is_empty() {
         outbox::check_backpressure(tx.queue(queue)?)?;
     }
@@ -61,8 +61,9 @@ pub(crate) fn check_capacity<S: Store>(
 }
 
 /// Whether the queue alone exceeds the byte quota by more than the reserve for fan-ins and events.
-/// Those are charged to partition 0 when they begin, so nothing else limits their relayed messages
-/// here. Only this queue's size counts, so that other queues cannot block these messages.
+/// Joins are charged to partition 0 when they begin, so nothing else limits the messages that they
+/// relay to this partition. Only this queue's size counts, so that other queues cannot block these
+/// messages.
 fn exceeds_joins_reserve<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let namespace = tx.namespace(queue.namespace)?;
     let quota = namespace.quotas().bytes;

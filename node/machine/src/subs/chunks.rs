@@ -46,7 +46,8 @@ pub(crate) fn release<S: Store>(
     Ok(())
 }
 
-/// Deletes or compacts a chunk that a subscription may have finished.
+/// Deletes a chunk that a subscription may have finished, if nothing needs it any more. Otherwise
+/// lets log compaction resume its work on the chunk.
 pub(crate) fn collect<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -15,7 +15,7 @@ use crate::workflows;
 /// Why messages leave a subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Why {
-    /// The subscription filtered them out, or never had to deliver them.
+    /// The subscription filtered the messages out, or never had to deliver them.
     Skipped,
     Acknowledged,
     Cancelled,
@@ -24,7 +24,8 @@ pub(crate) enum Why {
     Dropped,
 }
 
-/// Completes a run that has already been removed from the rows and counters.
+/// Completes a range of messages that has already been removed from the subscription's rows and
+/// counters.
 pub(crate) fn complete<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -34,7 +35,8 @@ pub(crate) fn complete<S: Store>(
     complete_all(tx, sub, &[(*run, why)])
 }
 
-/// Drops the part `from..to` of a run in any state, and notifies its holder, if any.
+/// Drops the messages `from..to` of a run (a range in one state), and notifies the consumer that
+/// holds them, if any.
 pub(crate) fn drop_part<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -54,7 +56,8 @@ pub(crate) fn drop_part<S: Store>(
     Ok(())
 }
 
-/// Removes and completes the part `from..to` of a run in any state, without notifying its holder.
+/// Removes and completes the messages `from..to` of a run (a range in one state), without notifying
+/// the consumer that holds them.
 pub(crate) fn remove_and_complete<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -67,7 +70,8 @@ pub(crate) fn remove_and_complete<S: Store>(
     complete(tx, sub, &run.part(from, to), why)
 }
 
-/// Removes the part `from..to` of a run in any state from the rows, counters and lanes.
+/// Removes the messages `from..to` of a run (a range in one state) from the subscription's rows,
+/// counters and per-key state.
 pub(crate) fn remove_part<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -80,7 +84,8 @@ pub(crate) fn remove_part<S: Store>(
         return runs::take(tx, sub, run, from, to).map(drop);
     }
     for (position, lane) in lanes::of(&tx.rows, sub.queue, from, to)? {
-        // Removing an earlier message may have changed this one's run.
+        // Read the message's run (range) again, because removing an earlier message may have split
+        // it.
         let run = runs::at(&tx.rows, sub, position)?
             .ok_or_else(|| lanes::missing_run_error(LaneId { sub, lane }, position))?;
         runs::take(tx, sub, &run, position, position + 1)?;
@@ -98,8 +103,9 @@ pub(crate) fn remove_part<S: Store>(
     Ok(())
 }
 
-/// Completes several runs at once. Chunks are released only after all runs are counted: these runs
-/// have no rows, so a chunk that one of them still needs would look unneeded.
+/// Completes several ranges of messages at once. Chunks are released only after all ranges are
+/// counted: their rows are already removed, so a chunk that one of them still needs would look
+/// unneeded.
 pub(crate) fn complete_all<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -114,8 +120,8 @@ pub(crate) fn complete_all<S: Store>(
     Ok(())
 }
 
-/// Records the completion of a run that has been removed from the rows. The caller must release its
-/// chunks.
+/// Records the completion of a range of messages whose rows are already removed. The caller must
+/// release its chunks.
 pub(crate) fn record_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

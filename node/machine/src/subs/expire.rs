@@ -56,7 +56,8 @@ fn expire_part<S: Store>(
         State::Leased { .. } => Ok(()),
         _ if run.kept => Ok(()),
         State::Parked | State::Blocked => Ok(()), // parked messages never expire
-        // A waiting message counts as parked if its key is parked.
+        // A message that waits behind its key counts as parked if the key is parked, and then does
+        // not expire.
         State::Waiting if keyed => expire_waiting(tx, sub, run, from, to),
         _ => {
             remove_part(tx, sub, run, from, to)?;
@@ -65,7 +66,7 @@ fn expire_part<S: Store>(
     }
 }
 
-/// Expires messages that wait in their lanes, except those whose key is parked.
+/// Expires messages that wait behind earlier ones of their key, except those whose key is parked.
 fn expire_waiting<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -105,7 +106,7 @@ fn expire_stretch<S: Store>(
         remove_part(tx, sub, run, from, to)?;
         return record_completion(tx, sub, &run.part(from, to), Why::Expired);
     }
-    // Removing earlier messages may have split the run.
+    // Read the run (range of messages) again, because removing earlier messages may have split it.
     let run = runs::at(&tx.rows, sub, from)?
         .ok_or_else(|| lanes::missing_run_error(LaneId { sub, lane: 0 }, from))?;
     let part = runs::take(tx, sub, &run, from, to)?;

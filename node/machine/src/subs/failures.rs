@@ -23,7 +23,7 @@ pub(crate) fn split(version: u32, failure: &str) -> (&str, &str) {
     }
 }
 
-/// Records a failure reason for every message of a run that is about to be written.
+/// Records a failure reason for every message in `run`, which is about to be written.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -64,8 +64,8 @@ pub(crate) fn record<S: Store>(
     Ok(())
 }
 
-/// Counts a changed row against the byte quota. Returns false if it does not fit, instead of a
-/// refusal, because settling must work even at the quota.
+/// Charges a message's changed failure row to the byte quota. Returns false instead of a refusal if
+/// it does not fit, because settling must work even at the quota.
 pub(crate) fn try_charge_quota<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

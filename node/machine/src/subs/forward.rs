@@ -57,7 +57,7 @@ pub(crate) fn check_targets<S: Store>(
     Ok(())
 }
 
-/// Refuses a new schema for the target of a forward rule. See [`check_targets`].
+/// Refuses to give a schema to a queue that is the target of a forward rule. See [`check_targets`].
 pub(crate) fn check_not_a_target<S: Store>(
     tx: &Tx<'_, S>,
     namespace: u32,
@@ -102,8 +102,8 @@ pub(crate) fn set<S: Store>(
     tx.put_message(&key::forward(id), &row)
 }
 
-/// Schedules copies of a run's messages if a rule matches the event `on`. The messages and their
-/// failure reasons must still be stored.
+/// Schedules dead-letter copies of the messages in `run`, if the subscription has a target for the
+/// reason `on`. The messages and their failure reasons must still be stored.
 pub(crate) fn schedule_copies<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -170,8 +170,8 @@ pub(crate) fn removes_parked<S: Store>(
     Ok((discards || tx.sub(sub)?.dead_letters) && of(&tx.rows, sub)?.parked.is_empty())
 }
 
-/// Where copies go on the event `on`: to the forward rule's queue, or else to the dead-letter
-/// exchange.
+/// Where dead letters go for the reason `on`: to the forward rule's queue, or else to the
+/// dead-letter exchange.
 fn find_target<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

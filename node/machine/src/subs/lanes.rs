@@ -27,7 +27,7 @@ impl LaneId {
     }
 }
 
-/// Each position in `from..to` with its lane; 0: none.
+/// Each position in `from..to` with its lane: the hash of the message's key, or 0 if it has no key.
 pub(crate) fn of(
     rows: &impl Read,
     queue: QueueId,
@@ -45,13 +45,13 @@ pub(crate) fn of(
     Ok(found)
 }
 
-/// The lane of one message; 0: none.
+/// The lane of one message: the hash of its key, or 0 if it has no key.
 pub(crate) fn lane_at(rows: &impl Read, queue: QueueId, position: u64) -> Result<u64, StoreError> {
     Ok(chunk::at(rows, queue, position)?.map_or(0, |chunk| chunk.lane(position)))
 }
 
-/// Offers a message if its lane is empty, and returns whether it did. The caller must then place
-/// its ready run.
+/// Makes a message its key's next deliverable one if the key has no other messages, and returns
+/// whether it did. The caller must then store the message as ready.
 pub(crate) fn offer_if_empty<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -65,7 +65,8 @@ pub(crate) fn offer_if_empty<S: Store>(
     Ok(is_alone)
 }
 
-/// Adds a ready message to its lane: offered if the lane is empty, otherwise queued.
+/// Adds a ready message to its key's lane. It is offered for delivery if the key has no other
+/// messages, and is queued behind them otherwise.
 pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     if offer_if_empty(tx, id, run.first)? {
         return runs::place(
@@ -88,14 +89,15 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
     advance(tx, id)
 }
 
-/// Queues a message: waiting, retrying or blocked.
+/// Queues a waiting, retrying or blocked message in its key's lane.
 pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
     tx.rows.insert(&id.queued(run.first), bytes::Bytes::new())?;
     update_queued_counts(tx, id, run.state, 1)?;
     runs::place(tx, id.sub, run)
 }
 
-/// Removes a message from the lane's queue. The caller handles its run.
+/// Removes a message from its key's queue. The caller updates the run (range of messages) that
+/// holds it.
 fn unqueue<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -125,7 +127,8 @@ fn update_queued_counts<S: Store>(
     Ok(())
 }
 
-/// Removes an unleased message in `state` from its lane. The caller handles its run.
+/// Removes an unleased message in `state` from its key's lane. The caller updates the run (range of
+/// messages) that holds it.
 pub(crate) fn remove<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -160,8 +163,8 @@ pub(crate) fn end_backoff<S: Store>(
     advance(tx, id)
 }
 
-/// Records a lease in its lane. The message is either the offered one, or the next one for the
-/// consumer that already holds the key.
+/// Records a lease in the lane of the message's key. The message is either the one offered for
+/// delivery, or the next one for the consumer that already holds the key.
 pub(crate) fn record_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -178,8 +181,8 @@ pub(crate) fn record_lease<S: Store>(
     update_next_index(tx, id)
 }
 
-/// Removes a message from the lane's leases. The caller must handle the message and advance the
-/// lane.
+/// Removes a message from its key's leases. The caller must give the message its next state, and
+/// then call `advance`.
 pub(crate) fn remove_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -193,14 +196,15 @@ pub(crate) fn remove_lease<S: Store>(
     Ok(())
 }
 
-/// Removes a finished leased message, and advances its lane.
+/// Removes a finished leased message from its key's lane, and offers the key's next message for
+/// delivery.
 pub(crate) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
     position: u64,
 ) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
-    // Most messages are alone in their key.
+    // Fast path: most messages are the only unfinished one of their key.
     if (lane.offered, lane.queued, lane.next) == (position, 0, 0) {
         lane.offered = 0;
         return Ok(());
@@ -209,7 +213,8 @@ pub(crate) fn finish<S: Store>(
     advance(tx, id)
 }
 
-/// Offers the lane's next eligible message, and withdraws an offer that is no longer valid.
+/// Offers a key's next eligible message for delivery, and withdraws an earlier offer that is no
+/// longer valid.
 pub(crate) fn advance<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let lane = tx.lane(id)?;
     let offered = lane.offered;
@@ -270,8 +275,8 @@ fn withdraw_offer<S: Store>(
     )
 }
 
-/// If the offered message's `state` is leased, moves it to the lane's leases. Returns whether it
-/// did.
+/// If the message that the key offered for delivery has since been leased, according to `state`,
+/// moves it to the key's leases. Returns whether it did.
 pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     let State::Leased { consumer, .. } = state else {
         return false;
@@ -281,8 +286,8 @@ pub(crate) fn move_offer_to_leases(lane: &mut row::Lane, state: State) -> bool {
     true
 }
 
-/// Lists the first `limit` lanes in hash order, for queries. Leases that the stored lanes omit are
-/// filled in.
+/// Lists the first `limit` lanes (per-key states) in hash order, for queries. Leases that the
+/// stored lanes omit are filled in.
 pub(crate) fn list(
     rows: &impl Read,
     sub: SubId,
@@ -301,7 +306,7 @@ pub(crate) fn list(
         .collect()
 }
 
-/// The position of a lane's first message, for queries.
+/// The position of the first message in a key's lane, for queries.
 pub(crate) fn first_position(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError> {
     let stored = lane_store::LaneStore::default().get(rows, id)?;
     let lane: row::Lane = match stored {
@@ -329,12 +334,12 @@ fn first_queued(rows: &impl Read, id: LaneId) -> Result<Option<u64>, StoreError>
         .transpose()
 }
 
-/// The run of a queued message, if its state is `Waiting`.
+/// The run (range of messages) that holds a queued message, if its state is `Waiting`.
 fn waiting_run(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     Ok(runs::at(rows, sub, position)?.filter(|run| run.state == State::Waiting))
 }
 
-/// Updates the index row of the message that the key's holder may get next.
+/// Updates the index row that names the next message for the consumer that holds this key.
 fn update_next_index<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<(), StoreError> {
     let limit = tx.sub(id.sub)?.settings.per_key_inflight as usize;
     let lane = tx.lane(id)?;
@@ -392,7 +397,7 @@ pub(crate) fn unpark<S: Store>(tx: &mut Tx<'_, S>, id: LaneId) -> Result<u64, St
     Ok(waiting)
 }
 
-/// The lowest message that waits in a lane at `from` or later.
+/// The lowest position, at `from` or later, of a message that waits in this key's lane.
 pub(crate) fn waiting_from(
     rows: &impl Read,
     id: LaneId,
@@ -416,7 +421,7 @@ pub(crate) fn missing_run_error(id: LaneId, position: u64) -> StoreError {
     ))
 }
 
-/// Adds a lease to the lane, and sets the lane's holder.
+/// Adds a lease to a key's lane, and records the consumer as the key's holder.
 pub(crate) fn add_lease<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,

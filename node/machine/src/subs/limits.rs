@@ -61,7 +61,7 @@ pub(crate) fn reached_limit(
     }))
 }
 
-/// Takes one delivery from a tenant's bucket.
+/// Takes the token for one delivery from a tenant's rate limit bucket.
 pub(super) fn take_token<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -117,7 +117,8 @@ pub(super) fn take_token<S: Store>(
     )
 }
 
-/// Handles a bucket's timer. Returns the subscription (with id 0 if it was deleted) and the tenant.
+/// Handles the refill timer of a rate limit's token bucket. Returns the subscription (with id 0 if
+/// it was deleted) and the tenant.
 pub(crate) fn refill<S: Store>(
     tx: &mut Tx<'_, S>,
     timer: &[u8],
@@ -152,7 +153,7 @@ pub(crate) fn refill<S: Store>(
     Ok((id, tenant))
 }
 
-/// Adds a run to its tenant's counters, or subtracts it.
+/// Adds a range of messages to its tenant's counters, or subtracts it.
 pub(super) fn update_tenant_counts<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -182,7 +183,7 @@ fn store<S: Store>(tx: &mut Tx<'_, S>, place: &Key, tenant: &Tenant) -> Result<(
 }
 
 /// For each tenant whose counters changed: if the tenant is within its limits again, makes its
-/// first throttled run available for delivery.
+/// first range of throttled messages available for delivery.
 pub(super) fn unthrottle_tenants<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     while let Some((id, number)) = tx.tenants.pop_first() {
         let place = key::tenant(id, number);

@@ -15,7 +15,8 @@ use crate::tx::Tx;
 /// after which leases must be revoked, and the messages that were not requeued.
 #[derive(Debug, Default)]
 pub(crate) struct Behind {
-    /// Lowest position by lane; 0 stands for the whole subscription.
+    /// The lowest requeued position for each key hash. The hash 0 stands for the whole
+    /// subscription.
     pub(super) lowest: BTreeMap<u64, u64>,
     pub(crate) left: Vec<Left>,
 }
@@ -44,8 +45,8 @@ impl Behind {
     }
 }
 
-/// Parks leased messages and, with `whole_key`, the later messages of their keys. `part` is a
-/// leased run that has been removed from the rows and counters.
+/// Parks leased messages and, with `whole_key`, the later messages of their keys. `part` must
+/// already be removed from the subscription's rows and counters.
 pub(crate) fn park<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -83,7 +84,8 @@ pub(crate) fn park<S: Store>(
     Ok(())
 }
 
-/// Removes a part of a parked or blocked run from the rows, counters and lanes.
+/// Removes the parked or blocked messages `from..to` from the subscription's rows, counters and
+/// per-key state.
 fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -161,7 +163,7 @@ pub(crate) fn discard_one<S: Store>(
     let Some(run) = run.filter(|run| matches!(run.state, State::Parked | State::Blocked)) else {
         return Ok(false);
     };
-    // Read the lane first, because the discard may delete the chunk.
+    // Read the message's key hash first, because the discard may delete the chunk that stores it.
     let lane = if tx.sub(sub)?.is_keyed() {
         lanes::lane_at(&tx.rows, sub.queue, position)?
     } else {

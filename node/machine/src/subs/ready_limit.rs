@@ -22,7 +22,8 @@ use crate::work::Kind;
 
 /// The maximum waiting consumers whose credit counts as capacity for a publish.
 const CONSUMERS_COUNTED: usize = 64;
-/// The maximum runs that are searched for the oldest ready message of an ordered subscription.
+/// The maximum runs (ranges of messages) that are searched for the oldest ready message of an
+/// ordered subscription.
 const RUNS_SEARCHED: usize = 1024;
 
 /// A queue's limits on ready messages and their bytes, if it has any and its overflow policy is
@@ -65,8 +66,8 @@ pub(crate) fn record_sizes<S: Store>(
     )
 }
 
-// The next two functions charge no reads to the work budget for a queue without stored sizes,
-// because entries of earlier versions made no such reads.
+// For a queue without stored body sizes, `remove_sizes` and `body_bytes` charge no reads to the
+// work budget, because entries of earlier versions made no such reads.
 
 pub(crate) fn remove_sizes<S: Store>(
     tx: &mut Tx<'_, S>,
@@ -155,7 +156,8 @@ pub(crate) fn check_capacity<S: Store>(
         let free = free_credit(tx, id)?;
         longest = longest.max(length);
         biggest = biggest.max(bytes);
-        // The last message of the batch has the most messages in front of it.
+        // It is enough to check the batch's last message, which has the most messages in front of
+        // it.
         let in_front = (length + count).saturating_sub(1 + free);
         let needed = if in_front == 0 {
             sizes.iter().copied().max().unwrap_or(0).into()
@@ -242,7 +244,8 @@ fn is_handing_over<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<bool, Stor
     Ok(has_standby && tx.consumer(key::last_u64(&first)?)?.credit == 0)
 }
 
-/// At the start of an entry: trims the marked subscriptions, within the work budget.
+/// At the start of an entry: drops messages from the subscriptions that were marked as over their
+/// limit, within the work budget.
 pub(crate) fn trim_marked<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let all = key::all_over_limit();
     let until = tx.rows.touched() + tx.budget_for(1).min(FORWARD_ROWS_MIN);
@@ -287,8 +290,8 @@ fn trim<S: Store>(
     Ok((dropped, true))
 }
 
-/// If the subscription is over its limit, returns the run to drop from first and the minimum number
-/// of messages to drop.
+/// If the subscription is over its limit, returns the range of messages to drop from first, and the
+/// minimum number of messages to drop.
 fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u64)>, StoreError> {
     let Some((max_length, max_bytes)) = ready_limits(tx.queue(id.queue)?, OnFull::DropOldest)
     else {
@@ -305,7 +308,8 @@ fn find_excess<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<(Run, u
     })
 }
 
-/// The ready messages that are next in line. They may be in the tail, which has no row.
+/// The range of ready messages that is next in line. It may lie at or after the cursor, where no
+/// row represents it.
 fn next_ready_run<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<Option<Run>, StoreError> {
     let sub = *tx.sub(id)?;
     let is_ready = |run: &Run| matches!(run.state, State::Ready | State::Waiting);

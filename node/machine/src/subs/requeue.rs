@@ -33,7 +33,7 @@ pub(crate) struct Failed<'a> {
 }
 
 /// Requeues failed messages, or applies the `on_exhausted` policy if they have no attempts left.
-/// `part` is a leased run that has been removed from the rows and counters.
+/// `part` must already be removed from the subscription's rows and counters.
 pub(crate) fn fail<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -257,7 +257,7 @@ pub(crate) fn revoke_behind<S: Store>(
     Ok(())
 }
 
-/// The leased messages of a lane after the position `lowest`, each as its own run.
+/// The leased messages of a key after the position `lowest`, each as a range of one message.
 fn leases_after<S: Store>(
     tx: &mut Tx<'_, S>,
     id: LaneId,
@@ -273,8 +273,8 @@ fn leases_after<S: Store>(
     Ok(found)
 }
 
-/// Revokes all or part of a leased run. If `over` is set, the lease has expired, which counts as a
-/// failure. The caller handles later leases.
+/// Revokes a range of leases. If `over` is set, the lease has expired, which counts as a failure.
+/// The caller handles later leases.
 fn revoke<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -331,7 +331,8 @@ const EXPIRED: Failed<'_> = Failed {
     reason: "",
 };
 
-/// Expires the leases of a run up to `to`, and revokes the later leases in the same ordering scope.
+/// Expires the leases in `run` below the position `to`, and revokes the later leases in the same
+/// ordering scope.
 pub(crate) fn expire<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

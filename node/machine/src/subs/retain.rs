@@ -17,8 +17,9 @@ use crate::tables::{QueueId, key};
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// How many superseded messages a large chunk or a full entry handles at once; ticks handle the
-/// rest. The limit is needed because each may be in a different chunk.
+/// How many superseded messages are subtracted from their chunks' counts at once, after a large
+/// publish or when the work budget is spent. Each may be in a different chunk, so ticks handle the
+/// rest.
 const UNCOUNTED_AT_ONCE: usize = 256;
 const LARGE_CHUNK: u64 = 2048;
 

@@ -16,7 +16,7 @@ use crate::tables::key::Due;
 use crate::tables::{Key, SubId, Table, key, row};
 use crate::tx::Tx;
 
-/// `count` consecutive positions with the same delivery state.
+/// A run: `count` consecutive messages of a subscription with the same delivery state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Run {
     pub(crate) first: u64,
@@ -33,8 +33,8 @@ pub(crate) struct Run {
     pub(crate) deaths: u32,
     /// How often the messages were leased, capped at 2. Counted since version 5.
     pub(crate) leases: u32,
-    /// For a leased run, the tenant that it counts against. For a ready run, the tenant whose limit
-    /// throttles it. 0 in other states, or if there is no such tenant.
+    /// For leased messages, the rate-limited tenant that they count against. For ready messages,
+    /// the tenant whose limit throttles them. 0 in other states, or if there is no such tenant.
     pub(crate) tenant: u64,
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum State {
         first_token: u64,
         deadline_ms: u64,
     },
-    /// Ready to be leased. In order `key`, this is the lane's offered message.
+    /// Ready to be leased. In order `key`, only a key's next deliverable message is in this state.
     Ready,
     Retrying {
         at_ms: u64,
@@ -53,7 +53,7 @@ pub(crate) enum State {
     Delayed {
         at_ms: u64,
     },
-    /// Parked outside the order, so later messages continue.
+    /// Parked outside the delivery order, so later messages are still delivered.
     Parked,
     /// Parked in place, so later messages wait.
     Blocked,
@@ -63,7 +63,7 @@ pub(crate) enum State {
 }
 
 impl Run {
-    /// The position after the last.
+    /// The position after the last message.
     pub(crate) fn end(&self) -> u64 {
         self.first.saturating_add(self.count)
     }
@@ -118,7 +118,7 @@ impl Run {
         part
     }
 
-    /// The holder and the public form of the lease, if the run is leased.
+    /// The consumer that holds these messages and its `Lease`, if they are leased.
     pub(crate) fn lease(&self, sub: SubId) -> Option<(u64, Lease)> {
         let State::Leased {
             consumer,
@@ -245,8 +245,8 @@ impl Run {
     }
 }
 
-/// Checks that a run in a consumer's index of leases is really leased to it. Otherwise a loop that
-/// drains the index would never end.
+/// Checks that a range of messages listed in a consumer's index of leases is really leased to it.
+/// Otherwise a loop that drains the index would never end.
 pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), StoreError> {
     match run.lease(sub) {
         Some((holder, _)) if holder == consumer => Ok(()),
@@ -257,7 +257,7 @@ pub(crate) fn check_holder(run: &Run, sub: SubId, consumer: u64) -> Result<(), S
     }
 }
 
-/// The run that begins at `first`.
+/// The run (range of messages in one state) that begins at the position `first`.
 pub(crate) fn get(rows: &impl Read, sub: SubId, first: u64) -> Result<Option<Run>, StoreError> {
     let key = key::run(sub, first);
     rows.get(&key)?
@@ -265,7 +265,7 @@ pub(crate) fn get(rows: &impl Read, sub: SubId, first: u64) -> Result<Option<Run
         .transpose()
 }
 
-/// The first run that begins at `position` or later.
+/// The first run (range of messages in one state) that begins at `position` or later.
 pub(crate) fn from(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     let end = key::of_sub(Table::Run, sub).end();
     let found = rows.first(&key::run(sub, position), &end)?;
@@ -274,7 +274,7 @@ pub(crate) fn from(rows: &impl Read, sub: SubId, position: u64) -> Result<Option
         .transpose()
 }
 
-/// The last run that begins before `position`.
+/// The last run (range of messages in one state) that begins before `position`.
 pub(crate) fn before(
     rows: &impl Read,
     sub: SubId,
@@ -286,12 +286,12 @@ pub(crate) fn before(
         .transpose()
 }
 
-/// The run that `position` is in.
+/// The run (range of messages in one state) that contains `position`.
 pub(crate) fn at(rows: &impl Read, sub: SubId, position: u64) -> Result<Option<Run>, StoreError> {
     Ok(before(rows, sub, position.saturating_add(1))?.filter(|run| run.end() > position))
 }
 
-/// The run that holds a position, or else the next one.
+/// The run (range of messages in one state) that contains a position, or else the next one.
 pub(crate) fn at_or_after(
     rows: &impl Read,
     sub: SubId,
@@ -303,9 +303,9 @@ pub(crate) fn at_or_after(
     }
 }
 
-/// The next ready run: the lowest position with the highest priority. Order `total` has no
-/// priorities: there it is the first unleased run from the position `from` on, and may be retrying
-/// or blocked.
+/// The next range of ready messages: the lowest position with the highest priority. Order `total`
+/// has no priorities: there it is the first unleased range from the position `from` on, and may be
+/// retrying or blocked.
 pub(crate) fn first_ready(
     rows: &impl Read,
     sub: SubId,
@@ -319,7 +319,7 @@ pub(crate) fn first_ready(
     ready_within(rows, sub, &start, &key::of_sub(Table::ReadyRun, sub).end())
 }
 
-/// The first ready run of suspect messages. Not used in order `total`.
+/// The first ready range of suspected poison messages. Not used in order `total`.
 pub(crate) fn first_suspect(rows: &impl Read, sub: SubId) -> Result<Option<Run>, StoreError> {
     ready_within(
         rows,
@@ -349,7 +349,7 @@ fn ready_within(
     )
 }
 
-/// The runs that `consumer` holds and that overlap `from..to`, in order of position.
+/// The ranges of messages that `consumer` holds and that overlap `from..to`, in order of position.
 pub(crate) fn held(
     rows: &impl Read,
     sub: SubId,
@@ -387,7 +387,7 @@ pub(crate) fn held(
     Ok(runs)
 }
 
-/// Writes a run's row and index rows.
+/// Writes the row and the index rows of a run (a range of messages in one state).
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.insert(&key::run(sub, run.first), run.encode())?;
     for index in index_keys(sub, run, tx.sub(sub)?.has_total_order())
@@ -399,7 +399,7 @@ pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Removes a run's row and index rows.
+/// Removes the row and the index rows of a run (a range of messages in one state).
 pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     tx.rows.remove(&key::run(sub, run.first), &run.encode())?;
     for index in index_keys(sub, run, tx.sub(sub)?.has_total_order())
@@ -411,8 +411,8 @@ pub(crate) fn erase<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Resu
     Ok(())
 }
 
-/// Removes a leased run and its index rows under a subscription's old id. Its deadline row may
-/// already be gone.
+/// Removes a range of leases and its index rows under the id that the subscription had before a
+/// seek or purge. Its deadline row may already be gone.
 pub(crate) fn erase_abandoned<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -425,12 +425,13 @@ pub(crate) fn erase_abandoned<S: Store>(
     Ok(())
 }
 
-/// The index rows of a run. `total` is whether the subscription has order `total`.
+/// The keys of the index rows for a range of messages. `total` is whether the subscription has
+/// order `total`.
 pub(crate) fn index_keys(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2] {
     let first = run.first;
     let ready = key::ready_run(sub, run.priority, first);
-    // A run that blocks later ones is also indexed as ready, so that assignment finds it in
-    // position order.
+    // In order `total`, messages that block later ones are also indexed as ready, so that
+    // assignment finds them in position order.
     let holds_up = total.then(|| ready.clone());
     match run.state {
         State::Leased {
@@ -468,12 +469,12 @@ pub(crate) fn index_keys(sub: SubId, run: &Run, total: bool) -> [Option<Key>; 2]
     }
 }
 
-/// Adds a run to the counters.
+/// Adds a range of messages to the counters of its subscription and consumer.
 pub(crate) fn count<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     update_counters(tx, sub, run, u64::saturating_add)
 }
 
-/// Subtracts a run from the counters.
+/// Subtracts a range of messages from the counters of its subscription and consumer.
 pub(crate) fn uncount<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -524,8 +525,8 @@ fn update_counters<S: Store>(
     Ok(())
 }
 
-/// Removes `from..to` from a run and from the counters, keeping the rest of the run. Returns the
-/// removed part.
+/// Removes the messages `from..to` from their run (range) and from the counters, keeping the rest
+/// of the run. Returns the removed part.
 pub(crate) fn take<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -562,7 +563,8 @@ pub(crate) fn remove_range<S: Store>(
     Ok(run.part(from, to))
 }
 
-/// Writes and counts a run, merging it with neighbours in the same state.
+/// Writes a range of messages and adds it to the counters, merging it with adjacent ranges in the
+/// same state.
 pub(crate) fn place<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: Run) -> Result<(), StoreError> {
     count(tx, sub, &run)?;
     let mut joined = run;

@@ -25,8 +25,8 @@ use crate::tx::Tx;
 use crate::versions::{BATCHED, OUTBOXES};
 use crate::work::Kind;
 
-/// The rows charged for a new lane in addition to its lookup. The lane is written only at the end
-/// of the entry.
+/// The rows charged to the work budget for a new key's state (lane), in addition to its lookup.
+/// That state is written only at the end of the entry.
 const LANE_ROWS: u64 = 3;
 
 /// How a scan classifies a message.
@@ -154,7 +154,8 @@ fn scan_range<S: Store>(
             _ => Classification::Ready(priority),
         })
     };
-    // Write all runs before completing any message; otherwise the chunk would look unneeded.
+    // Write the rows of all unfinished messages before completing any other; otherwise the chunk
+    // would look unneeded.
     let mut gone = Vec::new();
     let mut next: Option<Run> = None;
     for position in from..to {
@@ -201,7 +202,8 @@ fn place_scanned<S: Store>(
     }
 }
 
-/// Moves the part of the tail below `to` into a ready run, so that the tail starts at `to`.
+/// Advances the subscription's cursor to `to`, and stores the never-delivered messages that it
+/// passes as a ready range.
 pub(crate) fn move_tail_to_run<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -237,7 +239,7 @@ pub(crate) fn make_ready<S: Store>(
             Ok(())
         }
     };
-    // Consecutive messages that are alone in their keys are placed as one run.
+    // Consecutive messages that are each the only one of their key are stored as one ready range.
     let mut from = run.first;
     for (position, lane) in lanes::of(&tx.rows, id.queue, run.first, run.end())? {
         if tx.version >= BATCHED

@@ -55,8 +55,8 @@ pub(crate) fn set_retention<S: Store>(
     Ok(())
 }
 
-/// Deletes the statuses for an id that a new message has reused, so that they are not mistaken for
-/// the new message's.
+/// Deletes the stored statuses of finished messages whose id a new message has reused, so that they
+/// are not mistaken for the new message's.
 pub(crate) fn supersede<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -87,7 +87,8 @@ pub(crate) fn tracked_messages<S: Store>(
     Ok(found)
 }
 
-/// Records the outcome of a run's messages. Their failures must still be stored.
+/// Records the outcome of the messages in `run` as their statuses. Their failures must still be
+/// stored.
 pub(super) fn finish<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -161,8 +162,8 @@ pub(crate) fn set_result<S: Store>(
     )?)
 }
 
-/// Records the relay number of a waiter's message in the status of its cancelled timer, if that
-/// status is kept.
+/// Records that an event's timer message was cancelled and replaced by a relayed message, by
+/// storing the relay number in the timer's status, if that is kept.
 pub(crate) fn set_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,

@@ -178,7 +178,8 @@ fn evict_part<S: Store>(
             .saturating_add(tx.queue_message_budget(queue)?)
             .min(chunk.end());
         if to < chunk.end() {
-            // The queue moves past the chunk only once all of its messages are dropped.
+            // The retention start advances past the chunk only once all of its messages are
+            // dropped.
             drop_everywhere(tx, queue, from, to)?;
             return Ok(to);
         }
@@ -207,7 +208,8 @@ fn first_unfinished<S: Store>(
         let in_run = run.map_or_else(|| chunk.end(), |run| run.first.max(chunk.first));
         let tail = tx.queue(queue)?.next_position;
         let row = tx.sub(sub)?;
-        // Unscanned messages simply disappear with the chunk.
+        // Messages that the subscription has not scanned need no dropping: they disappear with the
+        // chunk.
         let in_tail = if row.cursor < row.scanned_end(tail) {
             row.cursor.max(chunk.first)
         } else {

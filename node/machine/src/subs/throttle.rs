@@ -81,8 +81,8 @@ pub(super) fn assign_within_limits<S: Store>(
     }
 }
 
-/// After the limits have changed, moves the throttled runs back to the ready index. Returns true if
-/// some are left.
+/// After the rate or concurrency limits have changed, moves the throttled messages back to the
+/// ready index. Returns true if some are left.
 pub(super) fn unthrottle_all<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -103,7 +103,8 @@ pub(super) fn unthrottle_all<S: Store>(
     Ok(tx.sub(id)?.is_rethrottling)
 }
 
-/// The first ready run that is not known to be over a limit. It may be the tail, which has no row.
+/// The first range of ready messages that is not known to be over a limit. It may lie at or after
+/// the cursor, where no row represents it.
 pub(crate) fn next_ready_run(
     rows: &impl Read,
     id: SubId,
@@ -123,7 +124,7 @@ pub(crate) fn next_ready_run(
     match both
         .min_by(|one, other| key::delivery_order_suffix(one).cmp(key::delivery_order_suffix(other)))
     {
-        // In order `total`, the ready index also lists retrying and blocked runs.
+        // In order `total`, the ready index also lists retrying and blocked messages.
         Some(row) => {
             Ok(Some(load_run(rows, id, key::last_u64(&row)?)?)
                 .filter(|run| run.state == State::Ready))
@@ -148,7 +149,7 @@ fn take<S: Store>(tx: &mut Tx<'_, S>, id: SubId, run: &Run, end: u64) -> Result<
     Ok(run.part(run.first, end))
 }
 
-/// The consumer whose turn it is, if it can have this message.
+/// The next consumer in round-robin order, if it can take this message.
 fn next_consumer<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -192,7 +193,7 @@ fn next_consumer<S: Store>(
     Ok(None)
 }
 
-/// Reads the tenants of messages.
+/// Reads each message's tenant: the value of the header by which the subscription's limits apply.
 pub(crate) struct Tenants {
     id: SubId,
     /// The header that names a message's tenant; empty if the limits apply to the whole

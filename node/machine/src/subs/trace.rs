@@ -24,7 +24,8 @@ fn is_enabled<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stor
         .is_some_and(|queue| queue.settings.trace_bytes > 0))
 }
 
-/// Records an event for the messages of a run. `run` is in its state from before the event.
+/// Records a trace event for the messages in `run`, which must have their state from before the
+/// event.
 pub(crate) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -61,8 +62,8 @@ pub(crate) fn record<S: Store>(
     Ok(())
 }
 
-/// Records a queue-wide event for `count` messages from `first_position` on. `producer` is the
-/// publishing session; 0: none.
+/// Records a queue-wide trace event for `count` messages from `first_position` on. `producer` is
+/// the publishing session, or 0 if there is none.
 pub(crate) fn record_for_queue<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -94,7 +95,7 @@ pub(crate) fn record_for_queue<S: Store>(
     Ok(())
 }
 
-/// Writes the events that the entry has recorded.
+/// Writes the trace events that this Raft entry has recorded.
 pub(crate) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut of_queues: BTreeMap<QueueId, Vec<Event>> = BTreeMap::new();
     for (queue, event) in std::mem::take(&mut tx.traced) {

@@ -9,9 +9,9 @@
 //! body row (u32). Then comes each message's end offset (u32) in the plain body. Storing end
 //! offsets makes the size of any range one subtraction.
 //!
-//! Last are the per-message arrays, each present only if flagged: key hash (u64, 0: none), due time
-//! (u64, ms), expiry time (u64, ms, 0: never), priority (1 byte), id hash (u128, 0: none), xxh3-128
-//! of the key (u128).
+//! Last are the per-message arrays, each present only if flagged: key hash (u64, 0 if none), due
+//! time (u64, ms), expiry time (u64, ms, 0 means never), priority (1 byte), id hash (u128, 0 if
+//! none), xxh3-128 of the key (u128).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use twox_hash::XxHash3_128;
@@ -306,7 +306,7 @@ impl Chunk {
             .map_or_else(|| self.published_at_ms(), |at| self.u64_at(at))
     }
 
-    /// When a message expires; 0: never.
+    /// When a message expires. 0 means never.
     pub(crate) fn expires_ms(&self, position: u64) -> u64 {
         if self.row[0] & SAME_EXPIRY != 0 {
             return self.u64_at(HEAD_BYTES);

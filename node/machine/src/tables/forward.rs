@@ -9,7 +9,8 @@ use crate::command::{Forward, ForwardOn};
 pub(crate) struct Forwarding {
     #[prost(message, required, tag = "1")]
     pub rules: Forward,
-    /// The queue and subscription names, for the headers of copies.
+    /// The name of the source queue. With the subscription's name, it goes into the headers of
+    /// forwarded copies.
     #[prost(string, tag = "2")]
     pub queue: String,
     #[prost(string, tag = "3")]
@@ -18,8 +19,9 @@ pub(crate) struct Forwarding {
     pub owner: Option<Owner>,
 }
 
-/// Copies that are waiting to be published. The originals are either staged messages or messages at
-/// consecutive positions of one chunk. See [`super::Table::Garbage`] and [`super::Table::Pending`].
+/// Dead letters or other copies that are waiting to be published. The originals are either the
+/// stored messages of an unfinished fan-out, or messages at consecutive positions of one chunk. See
+/// [`super::Table::Garbage`] and [`super::Table::Pending`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Unsent {
     #[prost(uint32, tag = "1")]
@@ -65,8 +67,8 @@ pub(crate) struct Unsent {
     /// If set, the copies go to this exchange instead of a queue.
     #[prost(message, optional, tag = "17")]
     pub dead_letter: Option<crate::command::DeadLetter>,
-    /// The name of the queue that refused these staged messages at the first attempt, and is now
-    /// their only target.
+    /// The name of the queue that refused these messages of a fan-out at the first attempt, and is
+    /// now their only target.
     #[prost(string, tag = "18")]
     pub only: String,
     /// The source queue's purge count when the copies entered their outbox.
@@ -76,15 +78,16 @@ pub(crate) struct Unsent {
     /// otherwise 0.
     #[prost(uint64, tag = "20")]
     pub staged: u64,
-    /// For each target queue, the staged messages that it has not received yet. Each target counts
-    /// as one copy.
+    /// For each target queue of a fan-out, the messages that it has not received yet. Each target
+    /// counts as one copy.
     #[prost(message, repeated, tag = "21")]
     pub targets: Vec<Target>,
-    /// If set, the copies were moved to the separate outbox for this class.
+    /// If set, the copies were moved to a separate outbox for this routing class, so that they hold
+    /// up no others.
     #[prost(message, optional, tag = "22")]
     pub class: Option<Class>,
-    /// Set if only stopped bindings led to the targets, so each attempt has to route the dead
-    /// letter again.
+    /// Set if the targets were reachable only through bindings whose owners lack permission, so
+    /// each attempt has to route the dead letter again.
     #[prost(bool, tag = "23")]
     pub stopped: bool,
 }
@@ -101,7 +104,7 @@ pub(crate) struct Class {
     pub routing_key: Option<String>,
 }
 
-/// Staged messages for one queue.
+/// The messages of an unfinished fan-out that one queue has yet to receive.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Target {
     /// The queue's name. Empty in a row that has [`Unsent::only`].

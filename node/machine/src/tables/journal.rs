@@ -16,7 +16,7 @@ pub(crate) struct Workflow {
     /// When the timer that expires the oldest finished run fires; 0 if no timer is set.
     #[prost(uint64, tag = "4")]
     pub expiry_ms: u64,
-    /// The finished runs that are still kept.
+    /// Counts of the finished runs that are still retained.
     #[prost(message, required, tag = "5")]
     pub kept: Endings,
     /// All runs that have ever finished.
@@ -25,17 +25,17 @@ pub(crate) struct Workflow {
     /// The total number of signals that were never consumed by their runs.
     #[prost(uint64, tag = "7")]
     pub unread_signals: u64,
-    /// The patches that runs have taken, from the oldest.
+    /// The patches (versioned code changes) that the workflow's runs have taken, oldest first.
     #[prost(message, repeated, tag = "8")]
     pub patches: Vec<Patch>,
 }
 
-/// A patch that some run of a workflow has taken.
+/// A versioned change to a workflow's code, whose new branch some run has taken.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Patch {
     #[prost(string, tag = "1")]
     pub name: String,
-    /// When it was first taken.
+    /// When a run first took the patch's new branch.
     #[prost(uint64, tag = "2")]
     pub since_ms: u64,
 }
@@ -86,7 +86,7 @@ pub(crate) struct Journal {
     /// unread when the run last restarted.
     #[prost(uint64, tag = "7")]
     pub entries: u64,
-    /// The size of those entries.
+    /// The size of the entries that `entries` counts.
     #[prost(uint64, tag = "8")]
     pub bytes: u64,
     #[prost(uint64, tag = "9")]

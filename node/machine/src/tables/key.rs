@@ -44,7 +44,7 @@ pub const NAMESPACE_DEFAULT: u32 = 1;
 pub struct QueueId {
     /// Its namespace.
     pub namespace: u32,
-    /// Unique in the shard.
+    /// The queue's number, unique in the shard.
     pub queue: u64,
 }
 
@@ -53,7 +53,7 @@ pub struct QueueId {
 pub struct SubId {
     /// Its queue.
     pub queue: QueueId,
-    /// Unique in the queue.
+    /// The subscription's number, unique in the queue.
     pub sub: u32,
 }
 
@@ -318,7 +318,8 @@ pub(crate) fn lane(id: SubId, lane: u64) -> Key {
     Key::table(Table::Lane).sub(id).u64(lane)
 }
 
-/// The key of a page of lanes. It sorts after every [`lane`] key of the subscription.
+/// The key of a page of lanes (per-key ordering state). It sorts after every [`lane`] key of the
+/// subscription.
 pub(crate) fn lane_page(id: SubId, bound: u64) -> Key {
     lane(id, u64::MAX).u64(bound)
 }
@@ -489,8 +490,8 @@ pub(crate) fn all_ended_sessions() -> Key {
 }
 
 /// Marks a subscription that still has deliverable messages and consumers that could take them.
-/// `reached` is set if the subscription has already had its turn at assignment, and makes it sort
-/// after those that have not.
+/// `reached` is set if assignment has already served the subscription once, and makes it sort after
+/// those still waiting.
 pub(crate) fn unassigned(reached: bool, id: SubId) -> Key {
     Key::table(Table::Garbage).u8(8).u8(reached.into()).sub(id)
 }

@@ -1,5 +1,6 @@
-//! A page of lanes: records in ascending order of their hashes, back to back. A record is the hash
-//! of the key (u64), a length (u16) and an encoded [`Lane`](super::row::Lane).
+//! A page of lanes (per-key ordering state): records in ascending order of their hashes, back to
+//! back. A record is the hash of the key (u64), a length (u16) and an encoded
+//! [`Lane`](super::row::Lane).
 
 use bytes::BufMut as _;
 

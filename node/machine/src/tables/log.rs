@@ -83,7 +83,7 @@ pub(crate) struct Log {
     /// All messages below this position were trimmed.
     #[prost(uint64, tag = "2")]
     pub start: u64,
-    /// The first message of the oldest open transaction; 0: there is none.
+    /// The position of the first message of the oldest open transaction, or 0 if none is open.
     #[prost(uint64, tag = "3")]
     pub undecided: u64,
     /// The latest event time so far.
@@ -116,7 +116,7 @@ impl Log {
 /// What counts towards a log's size limits. See [`crate::log::size`].
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct LogSize {
-    /// The queue's `bytes_published` at the time when size counting began.
+    /// The queue's `bytes_published` when this log's size was first measured.
     #[prost(uint64, tag = "1")]
     pub uncounted_to: u64,
     /// The size of the chunks that are still within the retention limits, as a sum of fixed-point
@@ -152,7 +152,7 @@ pub(crate) struct LogChunk {
     /// A bit for each message that compaction has deleted.
     #[prost(bytes = "vec", tag = "4")]
     pub removed: Vec<u8>,
-    /// When compaction last indexed part of the chunk; 0: never.
+    /// When compaction last indexed part of the chunk. 0 means never.
     #[prost(uint64, tag = "5")]
     pub indexed_at_ms: u64,
     #[prost(bool, tag = "6")]

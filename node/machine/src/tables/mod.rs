@@ -66,16 +66,16 @@ pub enum Table {
     /// plain or [compressed](crate::compression). Bodies that several queues share are stored under
     /// queue 0 and a number: see `shared.rs`.
     Body = 8,
-    /// Key: namespace, queue, subscription, first position. Value: `row::Run`. The runs of a
-    /// subscription are disjoint and cover exactly the positions below its cursor that are not
-    /// done.
+    /// Runs: ranges of messages in one state. Key: namespace, queue, subscription, first position.
+    /// Value: `row::Run`. The runs of a subscription are disjoint and cover exactly the positions
+    /// below its cursor that are not done.
     Run = 9,
-    /// The ready runs. Key: namespace, queue, subscription, 255 minus the priority (1 byte), first
-    /// position. Suspected poison messages use 127 minus the priority, except in order `total`. No
-    /// value.
+    /// An index of the ready runs (ranges of messages). Key: namespace, queue, subscription, 255
+    /// minus the priority (1 byte), first position. Suspected poison messages use 127 minus the
+    /// priority, except in order `total`. No value.
     ReadyRun = 10,
-    /// The runs that a consumer holds. Key: namespace, queue, subscription, consumer, first
-    /// position. No value.
+    /// An index of the ranges of messages that each consumer has leased. Key: namespace, queue,
+    /// subscription, consumer, first position. No value.
     Held = 11,
     /// Timers. Key: time (ms), kind (1 byte), and then by kind:
     ///
@@ -158,7 +158,7 @@ pub enum Table {
     /// The messages that are deliverable now, but only to the holder of their key. Key: namespace,
     /// queue, subscription, consumer, position. Value: hash of the key (u64).
     Next = 24,
-    /// The runs that are parked, by the key of [`Table::Run`]. No value.
+    /// An index of the ranges of parked messages, by the key of [`Table::Run`]. No value.
     ParkedRun = 25,
     /// The keys that are parked, by the key of [`Table::Lane`]. No value.
     ParkedLane = 26,
@@ -225,7 +225,8 @@ pub enum Table {
     /// empty. After its queue is deleted, an outbox remains until each copy has been tried once
     /// more.
     Outbox = 49,
-    /// The copies in an outbox, in order. Key: outbox (u64), number (u64). Value: `row::Unsent`.
+    /// The dead letters and other copies in an outbox, in order. Key: outbox (u64), number (u64).
+    /// Value: `row::Unsent`.
     Pending = 50,
     /// The bodies that pending copies or links refer to. Key: as in [`Table::Body`]. Value:
     /// `row::Pin`.
@@ -247,12 +248,12 @@ pub enum Table {
     SubOptions = 56,
     /// Key: namespace, queue, subscription, tenant (u64). Value: `row::Tenant`. Absent while empty.
     Tenant = 57,
-    /// The ready runs that were set aside because of their tenant's limit. Key: as in
-    /// [`Table::Tenant`], then the priority byte and first position, as in [`Table::ReadyRun`]. No
-    /// value.
+    /// The ranges of ready messages that were set aside because of their tenant's rate or
+    /// concurrency limit. Key: as in [`Table::Tenant`], then the priority byte and first position,
+    /// as in [`Table::ReadyRun`]. No value.
     Throttled = 58,
-    /// The first throttled run of each tenant that is within its limits again. Key: as in
-    /// [`Table::ReadyRun`]. Value: tenant (u64).
+    /// The first range of throttled messages of each tenant that is within its limits again. Key:
+    /// as in [`Table::ReadyRun`]. Value: tenant (u64).
     Unthrottled = 59,
     /// Rate limit buckets that are not full. Key: namespace, queue, seat, tenant (u64). Value:
     /// `row::Bucket`.
@@ -276,10 +277,10 @@ pub enum Table {
     /// The extra state of log queues, and the producers of `Append` in any queue. Key: namespace,
     /// queue, kind (1 byte), and more as `key::LogRow` describes.
     Log = 67,
-    /// How far partition 0 has received another partition's unplaced messages. Key: namespace,
-    /// source partition (u32), hash of the queue's name (u128). Value: the next number (u64). If
-    /// the key has no hash, the value is the source's `Relay::floor`, which supersedes all of that
-    /// source's rows whose value is at or below the floor.
+    /// How far partition 0 has received another partition's messages for a queue that the sender
+    /// lacks. Key: namespace, source partition (u32), hash of the queue's name (u128). Value: the
+    /// next number (u64). If the key has no hash, the value is the source's `Relay::floor`, which
+    /// supersedes all of that source's rows whose value is at or below the floor.
     Passed = 68,
     /// The parcels that this partition created from relayed ones. Key: namespace, source partition
     /// (u32), the source's number (u64), this partition's number (u64). No value.
@@ -289,7 +290,7 @@ pub enum Table {
     OpenJoin = 70,
     /// Key: namespace. Value: `command::AvoidPartitions`. Absent while no partition is avoided.
     Avoided = 71,
-    /// An index of the join steps in an outbox, by join name and by message key. Key: as in
+    /// An index of the relayed `Join`s in an outbox, by join name and by message key. Key: as in
     /// [`Table::Transit`], one of the parcel's tags (u64), its number (u64). No value.
     Tagged = 72,
     /// The header of a workflow run's journal. It is created when the run first needs an entry.
@@ -299,13 +300,13 @@ pub enum Table {
     /// ids of the run's signals. Key: as in [`Table::Journal`], 1 (1 byte), xxh3-128 of the id. No
     /// value.
     JournalEntry = 74,
-    /// The latest finished run with an id. Key: namespace, queue, xxh3-128 of the id. Value:
-    /// position (u64).
+    /// The latest finished workflow run with a given id. Key: namespace, queue, xxh3-128 of the id.
+    /// Value: position (u64).
     FinishedId = 75,
-    /// The finished runs, from the latest. Key: namespace, queue, how it ended (1 byte), the
+    /// The finished workflow runs, newest first. Key: namespace, queue, how it ended (1 byte), the
     /// complement of its time (u64), position. No value.
     FinishedRun = 76,
-    /// The run that waits for a message's outcome. Key: namespace, queue, subscription, position.
-    /// Value: `row::ReturnAddress`.
+    /// The workflow run that waits for a message's outcome. Key: namespace, queue, subscription,
+    /// position. Value: `row::ReturnAddress`.
     ReturnAddress = 77,
 }

@@ -104,8 +104,8 @@ pub(crate) struct Namespace {
     /// The size of the journals of its workflows.
     #[prost(uint64, tag = "31")]
     pub journal_bytes: u64,
-    /// Whether a queue in any partition is known to have had a [rule](crate::rules).
-    /// Since version 7.
+    /// Whether a queue in any partition is known to have had a [schema rule](crate::rules). Since
+    /// version 7.
     #[prost(bool, tag = "32")]
     pub has_rules: bool,
 }

@@ -33,7 +33,8 @@ pub(crate) struct Outbox {
 /// A reference count that keeps a body stored. See [`super::Table::Pin`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Pin {
-    /// Rows of pending copies, links and other pins that refer to the body.
+    /// The number of references to the body: from rows of pending copies, from chunks that link to
+    /// it, and from other shared rows.
     #[prost(uint64, tag = "1")]
     pub rows: u64,
     /// The body's length, if it has no chunk. Such a body is deleted when its last reference is
@@ -43,7 +44,8 @@ pub(crate) struct Pin {
     /// For a shared body: its xxh3-64 hash. The state's digest covers the body through this hash.
     #[prost(fixed64, tag = "3")]
     pub hash: u64,
-    /// For staged messages: the shared bodies that they refer to.
+    /// If the row holds the messages of an unfinished fan-out: the ids of the shared bodies that
+    /// they refer to.
     #[prost(uint64, repeated, tag = "4")]
     pub holds: Vec<u64>,
 }
@@ -85,9 +87,9 @@ pub(crate) struct StagedMessage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
 #[repr(i32)]
 pub enum Blocked {
-    /// It was not tried yet.
+    /// No attempt to store the copy was made yet.
     Unspecified = 0,
-    /// None of the rule's owners has the required permissions.
+    /// None of the owners of the forward rule or binding has the required permissions.
     NotPermitted = 1,
     /// The target queue does not exist.
     NoQueue = 2,

@@ -25,7 +25,7 @@ pub enum RowOwner {
     Any,
 }
 
-/// How the rows of a table name their owner.
+/// How to find the namespace that owns a row, which depends on the row's table.
 enum Rule {
     Shard,
     /// The key begins with the namespace.
@@ -92,7 +92,7 @@ pub(crate) fn can_move(key: &[u8]) -> bool {
     is_owned && !is_marker && key.len() <= KEY_BYTES_MAX
 }
 
-/// The namespace of a row, if its key alone tells it.
+/// The namespace of a row, if it can be determined from the key alone.
 pub(crate) fn namespace_of_key(key: &[u8]) -> Option<u32> {
     let owner = match rule_of_key(key)? {
         Rule::Prefix => namespace_at(key, 1),
@@ -105,16 +105,18 @@ pub(crate) fn namespace_of_key(key: &[u8]) -> Option<u32> {
     }
 }
 
-/// One step of a scan for the rows of some namespaces.
+/// The result of one step of a scan for the rows of the namespaces that a split moves.
 pub(crate) struct Scanned {
-    /// The key and value of a row that belongs to one of them, or to [any](RowOwner::Any).
+    /// The row found, if it belongs to a scanned namespace or to [any](RowOwner::Any): its key,
+    /// value and owner.
     pub(crate) row: Option<(Bytes, Bytes, RowOwner)>,
     /// Where the scan continues.
     pub(crate) next: Key,
 }
 
-/// Takes one step from the key `from` on, with at most one search of the store. It reads no row of
-/// another namespace whose key tells that. `None` after the last table.
+/// Advances a scan for the rows of `namespaces` by one step from the key `from`, with at most one
+/// search of the store. Skips other namespaces' rows without reading them if their keys start with
+/// the namespace. Returns `None` after the last table.
 pub(crate) fn scan(
     store: &dyn Read,
     namespaces: &BTreeSet<u32>,
@@ -153,14 +155,14 @@ impl RowOwner {
         self == Self::Any || self.is_among(namespaces)
     }
 
-    /// Whether it is one of these namespaces.
+    /// Whether the row's owner is one of these namespaces.
     pub fn is_among(self, namespaces: &BTreeSet<u32>) -> bool {
         matches!(self, Self::Namespace(id) if namespaces.contains(&id))
     }
 }
 
 fn timer_owner(store: &dyn Read, key: &[u8]) -> Result<RowOwner, StoreError> {
-    /// Where the fields after the time and the kind begin.
+    /// The offset in a timer's key of the fields that follow its time and kind.
     const FIELDS: usize = 10;
     match key::deadline(key)?
         .1

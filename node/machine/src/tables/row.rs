@@ -49,7 +49,8 @@ pub(crate) struct Ids {
     /// How many times the cluster continued after losing its majority.
     #[prost(uint64, tag = "9")]
     pub data_loss_epoch: u64,
-    /// No number below this is issued: see [`crate::command::BeginEpoch`].
+    /// After a data loss, the lowest position, token or id that may be issued. See
+    /// [`crate::command::BeginEpoch`].
     #[prost(uint64, tag = "10")]
     pub numbers_from: u64,
     #[prost(uint64, tag = "11")]
@@ -81,7 +82,7 @@ pub(crate) struct Value {
     pub version: u64,
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// When the key expires; 0: never.
+    /// When the key expires. 0 means never.
     #[prost(uint64, tag = "3")]
     pub expires_ms: u64,
     /// Whether the value records an idempotency key. It then counts against the idempotency key
@@ -144,13 +145,14 @@ pub(crate) struct Queue {
     /// Ranges of positions that were never used, ascending: one for each data loss.
     #[prost(message, repeated, tag = "15")]
     pub skipped: Vec<Skipped>,
-    /// The positions up to this one belong to deleted queues of the same name; 0: there are none.
+    /// The positions up to this one belong to deleted queues of the same name. 0 means that there
+    /// were none.
     #[prost(uint64, tag = "16")]
     pub former_last: u64,
     /// Whether the queue has a row in [`super::Table::Options`].
     #[prost(bool, tag = "17")]
     pub has_options: bool,
-    /// The number of copies pending in the queue's outboxes.
+    /// The number of dead letters and other copies that wait in the queue's outboxes.
     #[prost(uint64, tag = "18")]
     pub pending: u64,
     /// The encoded size of the originals of the pending copies.
@@ -288,10 +290,10 @@ pub(crate) struct Run {
     /// 1 leased, 2 ready, 3 retrying, 4 delayed, 5 parked, 6 blocked, 7 waiting.
     #[prost(uint32, tag = "3")]
     pub state: u32,
-    /// Leased: the holder.
+    /// For leased messages: the consumer that holds them.
     #[prost(uint64, tag = "4")]
     pub consumer: u64,
-    /// Leased: token of the first message.
+    /// For leased messages: the lease token of the first one.
     #[prost(uint64, tag = "5")]
     pub first_token: u64,
     /// Leased: when the lease ends. Retrying: when the messages are ready again. Delayed: when they
@@ -313,8 +315,8 @@ pub(crate) struct Run {
     /// How many times the messages were leased since version 5, capped at 2.
     #[prost(uint32, tag = "11")]
     pub leases: u32,
-    /// Leased: the tenant whose limits the run counts against. Ready: the tenant whose limit
-    /// throttles the run.
+    /// For leased messages, the tenant whose limits they count against. For ready messages, the
+    /// tenant whose limit throttles them.
     #[prost(uint64, tag = "12")]
     pub tenant: u64,
 }
@@ -328,21 +330,22 @@ pub(crate) struct Lane {
     /// The positions of the key's leased messages, ascending.
     #[prost(uint64, repeated, tag = "2")]
     pub leased: Vec<u64>,
-    /// The position of the message that is offered for delivery; 0: none. The message [may have
-    /// been leased since](crate::subs::lanes).
+    /// The position of the key's message that is offered for delivery, or 0 if there is none. The
+    /// message [may have been leased since](crate::subs::lanes).
     #[prost(uint64, tag = "3")]
     pub offered: u64,
     /// Rows in [`super::Table::Queued`].
     #[prost(uint64, tag = "4")]
     pub queued: u64,
-    /// How many of the `queued` messages are in waiting runs. The others are retrying or blocked.
+    /// How many of the `queued` messages only wait for earlier ones of their key. The others are
+    /// retrying or blocked.
     #[prost(uint64, tag = "5")]
     pub waiting: u64,
     /// The key is parked.
     #[prost(bool, tag = "6")]
     pub parked: bool,
-    /// The position in the lane's [`super::Table::Next`] row: the message that the key's holder may
-    /// get next. 0: none.
+    /// The position in the lane's [`super::Table::Next`] row: the message that the consumer holding
+    /// this key may get next. 0 means none.
     #[prost(uint64, tag = "7")]
     pub next: u64,
 }
@@ -373,7 +376,7 @@ pub(crate) struct Job {
     /// How many messages the job has redriven or discarded.
     #[prost(uint64, tag = "8")]
     pub done: u64,
-    /// The position at which the job resumes its scan of the parked runs.
+    /// The position at which the job resumes its scan of the parked messages.
     #[prost(uint64, tag = "9")]
     pub next_position: u64,
     /// The queue's next position when the job was requested.
@@ -383,7 +386,7 @@ pub(crate) struct Job {
     #[prost(uint64, tag = "11")]
     pub due_ms: u64,
     /// The hash of the parked key that the job has reached. Set once the job has finished the
-    /// parked runs.
+    /// individually parked messages.
     #[prost(uint64, optional, tag = "12")]
     pub lane: Option<u64>,
 }

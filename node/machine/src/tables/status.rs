@@ -26,8 +26,8 @@ pub(crate) struct Status {
     pub progress: Bytes,
     #[prost(bytes = "bytes", tag = "9")]
     pub result: Bytes,
-    /// If this is the status of a waiter's timer: the relay number of the message that replaced the
-    /// timer. Since version 7.
+    /// If this message was an event's timer: the relay number of the message that replaced it.
+    /// Since version 7.
     #[prost(uint64, tag = "10")]
     pub relayed_as: u64,
 }

@@ -17,13 +17,13 @@ pub(crate) struct Sub {
     /// The token of the next lease; starts at the queue's `first_token`.
     #[prost(uint64, tag = "3")]
     pub next_token: u64,
-    /// Messages in leased runs.
+    /// The number of leased messages.
     #[prost(uint64, tag = "4")]
     pub leased: u64,
-    /// Messages in ready runs: below the cursor, and free to be leased.
+    /// The number of messages below the cursor that are ready to be leased.
     #[prost(uint64, tag = "5")]
     pub returned: u64,
-    /// Messages in retrying runs.
+    /// The number of messages that wait for their retry backoff.
     #[prost(uint64, tag = "6")]
     pub retrying: u64,
     /// Encoded size of all messages that are done.
@@ -50,16 +50,16 @@ pub(crate) struct Sub {
     /// The first position that the subscription has not scanned; 0 if it has scanned everything.
     #[prost(uint64, tag = "14")]
     pub unseen_from: u64,
-    /// Messages in delayed runs.
+    /// The number of messages that are not due yet.
     #[prost(uint64, tag = "15")]
     pub delayed: u64,
-    /// Messages in parked runs, blocked ones included.
+    /// The number of parked messages, including those that block later ones.
     #[prost(uint64, tag = "16")]
     pub parked: u64,
-    /// Messages in waiting runs, which are queued behind other messages of their key.
+    /// The number of messages that wait behind other messages of their key.
     #[prost(uint64, tag = "17")]
     pub queued: u64,
-    /// Messages in waiting runs whose key is parked.
+    /// The number of `queued` messages whose key is parked.
     #[prost(uint64, tag = "18")]
     pub queued_parked: u64,
     #[prost(message, required, tag = "19")]
@@ -69,8 +69,8 @@ pub(crate) struct Sub {
     /// purge gives the subscription a new id.
     #[prost(uint32, tag = "20")]
     pub seat: u32,
-    /// Suspected poison messages in ready runs, which are delivered alone. Not counted in order
-    /// `total`.
+    /// The number of ready messages that are suspected of crashing consumers, and so are delivered
+    /// alone. Not counted in order `total`.
     #[prost(uint64, tag = "21")]
     pub suspects: u64,
     /// When the subscription was paused, if it is paused now.
@@ -97,24 +97,25 @@ pub(crate) struct Sub {
     /// Some of its consumers may have a priority.
     #[prost(bool, tag = "29")]
     pub ranked: bool,
-    /// The total body size of the messages in ready and waiting runs, according to
+    /// The total body size of the messages that are ready or wait behind their key, according to
     /// [`super::Table::BodySizes`].
     #[prost(uint64, tag = "30")]
     pub ready_body_bytes: u64,
-    /// Copied from the subscription's options.
+    /// How long the statuses of finished messages are kept. Copied from the subscription's options.
     #[prost(uint64, tag = "31")]
     pub keep_status_ms: u64,
-    /// Copied from the subscription's options.
+    /// The rate and concurrency limits. Copied from the subscription's options.
     #[prost(message, optional, tag = "32")]
     pub limits: Option<Limits>,
     /// How often its limits have changed.
     #[prost(uint64, tag = "33")]
     pub limits_revision: u64,
-    /// Messages in ready runs that are throttled. They are not counted in `suspects`.
+    /// The number of ready messages that their tenant's limit holds back. They are not counted in
+    /// `suspects`.
     #[prost(uint64, tag = "34")]
     pub throttled: u64,
-    /// Set after the limits have changed. All throttled runs then become ordinary ready runs again
-    /// before anything is delivered.
+    /// Set after the rate or concurrency limits have changed. All throttled messages then become
+    /// ordinary ready ones again before anything is delivered.
     #[prost(bool, tag = "35")]
     pub is_rethrottling: bool,
     /// The id that replaces the subscription id in the keys of its status rows; 0 if it keeps no
@@ -131,10 +132,12 @@ pub(crate) struct Sub {
     /// See [`crate::command::SubDefinition::cut`].
     #[prost(uint64, tag = "39")]
     pub cut: u64,
-    /// In partition 0: the other partitions wait for no message below this position.
+    /// In partition 0 of a newly partitioned queue: the other partitions wait for no message below
+    /// this position.
     #[prost(uint64, tag = "40")]
     pub cut_checked: u64,
-    /// Whether it delivers nothing, because partition 0 has messages before the cut.
+    /// Whether the subscription delivers nothing here, because partition 0 still has messages from
+    /// before the queue was partitioned.
     #[prost(bool, tag = "41")]
     pub is_held: bool,
     /// See [`crate::command::SubDefinition::token_floor`].
@@ -182,7 +185,8 @@ impl Sub {
         self.exclusive = to == Role::Exclusive || self.exclusive && from != Role::Exclusive;
     }
 
-    /// Whether it grants no new leases.
+    /// Whether the subscription grants no new leases, because it is paused or waits for partition
+    /// 0.
     pub(crate) fn is_stopped(&self) -> bool {
         self.paused || self.is_held
     }
@@ -200,7 +204,7 @@ impl Sub {
         self.keep_status_ms != 0 || self.limits.is_some()
     }
 
-    /// Messages in ready runs, excluding suspected poison messages.
+    /// The number of ready messages below the cursor, excluding suspected poison messages.
     pub(crate) fn non_suspect_ready(&self) -> u64 {
         self.returned.saturating_sub(self.suspects)
     }

@@ -1,6 +1,7 @@
 //! Row types for message traces.
 
-/// The events at one point in time. See [`super::Table::Trace`].
+/// The message lifecycle events that a queue's trace recorded at one point in time. See
+/// [`super::Table::Trace`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Traced {
     /// When the events happened, in replicated time.
@@ -13,7 +14,7 @@ pub(crate) struct Traced {
     pub events: Vec<Event>,
 }
 
-/// One event for messages at consecutive positions.
+/// One trace event for messages at consecutive positions.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct Event {
     #[prost(enumeration = "EventKind", tag = "1")]

@@ -19,7 +19,8 @@ pub(crate) struct Partitioning {
     /// The partition that this row belongs to.
     #[prost(uint32, tag = "4")]
     pub own: u32,
-    /// The partition that gets the next batch whose messages name no partition, key or id.
+    /// The round-robin position: the partition that gets the next batch whose messages name no
+    /// partition, key or id.
     #[prost(uint32, tag = "5")]
     pub turn: u32,
     /// See [`crate::command::Definition::origin`].
@@ -77,13 +78,14 @@ pub(crate) struct StoredParcel {
     /// partition sends back goes to partition 0.
     #[prost(uint32, tag = "4")]
     pub targets_end: u32,
-    /// For a definition: its queue.
+    /// If the parcel holds a queue definition: the queue's name.
     #[prost(string, tag = "5")]
     pub queue: String,
     /// The relayed parcel from which this parcel was created. Since version 7.
     #[prost(message, optional, tag = "6")]
     pub via: Option<Via>,
-    /// For a join: see [`super::Table::Tagged`]. Since version 7.
+    /// If the parcel holds a `Join`: the hashes that index it. See [`super::Table::Tagged`]. Since
+    /// version 7.
     #[prost(fixed64, repeated, tag = "7")]
     pub tags: Vec<u64>,
 }

@@ -33,9 +33,9 @@ pub fn admit(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<u32, Refus
     Ok(attributes(&decode_checked(encoded, now_ms)?))
 }
 
-/// Like [`admit`], for a message that is not a workflow's step. Also returns a replacement without
-/// the headers that identify a step, if it has any. With them, it would get the idempotency key of
-/// that step, and a consumer would drop the step as a duplicate.
+/// Like [`admit`], for a message that is not a workflow's step. If the message has the headers that
+/// identify a step, also returns a copy without them. With them, the message would get the
+/// idempotency key of that step, and a consumer would drop the step as a duplicate.
 ///
 /// # Errors
 /// As for [`admit`]. The headers are no error, because handlers copy them from their steps.

@@ -1,4 +1,4 @@
-//! Validates the steps of fan-ins and events.
+//! Validates the changes that a transaction makes to fan-ins and events.
 
 use prost::Message as _;
 use quorate_terms::joins::{

@@ -1,4 +1,4 @@
-//! Ends runs, and forgets them after the workflow's `keep_runs_ms`.
+//! Ends workflow runs, and forgets them after the workflow's `keep_runs_ms`.
 
 use bytes::Bytes;
 use quorate_terms::failure;
@@ -19,7 +19,8 @@ use crate::tables::{Key, QueueId, RunId, key};
 use crate::tx::Tx;
 use crate::work::{Kind, Step};
 
-/// Ends the runs whose messages are completed, unless their workers have just ended them.
+/// Ends the workflow runs whose queue messages were just completed, unless their workers have
+/// already ended them.
 pub(crate) fn on_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -43,7 +44,8 @@ pub(crate) fn on_completion<S: Store>(
     Ok(())
 }
 
-/// Appends a run's last entry, and saves its journal. The caller completes its message.
+/// Appends a workflow run's last journal entry, and saves the journal. The caller completes the
+/// run's queue message.
 pub(crate) fn end<S: Store>(
     tx: &mut Tx<'_, S>,
     mut journal: OpenJournal,

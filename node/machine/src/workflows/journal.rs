@@ -46,7 +46,8 @@ impl Journal {
         }
     }
 
-    /// Whether replay needs an entry. A restart keeps only the signals that were unread then.
+    /// Whether replaying the workflow run needs this journal entry. Of the entries before a
+    /// restart, it needs only the signals that were unread then.
     pub(crate) fn needs(&self, number: u64, entry: &Entry) -> bool {
         let was_unread = entry.link == 0 || entry.link > self.first;
         number >= self.first || entry.kind() == EntryKind::Signal && was_unread
@@ -72,14 +73,14 @@ impl Journal {
         Err(Refusal::JournalFull { id, what, limit })
     }
 
-    /// Whether a signal's id no longer deduplicates. A run that restarts may live for ever, so the
-    /// ids from before a restart expire.
+    /// Whether a signal's id no longer deduplicates. A workflow run that restarts may live forever,
+    /// so the ids from before a restart expire.
     fn is_signal_id_expired(&self, id: &SignalId, now_ms: u64) -> bool {
         id.number < self.first && id.expires_ms <= now_ms
     }
 }
 
-/// A stored header, unless its run is no longer kept.
+/// Reads the header of a workflow run's journal, unless the run has expired.
 pub(crate) fn header(rows: &impl Read, id: RunId) -> Result<Option<Journal>, StoreError> {
     Ok(row::get(rows, &key::journal(id))?.filter(|header: &Journal| !header.is_expired))
 }
@@ -351,8 +352,8 @@ impl OpenJournal {
     }
 }
 
-/// Makes a suspended run ready. If `is_urgent`, also one that is parked or backs off after a
-/// failure.
+/// Makes a suspended workflow run ready. With `is_urgent`, also wakes a run that is parked or is
+/// backing off after a failure.
 pub(crate) fn wake<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,

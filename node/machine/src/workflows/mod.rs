@@ -33,8 +33,9 @@ pub(crate) fn sub_of(queue: QueueId) -> SubId {
     SubId { queue, sub: 1 }
 }
 
-/// Makes a tick continue the work that earlier entries left. The lookup is not charged to the work
-/// budget, so that ticks cost the same without workflows.
+/// Makes a tick continue delivering step outcomes and cleaning up journals, if earlier entries left
+/// any. The lookup is not charged to the work budget, so that ticks cost the same without
+/// workflows.
 pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let from = key::all_undelivered_outcomes();
     let to = key::all_garbage_journals().end();
@@ -44,14 +45,14 @@ pub(crate) fn resume<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Delivers outcomes and cleans up journals, after an entry's commands. Ticks continue what exceeds
-/// the work budget.
+/// Delivers the outcomes of workflow steps and cleans up journals, after an entry's commands. Ticks
+/// continue what exceeds the work budget.
 pub(crate) fn finish_entry<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     if !tx.has_workflow_work {
         return Ok(());
     }
-    // Deliver afterwards, because an outcome changes a subscription that the operation which caused
-    // it may be iterating over.
+    // Deliver outcomes only after the commands: delivery changes a subscription, which the
+    // operation that caused the outcome may be iterating over.
     outcomes::deliver(tx, tx.capped_row_limit(WORKFLOW_ROWS_MIN))?;
     cleanup::run(tx, tx.rows.touched() + WORKFLOW_ROWS_MIN)
 }

@@ -26,8 +26,8 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::work::{Kind, Step, number_of_key};
 
-/// Builds the return address of a step whose message is in the partition `source`. `namespace` is
-/// the id of the namespace that stores that partition.
+/// Builds the return address, which names the calling run, for a workflow step whose message is in
+/// the partition `source`. `namespace` is the id of the namespace that stores that partition.
 pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnAddress {
     ReturnAddress {
         caller: step.caller.clone().unwrap_or_default(),
@@ -41,8 +41,8 @@ pub(crate) fn address_of(step: &Address, source: u32, namespace: u32) -> ReturnA
     }
 }
 
-/// Identifies a step. The position of its run is left out, because that changes if the run is
-/// started again after a restore.
+/// Identifies a workflow step. The position of its run is left out, because that changes if the run
+/// is started again after a restore.
 fn step_identity(address: &ReturnAddress) -> [&str; 3] {
     let RunRef {
         namespace,
@@ -57,7 +57,8 @@ fn hash_of(address: &ReturnAddress) -> u64 {
     (id_of(&step_identity(address).join("\0")) as u64).max(1)
 }
 
-/// See [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
+/// The hash of the parent's step that started this child run, or 0 if it has no parent. See
+/// [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
 pub(super) fn caller_of<S: Store>(tx: &mut Tx<'_, S>, run: RunId) -> Result<u64, StoreError> {
     let sub = super::sub_of(run.queue);
     if tx.sub(sub)?.return_addresses == 0 {
@@ -75,7 +76,7 @@ fn is_finished<S: Store>(
     Ok(position < tx.sub(sub)?.cursor && runs::at(&tx.rows, sub, position)?.is_none())
 }
 
-/// Whether a run waits for the outcome of this message.
+/// Whether a workflow run waits for the outcome of this message.
 pub(crate) fn is_awaited<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -85,7 +86,7 @@ pub(crate) fn is_awaited<S: Store>(
     Ok(tx.sub(sub)?.return_addresses > 0 && tx.rows.get(&place)?.is_some())
 }
 
-/// Gives a return address to a step's message, which was just published.
+/// Records which workflow run gets the outcome of a step's message, which was just published.
 pub(crate) fn store_return_address<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -103,8 +104,8 @@ pub(crate) fn store_return_address<S: Store>(
     tx.put_message(&key::return_address(sub, position), &address)
 }
 
-/// Handles a step whose message has the same id as the message at `position`. A step never adopts
-/// another step's message or run, since it may lack permission to read that result.
+/// Handles a workflow step whose message has the same id as the message at `position`. A step never
+/// adopts another step's message or run, since it may lack permission to read that result.
 ///
 /// Returns true if the step still needs a new message. That is the case if the id is in use only
 /// because of another subscription or a seek.
@@ -188,8 +189,8 @@ pub(crate) fn report<S: Store>(
     Ok(false)
 }
 
-/// Sends the outcomes of completed messages that have a return address. Their failures must still
-/// be stored.
+/// Sends the outcomes of completed messages to the workflow runs that wait for them. The messages'
+/// failures must still be stored.
 pub(crate) fn on_completion<S: Store>(
     tx: &mut Tx<'_, S>,
     sub: SubId,
@@ -212,7 +213,8 @@ pub(crate) fn on_completion<S: Store>(
                 enqueue(tx, with_report(address, Report::Result(Bytes::new())))?;
                 continue;
             }
-            // Its handler may still succeed, so the run must not take the step for a failure.
+            // The step's handler is still running and may succeed, so report the step as missing
+            // instead of failed.
             Why::Cancelled | Why::Dropped if is_being_handled => {
                 on_loss(tx, address)?;
                 continue;
@@ -255,7 +257,8 @@ pub(crate) fn migrate<S: Store>(
 ) -> Result<(), StoreError> {
     let from = key::return_address(old, messages.first);
     let to = key::return_address(old, messages.end());
-    // Not charged to the work budget, so that a purge without steps costs the same as before.
+    // Not charged to the work budget, so that a purge of a queue without workflow steps costs the
+    // same as in earlier versions.
     while let Some((place, value)) = tx.rows.uncharged_store().first(&from, &to)? {
         tx.rows.remove(&Key::read(&place)?, &value)?;
         tx.rows
@@ -287,8 +290,8 @@ fn enqueue<S: Store>(tx: &mut Tx<'_, S>, outcome: StepOutcome) -> Result<(), Sto
     )
 }
 
-/// Sends the waiting outcomes to their runs: at least one, and more until the entry has touched
-/// `until` rows.
+/// Sends the waiting outcomes of workflow steps to their runs: at least one, and more until the
+/// entry has touched `until` rows.
 pub(super) fn deliver<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     let all = key::all_undelivered_outcomes();
     while let Some((place, value)) = tx.rows.first(&all, &all.end())? {
@@ -343,8 +346,8 @@ fn namespace_exists<S: Store>(tx: &Tx<'_, S>, outcome: &StepOutcome) -> Result<b
     }
 }
 
-/// Appends an outcome to its run's journal. A run that has ended, or was deleted with its workflow,
-/// no longer needs it.
+/// Appends a step's outcome to the calling run's journal. A run that has ended, or was deleted with
+/// its workflow, no longer needs it.
 pub(crate) fn receive<S: Store>(
     tx: &mut Tx<'_, S>,
     outcome: StepOutcome,

@@ -122,8 +122,8 @@ pub(crate) fn check_queue(queue: &QueueSettings) -> Result<(), Refusal> {
     first_unsupported([
         (queue.ttl_ms != 0, "ttl_ms", "a time to live"),
         (queue.priorities, "priorities", "priorities"),
-        // Refuse length limits: a start that waits in an outbox would hold up the signals and
-        // cancels that end runs.
+        // Refuse length limits: a new run that waits in an outbox for space would hold up the
+        // signals and cancels that end other runs.
         (queue.max_length != 0, "max_length", LIMIT),
         (queue.max_bytes != 0, "max_bytes", LIMIT),
         (

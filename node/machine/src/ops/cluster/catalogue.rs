@@ -27,7 +27,7 @@ pub(crate) fn check_writable<S: Store>(tx: &Tx<'_, S>) -> Result<Progress, Stop>
     Ok(progress)
 }
 
-/// Raises the revision after a change, if the catalogue was started.
+/// Raises the catalogue's revision after a change, if the cluster has a catalogue.
 pub(crate) fn bump_if_started<S: Store>(
     tx: &mut Tx<'_, S>,
     progress: Progress,
@@ -97,7 +97,8 @@ pub(crate) fn put_layout<S: Store>(
     })
 }
 
-/// Checks the placements of a split that begins, and stores those of one that is done.
+/// When a shard split begins, checks that its namespaces are unchanged in the source shard. When
+/// the split is done, stores their new placements.
 fn record_split<S: Store>(tx: &mut Tx<'_, S>, before: &Layout, after: &Layout) -> Result<(), Stop> {
     let Some(split) = &after.split else {
         return Ok(());
@@ -125,7 +126,7 @@ fn record_split<S: Store>(tx: &mut Tx<'_, S>, before: &Layout, after: &Layout) -
     Ok(())
 }
 
-/// Refuses a change of a namespace that a split is moving.
+/// Refuses to change a namespace while a split is moving it to another shard.
 pub(crate) fn check_not_moving<S: Store>(tx: &Tx<'_, S>, name: &str) -> Result<(), Stop> {
     let layout = read::layout(tx.rows.uncharged_store())?;
     match layout.open_split() {

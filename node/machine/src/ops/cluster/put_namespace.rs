@@ -216,7 +216,8 @@ pub(crate) fn delete<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: Name<'_>) -> R
     Ok(())
 }
 
-/// Merges one tombstone into the common floor.
+/// Merges one deleted namespace's tombstone into the floor: the position, token and KV version at
+/// which names without a tombstone start.
 fn merge_tombstone<S: Store>(tx: &mut Tx<'_, S>, all: &mut Namespaces) -> Result<(), StoreError> {
     let tombstones = key::all(Table::NamespaceTombstone);
     let Some((key, value)) = tx.rows.first(&tombstones, &tombstones.end())? else {

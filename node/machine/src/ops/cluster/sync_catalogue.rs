@@ -72,8 +72,9 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     Ok(Reply::Done)
 }
 
-/// Raises the session ids to at least `from`, and returns the floor for new namespaces. Does
-/// nothing if a later recovery of this shard has already skipped those numbers.
+/// After a data loss, raises the session ids to at least `from`, and returns where numbering starts
+/// in new namespaces. Does nothing if a later recovery of this shard has already skipped those
+/// numbers.
 fn skip_lost_numbers<S: Store>(tx: &mut Tx<'_, S>, from: u64) -> Result<Ends, StoreError> {
     if from == 0 || from <= tx.numbers_from()? {
         return Ok(Ends::default());
@@ -154,7 +155,8 @@ fn put_placement<S: Store>(
     let mut local = lookup::find_namespace(&tx.rows, name)?;
     let is_importing = tx.role.is_importing();
     if placement.was_split && !placement.shards.contains(&shard) && !is_importing {
-        // A recovery or restore has brought back rows from before the split.
+        // A split has moved this namespace away. If it exists here, a recovery or restore has
+        // brought back its old rows.
         if local.take().is_some() {
             split::stop_serving(tx, [name.as_str()])?;
         }
@@ -172,7 +174,8 @@ fn put_placement<S: Store>(
         Some(id) if is_wanted => {
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas)
         }
-        // The update that ends an import may also place a new namespace here.
+        // Create the namespace, unless a split is importing it. The update that ends an import may
+        // also place a new namespace here.
         None if is_wanted && !(is_importing && placement.was_split) => {
             let id = create(tx, name, floor.max(placement.floor.into()))?;
             set_quotas(tx.namespace(id)?, placement.revision, placement.quotas);

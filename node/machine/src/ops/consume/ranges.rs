@@ -22,11 +22,11 @@ pub(crate) struct Range {
     pub(crate) first_token: u64,
     pub(crate) outcome: Outcome,
     pub(crate) delay_ms: u64,
-    /// Number of the reason, counted from 1; 0: none.
+    /// The number of the failure reason, counted from 1. 0 means no reason.
     pub(crate) reason: u32,
 }
 
-/// A contiguous part of a leased run.
+/// Consecutive messages within a run (range) of leased messages.
 pub(crate) struct Part {
     pub(crate) run: Run,
     pub(crate) from: u64,
@@ -102,7 +102,8 @@ impl Range {
         })
     }
 
-    /// Whether the outcome may revoke later leases. Such ranges are applied last.
+    /// Whether the outcome may revoke the leases ordered after this range. Such ranges are applied
+    /// last.
     pub(crate) fn may_revoke(&self) -> bool {
         !matches!(self.outcome, Outcome::Ack | Outcome::Extend)
     }

@@ -189,7 +189,8 @@ fn advance_job<S: Store>(tx: &mut Tx<'_, S>, job: &mut Job) -> Result<bool, Stor
     Ok(true)
 }
 
-/// How many messages the next step may redrive or discard; 0: wait for a later entry.
+/// How many messages the job's next step may redrive or discard. 0 means that it must wait for a
+/// later entry.
 fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u64, StoreError> {
     if begun && tx.is_full() {
         return Ok(0);
@@ -201,7 +202,7 @@ fn step_limit<S: Store>(tx: &mut Tx<'_, S>, job: &Job, begun: bool) -> Result<u6
     Ok(limit.min(rate_allowance(job, tx.now_ms).saturating_sub(job.done)))
 }
 
-/// The first parked run in what is left of the job's range.
+/// The first range of parked messages among the positions that the job has not visited yet.
 fn next_parked_run(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<Run>, StoreError> {
     let next = job.next_position;
     let begins_before = runs::at(rows, id, next)?
@@ -220,7 +221,8 @@ fn next_parked_run(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<Run>
     Ok(run.filter(|run| run.first.max(next) < job.end))
 }
 
-/// Processes the next stretch of parked runs. After the last one, switches the job to the keys.
+/// Redrives or discards the job's next range of parked messages. After the last range, switches the
+/// job to the parked keys.
 fn process_parked_runs<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -228,7 +230,8 @@ fn process_parked_runs<S: Store>(
     limit: u64,
 ) -> Result<(), StoreError> {
     if job.action() == Action::Redrive {
-        // The queue may have been partitioned since the job began.
+        // If the queue was partitioned since the job began, skip the messages that the other
+        // partitions no longer wait for.
         job.next_position = job.next_position.max(tx.sub(id)?.cut_checked);
     }
     let next = job.next_position;
@@ -334,7 +337,7 @@ fn next_parked_key(rows: &impl Read, id: SubId, job: &Job) -> Result<Option<u64>
         return Ok(None);
     }
     let end = match key {
-        // An empty key counts as no key, and has no lane.
+        // An empty key counts as no key, and so has no per-key state (lane).
         Some(key) => (lane_of(key).max(from), lane_of(key).saturating_add(1)),
         None => (from, u64::MAX),
     };

@@ -17,13 +17,14 @@ use crate::tx::Tx;
 
 #[derive(Default)]
 pub(super) struct Acks {
-    /// The stored runs that were looked up, keyed by their first positions.
+    /// The stored runs (ranges of leased messages) that were looked up, keyed by their first
+    /// positions.
     runs: BTreeMap<(SubId, u64), Run>,
     /// The end of each acknowledged range, by its first position. Each lies within one of `runs`.
     acked: BTreeMap<(SubId, u64), u64>,
 }
 
-/// Leases of one run that a command acknowledges if all of its checks pass.
+/// Consecutive leases that a command acknowledges if all of its checks pass.
 pub(super) struct Ack {
     sub: SubId,
     first: u64,
@@ -107,7 +108,8 @@ pub(super) fn write<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         acked.pop_last();
     }
     let mut acked = acked.into_iter().peekable();
-    // Completing a message changes no other leased run, so the cached runs stay valid.
+    // Completing a message changes no other range of leases, so the cached ranges in `runs` stay
+    // valid.
     for ((sub, _), mut run) in runs {
         let limit = (sub, run.end());
         while let Some(((_, from), mut to)) = acked.next_if(|(first, _)| *first < limit) {

@@ -23,14 +23,14 @@ use crate::tx::Tx;
 use crate::versions::BATCHED;
 use crate::work::{Kind, rows_per_message};
 
-/// The maximum subscriptions of a plain queue.
+/// Publishes to a queue with more subscriptions than this are not deferred.
 pub(super) const SUBS_MAX: usize = 16;
 /// Rows that writing a chunk touches, apart from its subscriptions.
 const CHUNK_ROWS: u64 = 4;
 
 #[derive(Default)]
 pub(super) struct Appends {
-    /// The queues checked so far; `None` for one that is not plain.
+    /// The queues checked so far; `None` for one whose publishes cannot be deferred.
     queues: BTreeMap<QueueId, Option<Target>>,
     /// The total size of the deferred messages.
     bytes: u64,

@@ -17,10 +17,10 @@ use crate::store::Store;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// The maximum publishes, keys or requirements of a plain transaction. This keeps it far below the
-/// work limits.
+/// The maximum publishes, keys or requirements of a transaction whose writes are deferred. This
+/// keeps it far below the work limits.
 const PARTS_MAX: usize = 16;
-/// The maximum messages that a plain transaction acknowledges.
+/// The maximum messages that a transaction may acknowledge if its writes are to be deferred.
 const ACKS_MAX: u64 = 256;
 
 const _: () = assert!((PARTS_MAX * appends::SUBS_MAX) as u64 <= TRANSACTION_REACH_MAX);

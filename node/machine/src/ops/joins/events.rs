@@ -79,11 +79,12 @@ pub(super) fn wait<S: Store>(
     })
 }
 
-/// The timer that a waiter has in this partition.
+/// The delayed message that serves as the timer of a wait for an event, by the partition that it is
+/// meant for.
 enum Timer {
-    /// The waiter's message belongs to this partition.
+    /// The message to publish when the wait ends belongs to this partition.
     Own,
-    /// The waiter's message belongs to another partition.
+    /// The message to publish when the wait ends belongs to another partition.
     Foreign,
     None,
 }
@@ -201,8 +202,8 @@ pub(super) fn signal<S: Store>(
     Ok(Decision { record, outcome })
 }
 
-/// Publishes a waiter's message. If the message is relayed, its relay number is recorded in the
-/// status of the cancelled timer.
+/// Publishes the message of a wait whose timer was just cancelled. If the message is relayed to
+/// another partition, its relay number is recorded in the timer's status.
 fn replace_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -223,8 +224,9 @@ fn replace_timer<S: Store>(
     Ok(())
 }
 
-/// Cancels the timer unless it is due or gone, and returns its message without the delay. The
-/// record's copy is not used, because anyone with a grant on the key could have written it.
+/// Cancels an event's timer (a delayed message) unless it is due or gone, and returns that message
+/// without the delay. The copy in the event's KV record is not used, because anyone with a grant on
+/// the key could have written it.
 pub(super) fn take_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -238,7 +240,7 @@ pub(super) fn take_timer<S: Store>(
     };
     let position = match then.timer {
         Some(position) => chunk::at(&tx.rows, queue, position)?.map(|_| position),
-        // This waiter has no timer.
+        // Only a wait without a timer message stores its queue's epoch.
         None if then.epoch.is_some() => None,
         None => ids::position_of(tx, queue, key)?,
     };
@@ -276,8 +278,8 @@ fn stored_message<S: Store>(
     Ok(decode(chunk.stretch(&body, position, position + 1)?))
 }
 
-/// Times out a waiter: cancels its timer, and sends its message to the partition where the message
-/// belongs. A later signal finds no timer, and is late.
+/// Times out a wait for an event: cancels its timer, and sends its message to the partition where
+/// the message belongs. A later signal finds no timer, and is reported as late.
 pub(super) fn time_out<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -306,9 +308,8 @@ pub(super) fn time_out_without_timer<S: Store>(
     Ok(Record::Waiting(then.due_at(0)))
 }
 
-/// Detaches a waiter from its record, which is about to be deleted. If the waiter's timeout depends
-/// on the record, its message is published with a delay in the message's own partition, so that it
-/// still times out.
+/// Keeps the timeout of a wait whose event record is about to be deleted. If the timeout depends on
+/// the record, the waiting message is published with a delay in its own partition instead.
 pub(super) fn detach_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -342,7 +343,8 @@ pub(super) fn detach_waiter<S: Store>(
     published
 }
 
-/// The timeout message of a waiter without a timer, unless its queue was purged or deleted.
+/// The message to publish when a wait without a timer times out, unless its queue was purged or
+/// deleted.
 fn untimed_timeout_message<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &Home,
@@ -352,8 +354,8 @@ fn untimed_timeout_message<S: Store>(
     Ok(is_current.then(|| with_header(decode(then.message()), TIMEOUT_HEADER, NO_EVENT)))
 }
 
-/// Handles a relayed waiter whose name is already taken, so that it can only time out. Its message
-/// gets no id, because the first waiter's message has that id.
+/// Handles a relayed wait for an event that already has a waiter, so that the new wait can only
+/// time out. Its message gets no id, because the first waiter's message has that id.
 pub(super) fn time_out_surplus_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -372,8 +374,8 @@ pub(super) fn time_out_surplus_waiter<S: Store>(
     )
 }
 
-/// If the message is a waiter's timer, moves the expiry and the deadline of the waiter's record to
-/// match `due_ms`. Returns the message's new due time.
+/// If the message is the timer of a wait for an event, moves the expiry and the deadline of the
+/// event's record to match `due_ms`. Returns the message's new due time.
 pub(in crate::ops) fn reschedule_timer<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -1,4 +1,4 @@
-//! Publishes the messages of joins in the partition that has their records.
+//! Publishes the messages of fan-ins and events from the partition that stores their state.
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -20,17 +20,17 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, transit};
 
-/// The partition in which a step is applied.
+/// The partition in which a change to a fan-in or event (a step) is applied.
 pub(super) struct Home {
     pub(super) id: u32,
-    /// The name of its namespace, without a partition.
+    /// The name of the namespace, without a partition suffix.
     namespace: String,
     pub(super) partition: u32,
-    /// The step was confirmed earlier, so it can no longer be refused.
+    /// Whether the `Join` was already confirmed to the client, so that it can no longer be refused.
     pub(super) is_accepted: bool,
-    /// The step's transaction both waits for this name and signals it.
+    /// Whether the same transaction both waits for this event and signals it.
     pub(super) is_paired: bool,
-    /// Where the step's message went.
+    /// The queue and position at which the join's message was published, if it was.
     pub(super) published: Option<Placed>,
 }
 
@@ -48,12 +48,12 @@ impl Home {
         }
     }
 
-    /// The partition in which a timeout is due.
+    /// The partition that handles the timeout of a fan-in or event.
     pub(super) fn of_timeout(id: u32, then: &Continuation) -> Self {
         Self::new(id, &then.namespace, true)
     }
 
-    /// The partition's name, for [`Self::of_timeout`].
+    /// The partition's name as `namespace@partition`, which [`Self::of_timeout`] parses.
     pub(super) fn name(&self) -> String {
         partitions::bind(&self.namespace, self.partition)
     }
@@ -75,7 +75,7 @@ impl Home {
         )?)
     }
 
-    /// Refuses a step now if the target queue would later refuse its message. Only partition 0
+    /// Refuses a `Join` now if its target queue would later refuse its message. Only partition 0
     /// checks this, because only it knows every queue.
     pub(super) fn check_target<S: Store>(
         &self,
@@ -125,8 +125,8 @@ impl Home {
         Joining::Exempt.in_scope(tx, |tx| self.publish(tx, queue, message))
     }
 
-    /// Publishes a message. If the step is already accepted and the queue cannot take the message
-    /// now, the message waits in an outbox.
+    /// Publishes a join's message. If the `Join` can no longer be refused and the queue cannot take
+    /// the message now, the message waits in an outbox.
     pub(super) fn publish<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -178,8 +178,8 @@ impl Home {
     }
 }
 
-/// Whether the step's source partition lacks the queue and still has earlier messages for it to
-/// relay. The step's message must not overtake those.
+/// Whether the partition that relayed the `Join` lacks the queue and still has earlier messages for
+/// it to relay. The join's message must not overtake those.
 fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
     let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else {
         return Ok(false);
@@ -235,7 +235,7 @@ impl Encoded {
     }
 }
 
-/// Decodes a message that was validated with its step.
+/// Decodes a message that was already validated as part of its `Join`.
 pub(super) fn decode(encoded: Bytes) -> Message {
     Message::decode(encoded).unwrap_or_default()
 }

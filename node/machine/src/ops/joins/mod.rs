@@ -35,16 +35,18 @@ use crate::tx::Tx;
 use crate::work::{Kind, Step};
 use crate::{lookup, quotas, transit, validate};
 
-/// How many of the latest rejected steps are kept.
+/// How many of the latest rejections of relayed `Join`s are kept.
 const REJECTIONS_KEPT: usize = 16;
 
-/// The record after a step, and the step's outcome.
+/// The result of applying a `Join`: the new state of its fan-in or event, and the outcome to
+/// report.
 struct Decision {
     record: Record,
     outcome: JoinOutcome,
 }
 
-/// Applies or relays the join with this index.
+/// Applies the transaction's `Join` with this index, or relays it to the partition that stores its
+/// state.
 pub(super) fn apply<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -82,7 +84,8 @@ pub(super) fn apply<S: Store>(
     Ok(())
 }
 
-/// Applies a step to its record. Returns the outcome, and the record's new version.
+/// Applies a `Join` to the KV record of its fan-in or event. Returns the outcome, and the record's
+/// new version.
 fn apply_step<S: Store>(
     tx: &mut Tx<'_, S>,
     home: &mut Home,
@@ -90,8 +93,9 @@ fn apply_step<S: Store>(
     found: Found,
 ) -> Result<(JoinOutcome, u64), Stop> {
     let record = found.into_matching_record(join)?;
-    // Steps on an existing record need no quota, so that a join that has begun can always finish.
-    // Setting a timeout is the exception: it is optional, and adds a message to the record.
+    // Changes to an existing record need no quota, so that a fan-in or event that has begun can
+    // always finish. Setting a timeout is the exception: it is optional, and adds a message to the
+    // record.
     let grows = record.is_none() || join.kind() == JoinKind::Timeout;
     let writer = Writer::Join {
         needs_quota: grows && !home.is_accepted,
@@ -116,8 +120,8 @@ fn apply_step<S: Store>(
     ))
 }
 
-/// Writes a record. The record of an incomplete fan-in never expires; any other expires after
-/// `waits_ms` plus `KEPT_MS`.
+/// Writes the KV record of a fan-in or event. The record of an incomplete fan-in never expires; any
+/// other expires after `waits_ms` plus `KEPT_MS`.
 fn write<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
@@ -140,8 +144,8 @@ fn write<S: Store>(
     put::write(tx, namespace, &put, writer)
 }
 
-/// Relays a step to the partition that has its record, and leaves a `Relayed` marker here. Returns
-/// the marker's version, or 0 in partition 0, which needs no marker.
+/// Relays a `Join` to the partition that stores its state, and leaves a `Relayed` marker here.
+/// Returns the marker's version, or 0 in partition 0, which needs no marker.
 fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, Stop> {
     let to = Transit {
         target: join.home,
@@ -150,7 +154,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     };
     transit::check_capacity(tx, here.id, &to, None)?;
     let placed = with_own_partition(tx, here, join)?;
-    // The leader has checked the quota for a new name.
+    // Check the quota only for the message. The leader has already checked it for the record of a
+    // new fan-in or event.
     if join.kind() != JoinKind::Child || !is_small(join) {
         quotas::check_stored(tx, here.id, join.message.len() as u64)?;
     }
@@ -169,8 +174,8 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     )
 }
 
-/// Whether a child is small enough to skip the quota. Each fan-in then exceeds the quota by at most
-/// one such message.
+/// Whether the message of a fan-in's child is small enough to skip the quota. Each fan-in then
+/// exceeds the quota by at most one such message.
 fn is_small(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
@@ -187,7 +192,8 @@ fn push_to_outbox<S: Store>(
         messages: encoded.into(),
         ..Parcel::default()
     };
-    // A timeout's message is not ordered with the other steps, so its key is not tagged.
+    // A timeout's message is not ordered with the messages of other `Join`s, so it is not indexed
+    // by its key.
     let key = if join.kind() == JoinKind::Timeout {
         Bytes::new()
     } else {
@@ -211,7 +217,7 @@ fn push_to_outbox<S: Store>(
     .map(drop)
 }
 
-/// Assigns a step's message to the current partition if it has no key, id or partition. The
+/// Assigns a join's message to the current partition if it has no key, id or partition. The
 /// transaction's other such messages stay in this partition too.
 fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Result<Join, Stop> {
     let mut message = Message::decode(join.message.clone()).unwrap_or_default();
@@ -231,8 +237,8 @@ fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Res
     })
 }
 
-/// Applies a step that another partition has accepted. A step that does not match its record is
-/// added to the list of rejections.
+/// Applies a `Join` that another partition has accepted and relayed. One that does not match the
+/// stored fan-in or event is added to the list of rejections.
 pub(super) fn take_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -242,8 +248,8 @@ pub(super) fn take_relayed<S: Store>(
     if join.removes {
         return removal::apply_relayed(tx, namespace, join);
     }
-    // The source partition has validated the step, but may then have added a partition number that
-    // takes the message over the size limit.
+    // The source partition has validated the `Join`, but may then have added a partition number
+    // that takes its message over the size limit.
     let is_too_long = |refusal: &Refusal| {
         matches!(
             refusal,
@@ -292,7 +298,7 @@ pub(super) fn take_relayed<S: Store>(
     put::write(tx, id, &put, Writer::Join { needs_quota: false }).map(drop)
 }
 
-/// Handles the timeout that a deadline row refers to. Writing the record removes the deadline.
+/// Handles the timer of a fan-in or event. Writing the join's new record removes the timer.
 pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<(), StoreError> {
     let (id, name) = key::of_deadline_kv(deadline)?;
     let Found::Record(record) = joins::read(&tx.rows, id, KvKey::stored(&name)?)? else {

@@ -1,5 +1,5 @@
-//! Deletes a fan-in or event, or cancels a waiter, even from a partition that does not have the
-//! record.
+//! Deletes a fan-in or event, or cancels a wait for an event, even from a partition that does not
+//! store its state.
 
 use quorate_terms::joins::{EVENT_PREFIX, FAN_IN_PREFIX};
 
@@ -19,7 +19,8 @@ use crate::transit;
 use crate::tx::Tx;
 use crate::versions::JOINS;
 
-/// Whether a write may delete a record, or the marker of a relayed one.
+/// Whether a KV write may delete the record of a fan-in or event, or the marker that stands in for
+/// a record in another partition.
 pub(in crate::ops) fn may_delete_record(put: &Put) -> bool {
     put.delete && (put.key.starts_with(FAN_IN_PREFIX) || put.key.starts_with(EVENT_PREFIX))
 }
@@ -53,8 +54,9 @@ pub(in crate::ops) fn write_key<S: Store>(
     put::put(tx, id, put)
 }
 
-/// Cancels a waiter that has no timer here. Returns true if the caller has nothing more to cancel.
-/// Only a cancel that cannot fail is relayed, because its transaction does not learn the result.
+/// Cancels a wait for an event that has no timer message in this partition. Returns true if the
+/// caller has nothing more to cancel. Only a cancel that cannot fail is relayed, because its
+/// transaction does not learn the result.
 pub(in crate::ops) fn cancel_waiter<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -82,7 +84,8 @@ pub(in crate::ops) fn cancel_waiter<S: Store>(
     reschedule_untimed(tx, queue?, &command.queue, &command.id, 0)
 }
 
-/// Applies a relayed deletion or cancel.
+/// Applies the deletion of a fan-in or event, or the cancellation of a wait, that another partition
+/// has relayed.
 pub(super) fn apply_relayed<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -120,7 +123,8 @@ pub(super) fn apply_relayed<S: Store>(
     }
 }
 
-/// Sends a removal to partition 0. Does nothing in partition 0 itself.
+/// Relays the deletion of a join, or the cancellation of a wait, to partition 0. Does nothing in
+/// partition 0 itself.
 fn relay<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

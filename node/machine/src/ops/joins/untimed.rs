@@ -1,4 +1,5 @@
-//! Waiters without a timer, whose records stand in for their delayed messages.
+//! Waits for events that have no timer message. The event's KV record stands in for that delayed
+//! message.
 
 use quorate_terms::joins::EVENT_PREFIX;
 
@@ -17,8 +18,8 @@ use crate::versions::JOINS;
 
 const WRITER: Writer = Writer::Join { needs_quota: false };
 
-/// Moves the timeout of a waiter without a timer, or cancels the waiter if `due_ms` is 0. Returns
-/// whether such a waiter exists.
+/// Moves the timeout of a wait for an event that has no timer message, or cancels the wait if
+/// `due_ms` is 0. Returns whether such a wait exists.
 pub(in crate::ops) fn reschedule_untimed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -51,9 +52,9 @@ pub(in crate::ops) fn reschedule_untimed<S: Store>(
     Ok(true)
 }
 
-/// If `op` may add limits or retention, removes the timers whose messages belong to other
-/// partitions, since they would displace the queue's own messages. Returns false if some timers
-/// remain for another attempt.
+/// If `op` may add limits or retention, removes the event timers (delayed messages) that belong to
+/// other partitions, since they would displace the queue's own messages. Returns false if some
+/// timers remain for another attempt.
 pub(in crate::ops) fn withdraw_timers<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,

@@ -19,8 +19,9 @@ use crate::tables::row::{self, Queue, Sub};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
 
-/// Records the cut in each keyed subscription. Refuses a backlog that would hold the other
-/// partitions back until an operator acts or a delay ends.
+/// Records the queue's next position (the cut) in each keyed subscription, so that the new
+/// partitions wait for the messages before it. Refuses a backlog that would hold them back until an
+/// operator acts or a delay ends.
 pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
     let cut = tx.queue(queue)?.next_position;
     for (name, id) in lookup::subs(&tx.rows, queue)? {
@@ -42,7 +43,8 @@ pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
     Ok(())
 }
 
-/// Holds the keyed subscriptions that `before` lacks, if the cut is still open for another one.
+/// Makes new keyed subscriptions, which `before` lacks, wait for partition 0's old messages too, if
+/// an existing subscription is still waiting for them.
 pub(super) fn extend<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
@@ -71,7 +73,8 @@ fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
     refusal.into()
 }
 
-/// Ends every hold of a queue, and gives up the order of whatever is left before the cut.
+/// Lets the new partitions deliver in all of a queue's subscriptions. This gives up the order by
+/// key for the messages left from before the partitioning.
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     for (_, id) in lookup::subs(&tx.rows, queue)? {
         if tx.sub(id)?.cut != 0 {
@@ -82,8 +85,8 @@ pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Resul
     Ok(())
 }
 
-/// Refuses to redrive a message that the other partitions do not wait for, because one of them may
-/// lease its key at the same time.
+/// Refuses to redrive a message from before the partitioning if the other partitions no longer wait
+/// for it, because one of them may lease its key at the same time.
 pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     if position >= sub.cut_checked {
         return Ok(());
@@ -100,7 +103,8 @@ pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
     })
 }
 
-/// Handles a queue's timer: relays the end of the holds that are over.
+/// Handles the timer of a newly partitioned queue. Tells the other partitions to start delivering
+/// in each subscription whose old messages partition 0 has finished.
 pub(crate) fn check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     let Some(row) = tx.queue(queue)?.partitioning.clone() else {
         return Ok(());
@@ -119,7 +123,8 @@ pub(crate) fn check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
     }
 }
 
-/// Applies the hold and the token floor of a relayed definition.
+/// Applies a relayed subscription definition: whether to wait for partition 0's old messages, and
+/// the lowest token for new leases.
 pub(super) fn adopt<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
@@ -161,7 +166,8 @@ fn schedule_check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), St
     tx.rows.put(&timer, Bytes::new())
 }
 
-/// Returns whether it has released any subscription.
+/// Stops holding back the other partitions in each subscription that has finished its messages from
+/// before the partitioning. Returns whether there was any such subscription.
 fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, StoreError> {
     let mut has_released = false;
     let mut skips_left = CUT_PARKED_MAX;
@@ -187,7 +193,7 @@ fn release<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Whether a parked message lets the later ones of its key go on.
+/// Whether the subscription delivers a key's later messages while an earlier one is parked.
 fn skips_parked(sub: &Sub) -> bool {
     !matches!(
         sub.settings.on_exhausted(),
@@ -195,7 +201,8 @@ fn skips_parked(sub: &Sub) -> bool {
     )
 }
 
-/// In partition 0: the message that a subscription's other partitions wait for, if they do.
+/// In partition 0: the position of the old message that this subscription's other partitions wait
+/// for before they deliver, if any.
 pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>, StoreError> {
     let sub: Sub = row::get(rows, &key::sub(id))?.unwrap_or_default();
     if sub.cut == 0 || sub.is_held {
@@ -205,8 +212,8 @@ pub(crate) fn awaited_message(rows: &impl Read, id: SubId) -> Result<Option<u64>
     first_awaited(rows, id, &queue, &sub, &mut { CUT_PARKED_MAX })
 }
 
-/// The first message before the cut that the other partitions wait for. To bound its work, it
-/// returns a parked one once it has skipped `skips_left` of those.
+/// The first message from before the partitioning that the other partitions wait for. To bound the
+/// work, a parked message is returned once `skips_left` parked ones have been skipped.
 fn first_awaited(
     rows: &impl Read,
     id: SubId,

@@ -336,7 +336,7 @@ fn adopt_sub<S: Store>(
     )
 }
 
-/// Validates an operation, and applies it in the partition `bound`.
+/// Validates an operation, and applies it in the partition named `bound` (`namespace@partition`).
 fn apply_in_partition<S: Store>(
     tx: &mut Tx<'_, S>,
     bound: &str,

@@ -13,8 +13,8 @@ use crate::versions::JOINS;
 
 const SEARCHED_QUEUES_MAX: usize = 4096;
 
-/// Updates the keys' partition count, if needed. Call before a queue's own count changes from
-/// `before` to the count in the command.
+/// Updates the number of partitions over which the namespace's local KV keys are spread, if needed.
+/// Call before a queue's own count changes from `before` to the count in the command.
 pub(crate) fn on_partition_count<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,
@@ -36,10 +36,11 @@ pub(crate) fn on_partition_count<S: Store>(
     } else {
         row.key_partitions
     };
-    // Repeating the current count with `remaps_keys` lets a queue take over the local keys.
+    // Repeating a queue's current partition count with `remaps_keys` makes the local KV keys follow
+    // that count.
     let takes_over = remaps_keys && before == partitions && !is_idempotent;
-    // The keys adopt a topic's new partition count only if no other queue uses them, because a
-    // Kafka client cannot confirm that those queues may lose access.
+    // The local KV keys adopt a Kafka topic's new partition count only if no other queue uses them,
+    // because a Kafka client cannot confirm that those queues may lose access.
     let follow = remaps_keys
         && before == keys_before
         && (!is_topic || is_sole_user || row.partitioned_queues == 1);
@@ -78,8 +79,8 @@ fn has_peer_with_workers<S: Store>(
     Ok(true)
 }
 
-/// Lets a partitioned queue claim the local keys if they are unclaimed. Call after it gains a
-/// subscription for native workers.
+/// Makes the namespace's local KV keys follow this queue's partition count, if only Kafka topics
+/// have determined it so far. Call after the queue gains a subscription for non-Kafka consumers.
 pub(crate) fn on_worker_subscription<S: Store>(
     tx: &mut Tx<'_, S>,
     id: QueueId,

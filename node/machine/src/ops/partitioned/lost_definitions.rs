@@ -34,8 +34,8 @@ pub(crate) fn receive<S: Store>(
         None => None,
     };
     match known {
-        // Accept only an answer to the latest definition. After a later change, the other partition
-        // answers again.
+        // Accept a returned definition only if it answers the latest one that partition 0 sent.
+        // After a later change, the other partition answers again.
         Some((id, row))
             if at == Some(0) && sent.answers == row.defined && sent.known > row.known =>
         {
@@ -117,7 +117,7 @@ fn apply_change(mut own: Definition, mut sent: Definition) -> Definition {
         };
         *new = match before.subs.iter().find(|sub| sub.name == old.name) {
             Some(before) => apply_sub_change(old, before, new),
-            // A subscription that is created again keeps its backlog.
+            // If a subscription is recreated, keep this partition's backlog for it.
             None => SubDefinition {
                 start: Start::default(),
                 ..new.clone()

@@ -20,7 +20,7 @@ use crate::tables::{QueueId, key};
 use crate::transit;
 use crate::tx::Tx;
 
-/// Returns the reply that rejects a relay, if the relay may repeat parcels that were already
+/// Returns a reply that rejects the relay command, if it may repeat parcels that were already
 /// delivered out of order.
 pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply> {
     let is_outdated = marker.next < marker.overtaken_end
@@ -32,7 +32,8 @@ pub(super) fn refuse_outdated(command: &Relay, marker: &Relayed) -> Option<Reply
     })
 }
 
-/// Delivers those parcels of an overtaking relay that the queue accepts now.
+/// Delivers parcels ahead of earlier ones that are blocked, skipping those that the queue does not
+/// accept now.
 pub(super) fn deliver_parcels<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,

@@ -152,7 +152,8 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
     }
     let reply = tx.atomically(|tx| {
         if !crate::ops::joins::withdraw_timers(tx, id, &name, &op)? {
-            // An error would roll back the withdrawn timers, and the next attempt would start over.
+            // Return no error, because that would roll back the removal of the event timers, and
+            // the next attempt would start over.
             return Ok(None);
         }
         let mut before = definitions::of(tx, id, &name)?;
@@ -271,7 +272,7 @@ fn unsupported(field: &'static str, what: &str) -> Refusal {
     }
 }
 
-/// Sends a definition from partition 0 to the others.
+/// Sends a queue's definition from partition 0 to the other partitions.
 pub(crate) fn send<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
@@ -293,7 +294,7 @@ pub(crate) fn send<S: Store>(
     definitions::set_definition_number(tx, id, &definition.name, number)
 }
 
-/// Puts a definition in the outbox of the partition `source`, and returns its number.
+/// Puts a queue's definition in the outbox of the partition `source`, and returns its relay number.
 pub(crate) fn send_to<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,

@@ -9,8 +9,8 @@ use crate::store::{Read, Store, StoreError};
 use crate::tables::{Key, QueueId, Table, key, row};
 use crate::tx::Tx;
 
-/// How many markers are examined for removal whenever one is added. Examining more than one keeps
-/// their total small.
+/// How many progress markers of outboxes are examined for removal whenever one is added. Examining
+/// more than one keeps their total small.
 const EXAMINED: usize = 4;
 
 /// The next relay number expected from the command's outbox. This partition has received all lower
@@ -46,8 +46,8 @@ pub(crate) fn advance<S: Store>(
     if command.floor > known {
         tx.rows.put(&all, row::of_u64(command.floor))?;
     }
-    // Remove the markers at or below the floor. The floor still rejects their duplicates, which a
-    // deposed leader may yet send.
+    // Remove the markers at or below the floor, the number below which the source has deleted all
+    // parcels. The floor still rejects duplicates, which a deposed leader may yet send.
     let mut from = place.next();
     for _ in 0..if before == 0 { EXAMINED } else { 0 } {
         let Some((found, value)) = tx.rows.first(&from, &all.end())? else {

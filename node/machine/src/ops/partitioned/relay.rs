@@ -91,8 +91,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
         .parcels
         .first()
         .is_some_and(|first| first.number < before.next);
-    // Do not make a relayed definition wait until the reply that it caused has arrived. That reply
-    // triggers another definition, which would be stuck behind this relay.
+    // A relayed definition does not wait for the definition that this partition sends back. That
+    // answer triggers another definition, which would be stuck behind this relay.
     let sent = tx
         .sent
         .span
@@ -113,8 +113,8 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     })
 }
 
-/// Refuses parcels that were placed for another queue of this name, or by a definition that has not
-/// arrived yet.
+/// Refuses parcels whose partition was chosen for another queue of this name, or by a queue
+/// definition that has not arrived yet.
 fn check_definition<S: Store>(
     tx: &mut Tx<'_, S>,
     command: &Relay,
@@ -326,12 +326,13 @@ fn store_messages<S: Store>(
             .append(tx, queue, &adapter, &all)
             .map(drop);
     }
-    // The source has checked priorities if it could. A queue without priorities still accepts the
-    // messages.
+    // The source partition has checked priorities if it could, so a queue without priorities still
+    // accepts the messages.
     if !tx.queue(queue)?.settings.priorities {
         messages.attributes &= !PRIORITISED;
     }
-    // The source has checked its own share of the quota.
+    // The source partition has checked its own share of the quota, so workflow messages get an
+    // allowance here.
     tx.quota_allowance = workflows::send::relayed_allowance(tx, queue, messages.address)?;
     let stored = match messages.address {
         Some(address) => workflows::send::publish(tx, queue, &command.queue, messages, address),

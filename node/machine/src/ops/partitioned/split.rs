@@ -262,7 +262,7 @@ impl Split {
     }
 }
 
-/// A partition that passes messages to partition 0.
+/// A partition that relays messages to partition 0, because it lacks their queue or routes.
 #[derive(Clone, Copy)]
 pub(crate) struct Sender<'a> {
     /// The id of the namespace that stores the partition.
@@ -290,7 +290,8 @@ pub(crate) fn relay_to_partition_zero<S: Store>(
     relay_parcel(tx, from, queue, stored, messages.is_copy).map(drop)
 }
 
-/// Like [`relay_to_partition_zero`], for a parcel. Returns the id of its shared row.
+/// Like [`relay_to_partition_zero`], for a parcel. Returns the id of the shared row that holds the
+/// parcel's messages.
 pub(crate) fn relay_parcel<S: Store>(
     tx: &mut Tx<'_, S>,
     from: Sender<'_>,

@@ -190,7 +190,8 @@ pub(crate) fn mark<S: Store>(tx: &mut Tx<'_, S>, command: &Mark) -> Done {
         && tx.namespace(id.namespace)?.appender_bytes >= APPENDERS_RESERVE_BYTES
         && let Err(refusal) = quotas::check_bytes(tx.namespace(id.namespace)?, APPENDER_BYTES)
     {
-        // An unknown producer has nothing to resolve.
+        // A new producer would exceed the quota, so refuse to begin its transaction. It has none to
+        // commit or abort.
         return if begins {
             Err(refusal.into())
         } else {

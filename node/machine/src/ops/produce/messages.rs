@@ -29,7 +29,7 @@ pub(crate) struct Messages<'a> {
     /// The encoded messages, which may be [compressed](compression).
     pub(crate) bytes: &'a Bytes,
     pub(crate) attributes: u32,
-    /// The producer session; 0: none.
+    /// The producer session, or 0 if there is none.
     pub(crate) producer: u64,
     /// Whether the messages are forwarded copies or dead letters.
     pub(crate) forwarded: bool,
@@ -142,8 +142,9 @@ impl<'a> Messages<'a> {
         let is_chosen = tx.placing == Placing::Chosen;
         let is_relayed = matches!(tx.placing, Placing::Arrived | Placing::Passing);
         let row = tx.queue(queue)?;
-        // No leader validates copies, so they wait at their source. One that has left its partition
-        // is stored, because it would hold up the messages behind it.
+        // A queue with a schema refuses forwarded copies, because no leader validates them, so they
+        // wait at their source. A copy relayed from another partition is stored anyway, because it
+        // would hold up the messages behind it.
         if self.forwarded && !is_relayed && row.settings.rule() != 0 {
             return Err(Refusal::Invalid {
                 field: "queue",

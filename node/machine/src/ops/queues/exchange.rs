@@ -23,7 +23,8 @@ pub(crate) fn declare_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &DeclareEx
     if command.replace {
         update_exchange(tx, namespace, command)?;
     } else if let Some(mut row) = exchanges::find(&tx.rows, namespace, &command.name)? {
-        // Declaring the same alternate exchange again makes the caller one of its owners.
+        // Declaring the same alternate exchange again makes the caller one of the users on whose
+        // behalf messages go to it.
         let is_same = !row.exchange.alternate.is_empty()
             && row.exchange.alternate == command.exchange.alternate;
         if tx.version >= OUTBOXES && is_same && row.owner.is_some() {
@@ -198,8 +199,8 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
             .iter()
             .try_for_each(|(prefix, count)| counts::increment(tx, prefix, *count))?;
     }
-    // Binding again adds an owner, so that an application can change its user. Before version 6, it
-    // replaces the owner.
+    // Repeating a binding adds the caller to its owners, so that an application can change its
+    // user. Before version 6, it replaces the owner.
     let owner = owner::with_earlier_owners(
         tx,
         &command.namespace,

@@ -105,7 +105,8 @@ pub(crate) fn sweep<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Deletes what a garbage row refers to, from `at` on. Returns true if nothing is left.
+/// Deletes the data that a row of the garbage table refers to, from the key `at` on. Returns true
+/// if nothing is left.
 fn sweep_one<S: Store>(
     tx: &mut Tx<'_, S>,
     row: &[u8],
@@ -222,8 +223,8 @@ fn sweep_range<S: Store>(
     Ok(true)
 }
 
-/// Removes a run's deadline row, whose key does not start with the queue. The row is already gone
-/// if the deadline has passed.
+/// Removes the timer of a run (a range of messages). A prefix scan misses it, because its key does
+/// not start with the queue. The row is already gone if the timer has fired.
 fn delete_index<S: Store>(tx: &mut Tx<'_, S>, sub: SubId, run: &Run) -> Result<(), StoreError> {
     for index in runs::index_keys(sub, run, false).into_iter().flatten() {
         if index[0] == Table::Deadline as u8 {

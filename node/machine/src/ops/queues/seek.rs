@@ -91,9 +91,9 @@ pub(crate) fn purge<S: Store>(tx: &mut Tx<'_, S>, command: &Purge) -> Done {
     Ok(Reply::Done)
 }
 
-/// Returns a subscription's leased runs, which a purge keeps. Subtracts their cost from `left`, and
-/// refuses the purge if that runs out. All these leases must move to the new subscription id in
-/// this entry, because their holders may settle them at any time.
+/// Returns a subscription's ranges of leased messages, which a purge keeps. Subtracts their cost
+/// from `left`, and refuses the purge if that runs out. All these leases must move to the new
+/// subscription id in this entry, because their holders may settle them at any time.
 fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Result<Vec<Run>, Stop> {
     let sub = *tx.sub(id)?;
     let mut found = Vec::new();
@@ -127,7 +127,7 @@ fn leased_runs<S: Store>(tx: &mut Tx<'_, S>, id: SubId, left: &mut u64) -> Resul
     Ok(found)
 }
 
-/// Purges a subscription, keeping only the leased runs in `held`.
+/// Purges a subscription, keeping only the ranges of leased messages in `held`.
 fn purge_sub<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,

@@ -18,7 +18,8 @@ use crate::tx::Tx;
 use crate::versions::OUTBOXES;
 use crate::{quotas, shared};
 
-/// A routed batch. A caller that shares or stages it must call [`Copies::release`] at the end.
+/// A batch that an exchange has routed. A caller that stores it or its bodies in shared rows must
+/// call [`Copies::release`] at the end.
 #[derive(Default)]
 pub(crate) struct Copies {
     namespace: u32,
@@ -32,7 +33,7 @@ pub(crate) struct Copies {
     is_dead_letter: bool,
     /// Whether an earlier command already accepted the messages.
     is_copy: bool,
-    /// The shared row in which the messages are staged; 0: none.
+    /// The id of the shared row that holds the messages for later entries, or 0 if there is none.
     pub(crate) staged: u64,
 }
 
@@ -132,7 +133,7 @@ impl Copies {
         })
     }
 
-    /// Reads the staged messages of a pending row.
+    /// Reads the messages that an unfinished fan-out has stored for the pending copies in `of`.
     pub(crate) fn load(rows: &impl Read, of: &Unsent) -> Result<Self, StoreError> {
         let staged: Staged = row::decode(b"staged", shared::read(rows, of.namespace, of.staged)?)?;
         let one = |stored: StagedMessage| RoutedMessage {
@@ -272,7 +273,7 @@ impl Copies {
             .map_or_else(plain, |lengths| lengths[number as usize])
     }
 
-    /// Roughly how many bytes staging the messages adds to the namespace's usage.
+    /// Roughly how many bytes storing the messages for later entries adds to the namespace's usage.
     pub(crate) fn unshared_bytes(&self) -> u64 {
         let plain = || self.all.iter().map(|one| one.stored.encoded.len()).sum();
         self.compressed

@@ -118,7 +118,7 @@ pub(crate) fn publish<S: Store>(
     Ok(if fresh < count { CYCLE } else { sent })
 }
 
-/// The targets among `queues` that the message has not passed through.
+/// The queues among `queues` that the dead letter has not passed through already.
 fn unvisited_targets(queues: impl IntoIterator<Item = String>, visited: &[String]) -> Vec<Target> {
     queues
         .into_iter()
@@ -270,7 +270,7 @@ fn build_dead_letter<S: Store>(
         },
     );
     let visited: Vec<String> = queues_since_rejection(&deaths).map(str::to_owned).collect();
-    // Records before the last rejection are not needed to detect a cycle.
+    // Cap the death history. Deaths before the last rejection are not needed to detect a cycle.
     if tx.version >= OUTBOXES && visited.len() <= DEATH_RECORDS_MAX {
         deaths.truncate(DEATH_RECORDS_MAX);
     }

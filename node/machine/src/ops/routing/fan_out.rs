@@ -20,7 +20,8 @@ use crate::tables::row::{self, Class, Outbox, Target, Unsent};
 use crate::tables::{Blocked, QueueId, key};
 use crate::tx::Tx;
 
-/// The maximum queues in one pending row. Each entry that makes progress on the row rewrites it.
+/// The maximum target queues in one row of a fan-out's outbox. Each entry that makes progress on
+/// the row rewrites it.
 const TARGETS_PER_ROW: usize = 64;
 
 /// A template that identifies the fan-out outbox for a namespace's publishes.
@@ -94,7 +95,7 @@ pub(crate) fn defer<S: Store>(
     Ok(())
 }
 
-/// Tries to store the copies for one target queue of a pending row.
+/// Tries to store the messages of an unfinished fan-out in one of its target queues.
 pub(crate) fn resume<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
@@ -204,7 +205,8 @@ pub(crate) fn first_attempt<S: Store>(
     }
 }
 
-/// The class in which earlier dead letters with the same routing keys wait for a stopped binding.
+/// The routing class, if any, whose outbox holds earlier dead letters with the same routing keys
+/// that wait for a binding's owner to regain permission.
 fn waiting_class<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &Copies,

@@ -1,6 +1,6 @@
 //! Publishes the copies of forward rules and dead-letter exchanges after an entry's commands, in
 //! order and within its work budget. A copy that cannot be stored now moves to an
-//! [outbox](crate::outbox). Events beyond the budget stay in the state, and later entries handle
+//! [outbox](crate::outbox). Messages beyond the budget stay in the state, and later entries handle
 //! them before anything newer.
 
 use std::collections::VecDeque;
@@ -33,14 +33,15 @@ pub(crate) enum Sent {
     HandedOn,
     /// The copy is blocked for now, and may succeed later.
     Blocked(Blocked),
-    /// The copy must wait in the outbox of its class, which an earlier copy may have created.
+    /// The copy must wait in the separate outbox for its routing class, which an earlier copy may
+    /// have created.
     Aside(Blocked, Class),
     /// The copy is dropped for this reason.
     Dropped(&'static str),
 }
 
-/// Retries the due outboxes, then handles the events of this entry and of earlier ones. Always
-/// handles at least one message.
+/// Retries the due outboxes, then publishes the dead letters and forwarded copies that this entry
+/// and earlier ones have triggered. Always handles at least one message.
 pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut copier = Copier::default();
     collect_events(tx, &mut copier.fresh);
@@ -81,8 +82,8 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         }
         match row {
             _ if sent == count => {}
-            // Outboxes take turns, so that a large backlog of one queue does not hold up the
-            // others.
+            // Move the remaining copies to their outbox. Outboxes take turns, so a large backlog of
+            // one queue does not hold up the others.
             _ if tx.version >= OUTBOXES => {
                 postponed = (count - sent) as u64;
                 outbox::push(tx, next.skip_first(sent), Blocked::Unspecified)?;
@@ -102,15 +103,15 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     delete_kept_bodies(tx, until)
 }
 
-/// Moves the recorded events to `fresh`, sorted so that their order does not depend on how they
-/// arose.
+/// Moves the messages that await forwarding to `fresh`, sorted so that their order does not depend
+/// on how they were triggered.
 fn collect_events<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
     fresh.extend(noted);
 }
 
-/// The oldest stored event, with its number.
+/// The oldest stored row of messages that await forwarding, with its number.
 fn oldest_event(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
@@ -119,8 +120,8 @@ fn oldest_event(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
         .transpose()
 }
 
-/// Stores the unhandled events for later entries, behind those already waiting. Entries before
-/// version 6 drop the copies beyond a limit.
+/// Stores the messages that still await forwarding for later entries, behind those already waiting.
+/// Entries before version 6 drop the copies beyond a limit.
 fn store_remaining<S: Store>(
     tx: &mut Tx<'_, S>,
     fresh: VecDeque<Unsent>,
@@ -150,7 +151,8 @@ fn store_remaining<S: Store>(
     Ok(())
 }
 
-/// Deletes the bodies that were kept for waiting messages, once none is waiting.
+/// Deletes the bodies of deleted chunks that were kept for forwarding, once no message awaits
+/// forwarding.
 fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
     if oldest_event(&tx.rows)?.is_some() {
         return Ok(());
@@ -174,16 +176,18 @@ fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), St
 /// Publishes the forwarded copies and dead letters of one log entry.
 #[derive(Default)]
 pub(crate) struct Copier {
-    /// Events of this entry that are not handled yet. A copy can cause more.
+    /// The messages that this entry has yet to forward. Storing a copy can add more, by dropping
+    /// messages from its target.
     fresh: VecDeque<Unsent>,
     /// The body that was read last: consecutive messages mostly share one.
     body: Option<(QueueId, u64, Body)>,
-    /// The staged messages that were read last.
+    /// Caches the most recently read messages of an unfinished fan-out.
     staged: Copies,
 }
 
 impl Copier {
-    /// Copies the first messages of a new event, within the budget. Returns how many it handled.
+    /// Makes the first attempt to forward the messages in `of`, within the work budget. Returns how
+    /// many it handled.
     fn send_new<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
@@ -198,7 +202,8 @@ impl Copier {
         }
         while sent < count && (is_first && sent == 0 || tx.rows.touched() < until) {
             match self.send(tx, of, sent, None, false)? {
-                // Add the copy to the outbox. The next entry moves it to the outbox of its class.
+                // Add the copy to the target's ordinary outbox. The next entry moves it to the
+                // outbox of its routing class.
                 Sent::Aside(..) if !planted(Bug::BlockedCopyDropped) => {
                     return outbox::push(tx, of.clone().skip_first(sent), Blocked::Unspecified)
                         .map(|()| count);

@@ -22,8 +22,8 @@ pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
         let mut outbox: Outbox = row::get(&tx.rows, place)?
             .ok_or_else(|| StoreError("a timer refers to a missing outbox".into()))?;
         if tx.version < OUTBOXES || nth > 0 && tx.rows.touched() >= until {
-            // Keep the old due time, so that this outbox goes before those that have had their
-            // turn.
+            // Keep the old due time, so that this outbox is retried before those that were just
+            // served.
             tx.rows.insert(
                 &key::deadline_outbox(outbox.due_ms, outbox.id, place),
                 Bytes::new(),
@@ -41,8 +41,8 @@ pub(crate) fn retry<S: Store>(tx: &mut Tx<'_, S>, copier: &mut Copier) -> Result
     Ok(())
 }
 
-/// Tries at least one copy, and stops at the first that is blocked. A copy that is blocked because
-/// of its own content is set aside instead.
+/// Retries an outbox's copies in order: tries at least one, and stops at the first that is blocked.
+/// A copy that is blocked by its own content moves to a separate outbox instead.
 fn drain<S: Store>(
     tx: &mut Tx<'_, S>,
     copier: &mut Copier,
@@ -94,8 +94,8 @@ fn drain<S: Store>(
 }
 
 /// Returns whether a purge or deletion of the source has discarded the copies, and the current
-/// owner of their rule. That owner can stand in for a deleted one, whose copies would otherwise
-/// wait forever.
+/// owner of their rule. That user can stand in for a deleted one, whose copies would otherwise wait
+/// forever.
 fn source_status<S: Store>(
     tx: &mut Tx<'_, S>,
     of: &Unsent,

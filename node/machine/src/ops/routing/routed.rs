@@ -91,7 +91,8 @@ pub(crate) fn publish<S: Store>(
     for ((name, id), some) in &queues {
         rules::check_routed(tx, command, *id, name, some.iter().map(|at| before + at))?;
     }
-    // Partitioned queues go first and are never deferred: the reply has to name what is in transit.
+    // Partitioned queues go first and are never left to later entries, because the reply has to
+    // name the messages that are relayed to other partitions.
     let mut queues = Vec::from_iter(queues);
     let mut later = Vec::new();
     let mut partitioned = BTreeSet::new();

@@ -29,7 +29,8 @@ const OVERRUN_FACTOR: u64 = 4;
 const OVERRUN_ENTRIES: u64 = 1024;
 const OVERRUN_BYTES: u64 = 64 << 20;
 
-/// Applies a worker's `Record`. Returns the run, and the number and time of the appended entries.
+/// Applies a worker's journal update. Returns the workflow run, and the first number and the time
+/// of the appended entries.
 pub(in crate::ops) fn record<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: &str,
@@ -85,9 +86,10 @@ pub(in crate::ops) fn record<S: Store>(
     Ok((caller, done))
 }
 
-/// Remembers when a patch was first taken, which tells workers that later runs postdate it.
+/// Remembers when a run first took a patch (a versioned change to the workflow's code), so that
+/// workers can tell which runs started after it.
 fn note_patch<S: Store>(tx: &mut Tx<'_, S>, id: RunId, name: &str) -> Result<(), StoreError> {
-    /// They are part of the queue's row, which must stay small.
+    /// The patches are stored in the queue's row, which must stay small.
     const PATCHES_MAX: usize = 16;
     let since_ms = tx.now_ms;
     if let Some(workflow) = &mut tx.queue(id.queue)?.workflow
@@ -111,8 +113,8 @@ struct Lease {
     token: u64,
 }
 
-/// Checks that the record carries the run's current lease token. Unless the record reports a failed
-/// attempt, also resets the run's counts of failures and consumer deaths.
+/// Checks that a worker's record carries the workflow run's current lease token. Unless the record
+/// reports a failed attempt, also resets the run's counts of failures and consumer deaths.
 fn check_lease_and_reset<S: Store>(
     tx: &mut Tx<'_, S>,
     id: RunId,

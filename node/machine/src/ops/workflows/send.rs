@@ -164,8 +164,8 @@ pub(in crate::ops) fn may_overtake<S: Store>(
     Ok(journal::is_unfinished(&tx.rows, run, cursor)? && is_addressee(tx, run, address)?)
 }
 
-/// Whether the address applies to `run`. A parent cancels only its own child, and not another run
-/// with the same id.
+/// Whether the signal, cancel or resume in `address` applies to `run`. A parent cancels only its
+/// own child, and not another run with the same id.
 fn is_addressee<S: Store>(
     tx: &Tx<'_, S>,
     run: RunId,
@@ -270,7 +270,8 @@ fn send_signal<S: Store>(
             Limits::of(&tx.queue(run.queue)?.settings),
         )?;
     }
-    // Waiting runs can fill the quota, and each may need a signal to finish.
+    // Exempt a small signal from the quota if the run may be waiting for it. Waiting runs can fill
+    // the quota, and each may need a signal to finish.
     let may_be_awaited = header.is_some_and(|it| it.records > 0 && it.unread == 0);
     if !may_be_awaited || signal.size() > SIGNAL_RESERVE_BYTES {
         check_quota(tx, run.queue, &signal, !can_refuse)?;

@@ -133,17 +133,18 @@ pub(crate) fn unmeasured_logs() -> Key {
     Key::table(Table::Garbage).u8(4)
 }
 
-/// How the shard's latest split has ended.
+/// The key of the row that records how the shard's latest split has ended.
 pub(crate) fn split_outcome() -> Key {
     Key::table(Table::Meta).u8(10)
 }
 
-/// Lists the namespaces that have left in a split, until their rows are swept.
+/// The key of the row that lists the namespaces that a split has moved away, until their rows are
+/// deleted.
 pub(crate) fn departure() -> Key {
     Key::table(Table::Garbage).u8(19)
 }
 
-/// Present while the shard is the target of a split.
+/// The key of the row that exists while the shard is the target of a split.
 pub(crate) fn importing() -> Key {
     Key::table(Table::Garbage).u8(20)
 }

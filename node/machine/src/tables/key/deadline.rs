@@ -30,7 +30,7 @@ pub(crate) enum Due {
 }
 
 impl Due {
-    /// The corresponding kind of work step, as the reference model sees it.
+    /// The kind of background work that this deadline causes, as reported to the reference model.
     pub(crate) fn kind(self) -> Kind {
         match self {
             Due::Lease => Kind::Lease,

@@ -26,7 +26,7 @@ pub(crate) fn leading_sub(key: &[u8]) -> Result<SubId, StoreError> {
     super::Fields::of(key.get(..BYTES).unwrap_or_default()).sub()
 }
 
-/// The timer of a status or a bucket.
+/// The key of the timer for a message status or a rate limit bucket.
 pub(crate) fn deadline_of_row(time_ms: u64, due: Due, row: &[u8]) -> Key {
     Key::table(Table::Deadline)
         .u64(time_ms)

@@ -6,8 +6,8 @@ use super::{Due, Fields, Key, QueueId, Table};
 use crate::store::StoreError;
 use crate::tables::row::{Class, Unsent};
 
-/// The key of the outbox for these copies. Each subscription has its own outbox for a target,
-/// because the subscriptions' rules can have different owners.
+/// The key of the outbox for these dead letters or forwarded copies. Each subscription has its own
+/// outbox for a target, because the subscriptions' rules can have different owners.
 pub(crate) fn outbox(of: &Unsent) -> Key {
     outbox_of_class(of, of.class.as_ref())
 }

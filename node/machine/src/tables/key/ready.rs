@@ -1,4 +1,5 @@
-//! Row keys of the indexes of ready runs, which sort in the order of delivery.
+//! Row keys for the indexes of ready runs (ranges of messages), which sort in the order of
+//! delivery.
 
 use super::{Key, SubId, Table};
 
@@ -13,7 +14,7 @@ pub(crate) fn ready_run(id: SubId, priority: u8, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// A ready run of suspected poison messages, which are delivered alone.
+/// The index key of a ready range of suspected poison messages, which are delivered alone.
 pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
     Key::table(Table::ReadyRun)
         .sub(id)
@@ -21,7 +22,7 @@ pub(crate) fn suspect_run(id: SubId, priority: u8, first_position: u64) -> Key {
         .u64(first_position)
 }
 
-/// The start of the ready runs that do not hold suspected poison messages.
+/// The key at which the index of ready ranges begins, after those with suspected poison messages.
 pub(crate) fn non_suspect_runs_start(id: SubId) -> Key {
     Key::table(Table::ReadyRun).sub(id).u8(SUSPECTS + 1)
 }
