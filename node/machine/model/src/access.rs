@@ -19,7 +19,7 @@ impl Sub {
         Order::try_from(self.settings.order).unwrap_or(Order::None)
     }
 
-    /// The rows after the prefix that is known to be done.
+    /// The subscription's messages, without the leading ones that are known to be done.
     pub fn open(&self) -> impl Iterator<Item = &Row> {
         self.rows[self.done_up_to..].iter()
     }
@@ -50,13 +50,13 @@ impl Sub {
         )
     }
 
-    /// The row at a position, if there is one.
+    /// The message's state in this subscription at a position, if there is one.
     pub fn find(&self, position: u64) -> Option<&Row> {
         let index = position.checked_sub(1)?.checked_sub(self.before)?;
         self.rows.get(index as usize)
     }
 
-    /// The row at a position, which must exist.
+    /// The message's state in this subscription at a position, which must exist.
     pub fn row(&self, position: u64) -> &Row {
         &self.rows[(position - 1 - self.before) as usize]
     }
@@ -93,7 +93,7 @@ impl Queue {
         self.before + self.messages.len() as u64 + 1
     }
 
-    /// The position of the next published message. It skips ahead after a data loss.
+    /// The position that the next published message gets. It skips ahead after a data loss.
     pub fn next_given(&self) -> u64 {
         self.next_position().max(self.numbers_from)
     }
@@ -160,7 +160,8 @@ impl Queue {
 
     /// Whether a subscription needs a batch, or retention keeps it.
     pub(crate) fn is_needed(&self, batch: &Together) -> bool {
-        // Without `until_done`, unscanned messages do not keep a batch.
+        // Without `until_done`, messages that a subscription has not scanned do not keep their
+        // batch stored.
         let waits = self.settings.retain.until_done;
         let is_left = |at: At| at != At::Done && (waits || at != At::Unseen);
         let is_open = |position: u64| self.subs.values().any(|sub| is_left(sub.row(position).at));

@@ -9,7 +9,7 @@ use crate::naive::Naive;
 use crate::validate::validate;
 
 impl Naive {
-    /// Adds a command to the audit log, if it names the user who requested it.
+    /// Adds a command to the audit log, if the command names the user who requested it.
     pub(crate) fn record_audit(&mut self, command: &Command, outcome: &Outcome) {
         let (Some(by), Some(op)) = (&command.by, &command.op) else {
             return;
@@ -221,7 +221,8 @@ fn exchange_audit_target(op: &Op) -> Option<(Act, String, String)> {
     })
 }
 
-/// A transaction is audited only if its first write is to a schedule.
+/// The audit record's action, namespace and subject for a transaction whose first write is to a
+/// schedule.
 fn schedule_audit_target(transaction: &Transact) -> Option<(Act, String, String)> {
     let put = transaction.put.first()?;
     let absent = Condition::Version(RequireVersion {
@@ -241,7 +242,8 @@ fn schedule_audit_target(transaction: &Transact) -> Option<(Act, String, String)
     ))
 }
 
-/// A transaction that cancels or resumes a workflow run is audited too.
+/// The audit record's action, namespace and subject for a transaction that cancels or resumes a
+/// workflow run.
 fn run_audit_target(transaction: &Transact) -> Option<(Act, String, String)> {
     transaction.addresses.iter().find_map(|address| {
         let act = match address.kind() {

@@ -49,7 +49,8 @@ impl Naive {
     /// early, the model assigns the same number.
     pub(crate) fn assign_all(&mut self) {
         let mut given: BTreeMap<(u64, u32), u64> = BTreeMap::new();
-        // If a subscription had assignments left over and no step is reported, it assigned none.
+        // If a subscription had assignments left over and the real machine reports no progress for
+        // it, it assigned none.
         given.extend(
             self.unassigned
                 .iter()

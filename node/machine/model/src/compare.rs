@@ -60,7 +60,7 @@ pub fn answers(applied: &Applied, expected: &[Outcome], naive: &Naive) -> Same {
     let [given, expected] = [&applied.effects, &naive.effects].map(|all| view::effects(all));
     let same = given.iter().zip(&expected).take_while(|(a, b)| a == b);
     let same = same.count();
-    // Reports are cut short, so this begins at the difference.
+    // Failure reports are truncated, so show the effects from the first difference on.
     let [given, expected] = [&given, &expected].map(|all| &all[same..all.len().min(same + 2)]);
     check_equal(
         &format!("effects after the first {same}"),
@@ -97,7 +97,7 @@ pub fn note_sweeps(store: &impl Read, naive: &mut Naive) -> Same {
             // meanwhile.
             (1 | 2 | 8 | 9 | 10 | 14..=18, _) | (_, None) => naive.unswept = true,
             (3..=6 | 12 | 13, Some(queue)) => queue.is_unswept = true,
-            // The model itself tracks unfinished scans, detaches and assignments.
+            // The model tracks unfinished scans, detaches and assignments itself.
             (_, Some(_)) => {}
         }
         from = [&key[..], &[0]].concat();
@@ -112,7 +112,7 @@ pub fn deadline(applied: &Applied, naive: &Naive) -> Same {
         return check_equal("the next deadline of an import", &given, &None);
     }
     let expected = view::next_deadline(naive);
-    // The timers of namespaces that have left are still stored, and so is that of their sweep.
+    // After a split, the moved namespaces still have timers, and their deletion has one.
     if naive.splitting.has_departed_rows
         && given.unwrap_or(u64::MAX) <= expected.unwrap_or(u64::MAX)
     {
@@ -309,7 +309,7 @@ fn compare_statuses(
         .map(|row| &*row.id)
         .filter(|id| !id.is_empty())
         .collect();
-    // An unscanned message may turn out to be deleted.
+    // Skip a subscription with unscanned messages, which may already be deleted.
     for id in ids.into_iter().filter(|_| !sub.is_behind()) {
         let found = read::status(store, namespace, (name, sub_name), id).map_err(read_error)?;
         check_equal(
@@ -562,7 +562,7 @@ fn compare_consumers(
     )
 }
 
-/// The model stores plain messages. The machine's own checks verify the compressed sizes.
+/// Clears the bytes saved by compression, which the model lacks. The invariant checks verify them.
 fn without_compressed_sizes(stat: read::Stat) -> read::Stat {
     read::Stat {
         saved_bytes: 0,

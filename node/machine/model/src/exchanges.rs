@@ -108,8 +108,8 @@ fn matches_topic(pattern: &[&str], key: &[&str]) -> bool {
     }
 }
 
-/// The headers that bindings see. Since version 6, those include packed ones and the summary of
-/// deaths.
+/// The headers that bindings can match. Since version 6, they include those packed into another
+/// header's value, and the summary of the dead-letter history.
 pub(crate) fn headers_of(message: &Message, has_outboxes: bool) -> Vec<(&[u8], Option<&[u8]>)> {
     let mut all: Vec<_> = message
         .headers
@@ -466,8 +466,8 @@ impl Naive {
         self.publish_to(namespace, name, &messages, 0)
     }
 
-    /// The indexes, counted from `first`, of the messages that a stopped binding would have routed.
-    /// Fails unless the command tolerates rejections.
+    /// The indexes, counted from `first`, of the messages that would have reached a queue through a
+    /// binding whose owners lack permission. Fails unless the command tolerates rejections.
     fn missed_by_stopped_bindings(
         &self,
         command: &Transact,
@@ -543,8 +543,8 @@ impl Naive {
             self.check_validated(command, queue, indexes)?;
         }
         let tolerates = command.tolerance() == Tolerance::Rejected;
-        // Partitioned queues go first and are never deferred, because the response must report what
-        // is in transit.
+        // Partitioned queues go first and are never left to later entries, because the response
+        // must report the messages that are relayed to other partitions.
         let is_plain =
             |own: &Self, queue: &str| own.queues[&path(namespace, queue)].partitioning.is_none();
         let mut queues = Vec::from_iter(queues);

@@ -21,7 +21,8 @@ impl Unsent {
         self.routed.is_some() && self.dead_letter.is_none()
     }
 
-    /// A pending copy from the same source, with messages already routed to a queue.
+    /// Creates a pending copy with this one's source, for messages that an exchange has already
+    /// routed to `queue`.
     pub(crate) fn routed_to(&self, queue: &str, messages: &[Message]) -> Self {
         Self {
             routed: Some((messages.to_vec(), queue.into())),
@@ -101,7 +102,7 @@ impl Naive {
         }
     }
 
-    /// Retries a pending copy that is already routed.
+    /// Retries a pending copy whose target queue an exchange has already chosen.
     pub(crate) fn retry_routed(&mut self, one: &Unsent) -> CopyResult {
         let (messages, name) = one.routed.clone().expect("it is routed");
         let found = self

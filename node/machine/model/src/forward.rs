@@ -163,7 +163,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Whether a forward rule keeps this queue from getting a schema.
+    /// Whether the queue is the target of a forward rule, and so cannot get a schema.
     pub(crate) fn is_forward_target(&self, namespace: &str, name: &str) -> bool {
         let target = path(namespace, name);
         let neighbours = self
@@ -238,8 +238,8 @@ impl Naive {
         }
     }
 
-    /// After an entry's commands, forwards as many copies as the machine reports, or all without a
-    /// report.
+    /// After an entry's commands, forwards as many copies as the real machine reports, or all of
+    /// them if the model runs alone.
     pub(crate) fn forward_all(&mut self) {
         self.enqueue_given_up();
         self.forwarded.clear();
@@ -316,7 +316,7 @@ impl Naive {
             .queues
             .get(&one.to)
             .filter(|queue| queue.namespace == one.namespace);
-        // A source that this entry has deleted still relays its copies.
+        // A source queue that this entry has deleted still relays its copies to partition 0.
         let has_source = self.queues_at_start.contains(&one.from.0);
         let passes = has_source && self.must_relay_to_first(namespace, to);
         if target.is_none() && !passes {
@@ -345,7 +345,7 @@ impl Naive {
         }
     }
 
-    /// Records a final result.
+    /// Counts and traces the final result of forwarding a copy.
     pub(crate) fn record_result(&mut self, one: &Unsent, sent: &CopyResult) {
         if *sent == CopyResult::Queued {
             return;

@@ -16,26 +16,27 @@ pub struct GivenUp {
 /// A pending copy of a message.
 #[derive(Clone, Debug)]
 pub struct Unsent {
-    /// The source's queue id and subscription number, and the trigger.
+    /// The source's queue id and subscription number, and why the message is forwarded.
     pub(crate) from: (u64, u32, ForwardOn),
     pub(crate) position: u64,
     /// The path of the target queue.
     pub(crate) to: String,
     /// Id of the target queue's namespace.
     pub(crate) namespace: u32,
-    /// The owners of the rule.
+    /// The user ids of the owners of the forward rule or dead-letter exchange.
     pub(crate) owners: Vec<u64>,
     /// The name of the source queue.
     pub(crate) source: String,
     /// The name of the subscription with the rule; empty for a dead-letter exchange.
     pub(crate) subscription: String,
-    /// Size of the original.
+    /// The encoded size of the original message.
     pub(crate) bytes: u64,
     /// Messages that an exchange has already routed, and the queue that still needs them.
     pub(crate) routed: Option<(Vec<message::Message>, String)>,
     /// The target queue, if it could not accept the copy at the first attempt.
     pub(crate) only: Option<String>,
-    /// Some of the routed messages have a shared body.
+    /// Set if some of the routed messages have a shared body, so that they are stored one at a
+    /// time.
     pub(crate) singly: bool,
     /// The copy's class, if it waits in a separate outbox: with copies that are routed the same
     /// way, or with those that a queue rejects as invalid.

@@ -15,10 +15,11 @@ pub(crate) enum Hint {
     OverQuota,
     /// The byte quota rejected the relayed message with this number.
     OverQuotaAt(u64),
-    /// The entry had no budget for relayed messages from this number on, if there were any.
+    /// The entry ran out of work budget for relayed messages from this relay number on, if there
+    /// were any.
     RelayedUpTo(u64),
-    /// Of a relay that bypasses blocked parcels, only these parcels fitted in the quota and the
-    /// entry's budget.
+    /// A relay command tried to bypass blocked parcels, and only these parcels fitted in the quota
+    /// and the entry's budget.
     Overtaken(Vec<u64>),
 }
 
@@ -26,7 +27,8 @@ pub(crate) enum Hint {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Hints {
     steps: Vec<Step>,
-    /// Each command's hint and rolled-back steps. Empty if no command has either.
+    /// For each command, why the machine applied it only in part, and the background work that it
+    /// rolled back. Empty if no command has either.
     commands: Vec<(Option<Hint>, Vec<Step>)>,
 }
 

@@ -20,7 +20,7 @@ pub struct Job {
     pub next: u64,
     /// When the job continues.
     pub due_ms: u64,
-    /// The unprocessed keys among those that were parked when the job began. Keys that were parked
-    /// later may have been skipped.
+    /// The message keys that were parked when the job began, and that it has not processed yet.
+    /// Keys that were parked later may have been skipped.
     pub keys: Vec<Bytes>,
 }

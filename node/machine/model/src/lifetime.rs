@@ -31,7 +31,7 @@ impl Declared {
             && strategies.all(|label| label.value == "at-most-once")
     }
 
-    /// Whether the queue's argument, or else its policy, says to park rejected messages.
+    /// Whether the queue's AMQP argument, or else its policy, says to park rejected messages.
     pub(crate) fn parks_rejects(&self) -> bool {
         let find = |name| self.options.labels.iter().find(|label| label.name == name);
         let setting =

@@ -122,7 +122,8 @@ impl Naive {
         Ok(Reply::Done)
     }
 
-    /// Refills the empty buckets that are due: the one that a step names, or all of them.
+    /// Refills the empty rate limit buckets that are due: the one that the machine reports in
+    /// `step`, or else all of them.
     pub(crate) fn refill(&mut self, step: Option<Step>) {
         for sub in self
             .queues

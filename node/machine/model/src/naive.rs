@@ -65,9 +65,9 @@ pub struct Message {
     /// When it is due.
     pub due_ms: u64,
     /// The TTL, counted from `due_ms`: the message's own, or else the queue's at the time of the
-    /// publish. 0 means none.
+    /// publish. 0 means that it never expires.
     pub ttl_ms: u64,
-    /// No tick has processed its expiry yet.
+    /// Whether no tick has processed the message's expiry yet.
     pub expiry_is_ahead: bool,
     /// A placeholder for a position that a lost message may have had.
     pub is_lost: bool,
@@ -128,7 +128,8 @@ pub struct Row {
     pub id: String,
     /// Its headers.
     pub headers: Vec<message::Header>,
-    /// The tenant that its latest lease counted against; 0 if none.
+    /// The tenant whose rate and concurrency limits the message's latest lease counted against; 0
+    /// if none.
     pub tenant: u64,
     /// The progress that a consumer last reported.
     pub progress: Bytes,
@@ -176,9 +177,10 @@ pub struct Sub {
     pub revision: u64,
     /// Whether delivery is paused.
     pub is_paused: bool,
-    /// Its part in the partitioning of a running queue.
+    /// Whether and how long the subscription waits for its old messages after the queue was
+    /// partitioned.
     pub cut: crate::partitions::Cut,
-    /// A copy of [`Queue::before`].
+    /// The last position used by an earlier queue of the same name. A copy of [`Queue::before`].
     pub before: u64,
     /// The message at position `p` is at index `p - 1 - before`.
     pub rows: Vec<Row>,
@@ -213,7 +215,8 @@ pub struct Sub {
 /// A queue.
 #[derive(Clone, Debug)]
 pub struct Queue {
-    /// When it is next checked for messages from before its partitioning.
+    /// When the newly partitioned queue is next checked for unfinished messages from before its
+    /// partitioning.
     pub cut_check_ms: Option<u64>,
     /// Id of its namespace.
     pub namespace: u32,
@@ -240,7 +243,7 @@ pub struct Queue {
     pub numbers_from: u64,
     /// The stored batches.
     pub batches: Vec<Together>,
-    /// By name.
+    /// The queue's subscriptions, by name.
     pub subs: BTreeMap<String, Sub>,
     /// The highest subscription number used so far.
     pub last_sub: u32,
@@ -318,7 +321,7 @@ pub struct Kept {
     pub expires_ms: Option<u64>,
     /// Whether the entry is counted as an idempotency key rather than an ordinary KV key.
     pub is_record: bool,
-    /// A fan-in or event step wrote it, rather than a client.
+    /// Whether the state machine wrote the entry for a fan-in or event, rather than a client.
     pub is_join: bool,
 }
 
@@ -357,7 +360,7 @@ pub struct Naive {
     pub has_joins: bool,
     /// The id of the user who owns what the current command creates; 0 if none.
     pub(crate) owner: u64,
-    /// By name.
+    /// The queues, by namespace and name.
     pub queues: BTreeMap<String, Queue>,
     /// The tombstones of deleted queues, by name, each with the number of its deletion.
     pub former: BTreeMap<String, (u64, Ends)>,
@@ -367,7 +370,7 @@ pub struct Naive {
     pub former_spaces: BTreeMap<String, (Ends, u64)>,
     /// How many queue tombstones were ever created.
     pub(crate) deletions: u64,
-    /// By name.
+    /// The users, by name.
     pub users: BTreeMap<String, Known>,
     /// Whether there has ever been a user.
     pub had_users: bool,
@@ -379,9 +382,9 @@ pub struct Naive {
     pub(crate) placements: BTreeMap<String, quorate_machine::command::Placement>,
     /// The audit log.
     pub acts: Vec<Recorded>,
-    /// By id.
+    /// The consumer sessions, by id.
     pub consumers: BTreeMap<u64, Consumer>,
-    /// By id.
+    /// The producer sessions, by id.
     pub producers: BTreeMap<u64, Producer>,
     /// The KV.
     pub kv: BTreeMap<String, Kept>,
@@ -390,8 +393,8 @@ pub struct Naive {
     /// Ended consumers whose leases are not released yet, with their queue id, their subscription
     /// number, and whether they died.
     pub leaving: BTreeMap<u64, (u64, u32, bool)>,
-    /// Ended consumers whose subscription was deleted or renumbered before their leases were
-    /// released.
+    /// Ended consumers whose subscription was deleted, or got a new id from a seek or purge, before
+    /// their leases were released.
     pub left_behind: BTreeSet<u64>,
     /// Consumers of deleted subscriptions that have not ended yet.
     pub ending: BTreeMap<u64, Consumer>,
@@ -399,11 +402,11 @@ pub struct Naive {
     pub unassigned: BTreeSet<(u64, u32)>,
     /// Unfinished redrives and discards, by id, as the machine reports them.
     pub jobs: BTreeMap<u64, Job>,
-    /// The pending copies that the current entry created.
+    /// The dead letters and forwarded copies that the current entry created.
     pub given_up: Vec<Unsent>,
     /// The copies that wait to be forwarded.
     pub unsent: VecDeque<Unsent>,
-    /// By id.
+    /// The outboxes of copies that wait for their targets, by id.
     pub outboxes: BTreeMap<u64, crate::outbox::Outbox>,
     /// The outboxes that a tick in the current entry found due.
     pub(crate) due_outboxes: Vec<u64>,
@@ -423,24 +426,25 @@ pub struct Naive {
     pub effects: Vec<Effect>,
     /// The consumers that attached with `once` in the current entry.
     pub attached_once: Vec<u64>,
-    /// The steps that the machine reported and the model has not replayed yet. With `None`, the
-    /// model does all work that is due.
+    /// The steps of background work that the real machine reported and the model has not replayed
+    /// yet. With `None`, the model does all work that is due.
     pub told: Option<Vec<Step>>,
-    /// The steps that the machine rolled back for the current command.
+    /// The steps of background work that the real machine rolled back for the current command.
     pub undone: Vec<Step>,
-    /// The hints and rolled-back steps of the entry's remaining commands.
+    /// For each remaining command of the entry, why the machine applied it only in part, and the
+    /// background work that it rolled back.
     pub(crate) hints: VecDeque<(Option<crate::hints::Hint>, Vec<Step>)>,
-    /// The hint for the current command.
+    /// Why the real machine applied the current command only in part, or not at all.
     pub(crate) hint: Option<crate::hints::Hint>,
     /// The messages in transit between partitions.
     pub transit: crate::partitions::Transit,
-    /// The shard's part in splits.
+    /// The shard's state as the source or target of a split.
     pub splitting: crate::split::Splitting,
     /// The messages whose outcomes workflow runs wait for.
     pub calls: Vec<crate::workflows::Call>,
     /// Step outcomes that have not been sent to their workflow runs yet.
     pub outcomes: Vec<StepOutcome>,
-    /// The first mismatch between the machine's reported steps and the model.
+    /// The first mismatch between the background work that the machine reported and the model's.
     pub wrong: Option<String>,
     /// A subscription has had options, so the machine may have timers that only delete rows.
     pub had_options: bool,
@@ -472,7 +476,8 @@ pub(crate) fn invalid(field: &'static str) -> Refusal {
     }
 }
 
-/// Removes and returns the machine's next reported step, if it satisfies the predicate.
+/// Removes and returns the next step of background work that the machine reported, if it satisfies
+/// the predicate.
 pub(crate) fn take_step(
     told: &mut Option<Vec<Step>>,
     is_one: impl Fn(&Step) -> bool,

@@ -27,7 +27,7 @@ impl Naive {
         answers
     }
 
-    /// Begins an entry of a format version.
+    /// Begins a log entry with this format version and timestamp.
     pub fn begin(&mut self, version: u32, time_ms: u64) {
         self.begin_untrimmed(version, time_ms);
         self.trim_all();

@@ -33,7 +33,7 @@ impl Disposition {
         )
     }
 
-    /// How it left the delivery order, unless it was requeued.
+    /// How the message left the delivery order; `None` if it was requeued.
     pub(crate) fn left(self) -> Option<LeftHow> {
         match self {
             Disposition::Requeued => None,
@@ -61,7 +61,8 @@ impl Row {
 }
 
 impl Sub {
-    /// Whether two messages are in the same order domain.
+    /// Whether two messages are in the same ordering domain, so that neither may overtake the
+    /// other.
     pub(crate) fn share_a_domain(&self, one: &Row, other: &Row) -> bool {
         match self.order() {
             Order::Total => true,
@@ -126,7 +127,7 @@ impl Sub {
         Disposition::Requeued
     }
 
-    /// Whether a message is behind one of these in its domain.
+    /// Whether a message is ordered after one of the messages at `positions`.
     pub(crate) fn is_behind_any(&self, row: &Row, positions: &[u64]) -> bool {
         let is_behind =
             |first: &u64| *first < row.position && self.share_a_domain(self.row(*first), row);

@@ -131,7 +131,7 @@ impl Naive {
         });
     }
 
-    /// After a purge, a queue's pending copies are tried only once more.
+    /// Marks a purged queue's pending copies, so that they are tried only once more.
     pub(crate) fn purge_pending(&mut self, queue: u64) {
         let all = self
             .outboxes
@@ -141,7 +141,8 @@ impl Naive {
             .for_each(|one| one.is_purged = true);
     }
 
-    /// Retries the due outboxes: as many copies as the machine reports, or all without a report.
+    /// Retries the due outboxes: as many copies as the real machine reports, or all of them if the
+    /// model runs alone.
     pub(crate) fn retry_outboxes(&mut self) {
         for (nth, id) in std::mem::take(&mut self.due_outboxes)
             .into_iter()
@@ -243,7 +244,8 @@ impl Naive {
         }
     }
 
-    /// The caller, followed by the earlier owners that still exist.
+    /// The owners of a redeclared binding or exchange: the caller, followed by the earlier owners
+    /// that still exist.
     pub(crate) fn merged_owners(&self, before: &[u64]) -> Vec<u64> {
         let exists = |user: &u64| self.users.values().any(|known| known.id == *user);
         let others = before

@@ -165,7 +165,8 @@ impl Sub {
                 positions.push(row.position);
             }
         }
-        // In a workflow, a key is parked exactly as long as its run is parked.
+        // In a workflow, a key is parked exactly as long as its run is parked, so keys are not
+        // selected separately.
         let of_whole_keys = from == 0 && to == 0 && filter.is_none() && !self.is_workflow;
         let keys = self
             .parked_keys
@@ -183,8 +184,8 @@ impl Sub {
             .collect()
     }
 
-    /// Returns how many messages are ready again, including those that were parked only with their
-    /// keys, whose rows stayed `Ready`.
+    /// Redrives parked messages and keys. Returns how many messages are ready again, including
+    /// those that were parked only with their keys, whose rows stayed `Ready`.
     pub(crate) fn redrive(&mut self, positions: &[u64], mut keys: Vec<Bytes>) -> usize {
         keys.extend(
             positions
@@ -217,7 +218,8 @@ impl Sub {
         true
     }
 
-    /// Returns how many messages were discarded. Only discarding a whole key unparks it.
+    /// Discards parked messages, and returns how many. A key is unparked only if it is in `keys`,
+    /// and so is discarded as a whole.
     fn discard_parked(&mut self, mut positions: Vec<u64>, keys: &[Bytes], end: u64) -> usize {
         positions.extend(
             self.positions_parked_with_keys(keys)
@@ -271,7 +273,7 @@ impl Naive {
         Ok(Reply::Unparked { messages, job })
     }
 
-    /// Continues a job in a tick.
+    /// Continues a redrive or discard job in a tick.
     pub(crate) fn continue_job(&mut self, id: u64) {
         let Some(mut job) = self.jobs.remove(&id) else {
             return self.record_mismatch(format!("there is no job {id}"));
@@ -283,7 +285,8 @@ impl Naive {
         }
     }
 
-    /// Replays the job's steps that the machine reported. Returns how many messages they affected.
+    /// Replays the progress that the machine reported for a redrive or discard job. Returns how
+    /// many messages it affected.
     fn replay_job_steps(&mut self, job: &mut Job) -> u64 {
         let mut messages = 0;
         let is_of_job = |step: &Step| {

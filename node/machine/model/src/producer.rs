@@ -12,7 +12,7 @@ pub struct Producer {
     pub namespace: u32,
     /// Its name.
     pub name: String,
-    /// The holder that opened it last.
+    /// The id of the client that last opened the session.
     pub holder: Bytes,
     /// How many times it was opened.
     pub epoch: u64,

@@ -180,7 +180,8 @@ impl Queue {
             .filter(is_new)
             .map(|at| messages[at].len() as u64)
             .collect();
-        // A relayed message that alone exceeds the limit on bytes would otherwise wait forever.
+        // Admit a relayed message that alone exceeds the queue's byte limit, because it would
+        // otherwise wait forever.
         let is_oversized = |lengths: &[u64]| {
             is_relayed && matches!(lengths, [only] if (1..*only).contains(&self.settings.max_bytes))
         };
@@ -226,7 +227,7 @@ impl Queue {
             self.drop_oldest(told, effects);
         }
         if !fresh.is_empty() {
-            // Only ticks apply retention by age.
+            // Pass the time 0, because only ticks apply retention by age.
             self.retain(0, effects);
         }
         Ok(positions)

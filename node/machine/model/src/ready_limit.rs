@@ -9,7 +9,8 @@ use quorate_machine::work::{Kind, Step};
 use crate::naive::{At, Naive, Queue, Row, Sub, take_step};
 
 impl Queue {
-    /// The length and byte limits that count every message; 0 means none.
+    /// The queue's length and byte limits that count all unfinished messages, not only ready ones.
+    /// 0 means no limit.
     pub(crate) fn total_limits(&self) -> (u64, u64) {
         if self.declared.options.ready_limit.is_some() {
             (0, 0)
@@ -164,8 +165,8 @@ impl Naive {
         .collect()
     }
 
-    /// At the start of an entry, drops as many excess messages as the machine reports, or all
-    /// without a report.
+    /// At the start of an entry, drops as many excess messages as the real machine reports, or all
+    /// of them if the model runs alone.
     pub(crate) fn trim_all(&mut self) {
         let mut steps = Vec::new();
         while let Some(step) = take_step(&mut self.told, |step| {

@@ -1,4 +1,5 @@
-//! The reference model's check that the leader has validated bodies.
+//! The reference model's check that the leader has validated message bodies against their queue's
+//! schema.
 
 use quorate_machine::command::{QueueSettings, Transact};
 use quorate_machine::reply::Refusal;
@@ -17,7 +18,8 @@ pub(crate) fn check_settings(given: &QueueSettings) -> Result<(), Refusal> {
 }
 
 impl Naive {
-    /// Checks a queue that the transaction names, or that gets its messages with these indexes.
+    /// Checks that the leader validated a transaction against a queue's current schema. `routed`
+    /// has the indexes of the messages that are routed to the queue.
     pub(crate) fn check_validated(
         &self,
         command: &Transact,

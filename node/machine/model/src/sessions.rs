@@ -255,16 +255,16 @@ impl Naive {
         if some && steps == 0 {
             self.record_mismatch("nothing was released of what ended consumers hold".into());
         }
-        // A tick also visits consumers whose subscription was deleted. It may run out of budget,
-        // but always visits at least one, so no step means that none is left.
+        // A tick also visits consumers whose subscription was deleted. It always visits at least
+        // one, so if the machine reports none, none is left.
         if steps == 0 {
             self.left_behind.clear();
         }
         self.leaving.is_empty() && self.left_behind.is_empty()
     }
 
-    /// Stops waiting to release the leases of ended consumers whose subscription was deleted or
-    /// renumbered.
+    /// Stops waiting to release the leases of ended consumers whose subscription was deleted, or
+    /// got a new id from a seek or purge.
     pub(crate) fn forget_leaving(&mut self, is_gone: impl Fn((u64, u32)) -> bool) {
         let gone = self
             .leaving

@@ -134,7 +134,8 @@ impl Sub {
         held
     }
 
-    /// Whether such a lease may have existed. Past leases are not recorded exactly.
+    /// Whether a lease with this position and token may ever have existed. Past leases are not
+    /// recorded exactly.
     fn was_leased(&self, position: u64, token: u64) -> bool {
         (1..=self.before + self.rows.len() as u64).contains(&position)
             && (1..=self.last_token).contains(&token)

@@ -1,5 +1,5 @@
-//! Splits in the reference model. It has no rows to copy, so whoever replays both shards hands the
-//! source's [`Splitting::released`] part to the target.
+//! Shard splits in the reference model. The model has no rows to copy, so the test that replays
+//! both shards hands the source's [`Splitting::released`] part to the target.
 
 use std::collections::BTreeSet;
 
@@ -10,34 +10,42 @@ use quorate_terms::partitions::bind;
 use crate::naive::Naive;
 use crate::namespaces::{parts, stored};
 
-/// A shard's part in splits.
+/// A shard's state as the source or target of a split.
 #[derive(Clone, Default)]
 pub struct Splitting {
-    /// The namespaces that the last release took, until they are handed to the target.
+    /// The state of the namespaces that this shard gave up in its last split, until it is handed to
+    /// the target shard.
     pub released: Option<Box<Naive>>,
-    /// The namespaces that the target takes over when it becomes active.
+    /// The state of the namespaces that the target shard takes over when it becomes active.
     pub arriving: Option<Box<Naive>>,
-    /// Set while the shard is a target: the sender and the number of its imports.
+    /// Set while the shard is the target of a split: the sending leader's id, and the number of
+    /// `Import` commands applied.
     pub importing: Option<(u64, u64)>,
-    /// The new namespaces that were placed in the target meanwhile, each with its first number.
+    /// The new namespaces that were placed in the target shard during the import, each with the
+    /// number at which its positions and tokens start.
     pub(crate) placed: Vec<(Placement, u64)>,
-    /// The target of the last split that has ended here.
+    /// The target shard of the last split that has ended in this shard.
     ended: u32,
-    /// What has left the shard. The machine refuses it as moved until it has swept the rows.
+    /// The namespaces that a split has moved away. The machine refuses their commands as `Moved`
+    /// until it has deleted their rows.
     pub(crate) names: BTreeSet<String>,
     consumers: BTreeSet<u64>,
     producers: BTreeSet<u64>,
     parcels: BTreeSet<u64>,
-    /// Whether the machine still has rows of them. Set from its state.
+    /// Whether the real machine still has rows of the namespaces that moved away. Set from its
+    /// state.
     pub has_departed_rows: bool,
-    /// The current entry has made the target active, and so does no background work.
+    /// Whether the current entry has activated the target shard of a split, and so does no
+    /// background work.
     pub(crate) has_just_activated: bool,
-    /// The machine has put the current release off, for its digest or its garbage.
+    /// Whether the real machine has postponed the current `EndSplit`, because the digest differs or
+    /// too much garbage is left.
     pub is_release_postponed: bool,
 }
 
 impl Splitting {
-    /// The machine has swept the rows of the namespaces that have left.
+    /// Forgets the namespaces that a split has moved away. Call once the machine has deleted their
+    /// rows.
     pub fn forget_departed(&mut self) {
         self.names.clear();
         self.consumers.clear();
@@ -113,7 +121,8 @@ impl Naive {
         own.released = Some(released.into());
     }
 
-    /// Checks the placements of a split that begins, and stores those of one that is done.
+    /// When a shard split begins, checks that its namespaces are unchanged. When the split is done,
+    /// stores their new placements.
     pub(crate) fn record_split(&mut self, layout: &Layout) -> Result<(), Refusal> {
         let Some(split) = &layout.split else {
             return Ok(());
@@ -143,7 +152,8 @@ impl Naive {
         split.is_some_and(|split| split.names().any(|moving| moving == stored(name)))
     }
 
-    /// Begins or ends an import, as a data shard's new layout says.
+    /// Starts importing if the new layout makes this shard the target of a split, and activates the
+    /// shard once the layout shows the split as complete.
     pub(crate) fn follow_layout(&mut self) {
         let shard = self.progress.shard;
         let entry = self.layout.shard(shard).filter(|entry| entry.is_active);
@@ -161,7 +171,8 @@ impl Naive {
         }
     }
 
-    /// Becomes the released part of the source, but keeps what belongs to the shard.
+    /// Replaces the target shard's state with the namespaces that the source released. Keeps what
+    /// belongs to the shard itself, such as users and the catalogue.
     fn take_over(&mut self, released: Self) {
         let own = std::mem::replace(self, released);
         self.now_ms = own.now_ms;
@@ -192,7 +203,7 @@ impl Naive {
         }
     }
 
-    /// Keeps either these namespaces or all others.
+    /// Keeps only these namespaces if `keeps` is set, and otherwise only the others.
     fn retain_namespaces(&mut self, names: &BTreeSet<String>, ids: &BTreeSet<u32>, keeps: bool) {
         let by_name = |name: &str| names.contains(stored(name)) == keeps;
         let by_id = |id: &u32| ids.contains(id) == keeps;

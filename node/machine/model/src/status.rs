@@ -10,7 +10,7 @@ use quorate_machine::tables::EventKind;
 use crate::naive::{At, Naive, Queue, Row, Sub};
 use crate::view;
 
-/// A finished message.
+/// The status that is kept for a finished message.
 #[derive(Clone, Debug)]
 pub struct Record {
     /// Its row at the moment it finished.
@@ -70,7 +70,7 @@ impl Sub {
 }
 
 impl Naive {
-    /// At the end of an entry, timestamps the new records and removes the expired ones.
+    /// At the end of an entry, timestamps the new message statuses and removes the expired ones.
     pub(crate) fn timestamp_statuses(&mut self) {
         let now_ms = self.now_ms;
         for sub in self

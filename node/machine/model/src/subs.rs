@@ -119,8 +119,8 @@ impl Queue {
         }
     }
 
-    /// Rebuilds a subscription's rows, and scans from `start` as far as the machine reports, or to
-    /// the end without a report.
+    /// Rebuilds a subscription's rows, and scans from `start` as far as the real machine reports,
+    /// or to the end if the model runs alone.
     fn rescan_from(&self, sub: &mut Sub, start: u64, now_ms: u64, told: &mut Option<Vec<Step>>) {
         self.messages
             .iter()
@@ -199,8 +199,9 @@ impl Queue {
 }
 
 impl Sub {
-    /// Migrates consumers after a seek or purge, revoking their leases: as far as the machine
-    /// reports, or all without a report. Returns the number of steps.
+    /// Moves consumers to the subscription's new id after a seek or purge, revoking their leases:
+    /// as far as the real machine reports, or all if the model runs alone. Returns the number of
+    /// steps replayed.
     pub(crate) fn migrate_consumers(
         &mut self,
         told: &mut Option<Vec<Step>>,
@@ -250,8 +251,8 @@ impl Naive {
             .collect()
     }
 
-    /// Migrates as many of a subscription's consumers as the machine reports, or all without a
-    /// report. Returns the number of steps.
+    /// Moves a subscription's consumers to its new id: as many as the real machine reports, or all
+    /// if the model runs alone. Returns the number of steps replayed.
     pub(crate) fn migrate_sub_consumers(&mut self, queue: u64, sub: u32) -> usize {
         let mut told = self.told.take();
         let mut effects = Vec::new();
@@ -271,7 +272,8 @@ impl Naive {
         };
         let some = is_left(self);
         let mut steps = self.end_reported_consumers();
-        // A step with an unknown subscription id belongs to a later command of the same entry.
+        // A reported step with an unknown subscription id belongs to a later command of the same
+        // entry.
         while let Some(Step {
             queue,
             sub,
@@ -433,8 +435,8 @@ impl Naive {
         let consumers = self.consumers_of(old.queue, old.id);
         let queue = self.queue(&command.namespace, &command.queue)?;
         let position = queue.resolve_start(&command.to, now_ms)?;
-        // A consumer that has not migrated since the previous seek has no new leases, so it keeps
-        // its entry.
+        // A consumer that has not migrated since the previous seek has no new leases, so its list
+        // of leases to revoke stays as it is.
         let mut following = old.following.clone();
         for consumer in &consumers {
             let held = || {

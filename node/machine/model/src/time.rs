@@ -211,13 +211,14 @@ impl Naive {
             self.continue_scan(step);
             scans += 1;
         }
-        // A queue may have expired in this tick.
+        // A tick must advance some pending scan, unless the queues with such scans have expired in
+        // this tick.
         if scans == 0 && self.queues.values().any(|queue| behind.contains(&queue.id)) {
             self.record_mismatch("no subscription looked at what it had not seen".into());
         }
     }
 
-    /// Fires the timers that a step covers. Returns how many are finished.
+    /// Fires the timers that one step of the machine's tick covers. Returns how many are finished.
     fn replay_step(&mut self, step: Step, due: &[Due]) -> usize {
         let is_in = |one: &&Due| {
             (one.time_ms, one.kind, one.queue, one.sub)
@@ -257,7 +258,8 @@ impl Naive {
         some
     }
 
-    /// Removes batches that exceed the age limit, as far as the machine got.
+    /// Removes the batches that exceed the retention's age limit, up to where the machine's `step`
+    /// stopped.
     fn expire_batches(&mut self, step: Step) {
         let Some(queue) = self
             .queues
@@ -310,7 +312,8 @@ impl Naive {
         }
     }
 
-    /// Checks that no subscription gets a second turn while another waits for its first.
+    /// Checks that no subscription's backlog is scanned a second time while another still waits for
+    /// its first scan.
     fn check_scan_fairness(&mut self, of: (u64, u32)) {
         let before = std::mem::take(&mut self.passed_over);
         let subs = self
@@ -401,7 +404,8 @@ impl Naive {
         }
         if due.kind == Kind::Retain {
             let next = queue.next_position();
-            // The range covers the whole queue, so batches within the limits are not an error.
+            // Ignore the error about batches that are within the retention limits, since the range
+            // covers the whole queue.
             let _ = queue.expire_batches(due.time_ms, 0, next, &mut self.effects);
         }
         let Some(sub) = queue

@@ -130,7 +130,8 @@ impl Naive {
         };
         for put in &command.put {
             fields::check_put(put)?;
-            // No generated test is long enough to use up the quota's reserve.
+            // Skip the quota for the node's own writes: no generated test is long enough to use up
+            // the quota's reserve.
             done.versions.push(match command.quota_use {
                 0 => self.write_key(&command.namespace, put, is_continued(&put.key))?,
                 _ => self.put(&command.namespace, put, false, false)?,
@@ -343,7 +344,7 @@ impl Naive {
         let reason = (lease.range.reason as usize)
             .checked_sub(1)
             .and_then(|at| command.reasons.get(at));
-        // A failure that no run waits for parks the message.
+        // If no workflow run waits for a reported failure, the message is parked instead.
         let (outcome, reason) = match &report {
             Some(Err(error)) if !is_awaited => (To::Park.into(), Some(error)),
             _ => (lease.range.outcome, reason),

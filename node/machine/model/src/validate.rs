@@ -109,7 +109,7 @@ fn validate_other_ops(op: &Op) -> Result<(), Refusal> {
             )
         }
         Op::Transact(one) => validate_transaction(one),
-        // The rows of an import are not modelled.
+        // The model does not copy rows between shards, so use the machine's own validation.
         Op::Import(_) | Op::EndSplit(_) => op.validate(),
         Op::PartitionQueue(_) | Op::Relay(_) | Op::TrimRelayed(_) | Op::AvoidPartitions(_) => {
             partitions::validate(op)

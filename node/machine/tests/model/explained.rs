@@ -116,7 +116,8 @@ impl Drainer {
     ) -> Result<(Vec<Obstacle>, Stat), String> {
         let (mut obstacles, stat) =
             read::explain(&self.store, namespace, queue, sub).map_err(|e| e.to_string())?;
-        // An open fan-in blocks no stored message, and partition 0 only holds back the others.
+        // Ignore the obstacles that block nothing here: an incomplete fan-in, and old messages in
+        // partition 0, which hold back only the other partitions.
         obstacles.retain(|one| {
             !matches!(
                 one,

@@ -21,7 +21,7 @@ pub fn default_rules(queue: usize, sub: usize) -> Forward {
     }
 }
 
-/// Rules that target these queues for three of the four events.
+/// Forward rules that target these queues for three of the four reasons to give up on a message.
 fn rules(queues: &[&str], share: usize) -> Forward {
     let to = |event: usize| match (share + event) % 4 {
         3 => String::new(),

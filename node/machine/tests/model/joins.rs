@@ -1,4 +1,4 @@
-//! Generates steps of fan-ins and events.
+//! Generates changes to fan-ins and events.
 
 use proptest::prelude::*;
 use proptest::sample::select;
@@ -8,7 +8,7 @@ use quorate_machine::message::Message;
 
 use crate::ops::QUEUES;
 
-/// A few steps for the queues of the default namespace. They use few names, so that they collide.
+/// A few `Join`s for the queues of the default namespace. They use few names, so that they collide.
 pub fn joins() -> impl Strategy<Value = Vec<Join>> {
     use JoinKind::{Child, Signal, Timeout, Wait};
     let kind = select(&[Child, Child, Child, Timeout, Wait, Wait, Signal, Signal][..]);

@@ -80,7 +80,7 @@ fn snapshot_round_trip(store: &MemoryStore) -> MemoryStore {
 
 #[derive(Clone, Debug)]
 struct Entry {
-    /// Added to the leader's clock, which may also go back.
+    /// How far the leader's clock moves before this entry. It may be negative.
     advance_ms: i64,
     rebuild: bool,
     ops: Vec<Input>,
@@ -105,8 +105,8 @@ fn entry() -> impl Strategy<Value = Entry> {
         })
 }
 
-/// Mostly independent random entries, with occasional runs in which a consumer repeatedly fails all
-/// its leases.
+/// Mostly independent random entries, with occasional stretches in which a consumer repeatedly
+/// fails all its leases.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let setup = prop::array::uniform3(retain::created()).prop_map(|retain| Entry {
         advance_ms: 0,
@@ -185,8 +185,8 @@ fn upgrade() -> impl Strategy<Value = Upgrade> {
     })
 }
 
-/// Two thirds of the valid commands have their batches compressed. The model always gets them
-/// plain.
+/// Encodes an entry, with the batches of two thirds of the valid commands compressed. The model
+/// always gets them plain.
 fn encode_entry(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     let commands = (clock_ms..).zip(ops).map(|(nth, op)| {
         let mut command = Measured::of(op.clone()).expect("it is short");
@@ -205,7 +205,7 @@ fn encode_entry(version: u32, clock_ms: u64, ops: &[Op]) -> Bytes {
     Batch::pack(version, clock_ms, commands.collect())
 }
 
-/// Whether a step belongs to the work that follows an entry's commands.
+/// Whether a step of background work is done after an entry's commands.
 fn is_after_commands(step: &Step) -> bool {
     matches!(
         step.kind,
@@ -274,14 +274,15 @@ impl Machine {
         }
     }
 
-    /// Whether the model needs the machine's steps for this command. With a full budget the machine
-    /// finishes all work, so only ticks and publishes, which may share a chunk, need them.
+    /// Whether the model needs to know which background work the machine did for this command. With
+    /// a full budget the machine finishes all work, so only ticks and publishes, which may share a
+    /// chunk, need them.
     fn needs_steps(&self, op: &Op) -> bool {
         matches!(op, Op::Tick(_) | Op::Publish(_) | Op::Transact(_)) || self.defers_work
     }
 
-    /// Applies an entry to a copy. Returns the steps of its last command, those that the command
-    /// rolled back, and the state after it.
+    /// Applies an entry to a copy of the state. Returns the background work of its last command,
+    /// the work that the command rolled back, and the resulting state.
     fn steps(
         &self,
         clock_ms: u64,
@@ -314,7 +315,7 @@ impl Machine {
         Ok((steps.copied().collect(), applied.undone_by(last), store))
     }
 
-    /// The steps that an entry performs before its commands.
+    /// The background work that an entry performs before its commands.
     fn steps_before_commands(&self, clock_ms: u64) -> Result<Vec<Step>, String> {
         let applied = apply_within(
             &mut self.store.clone(),
@@ -330,8 +331,8 @@ impl Machine {
             .collect())
     }
 
-    /// The steps that follow an entry's commands, such as forwarding and assigning leases. `None`
-    /// if the budget covers everything, so that the model needs no hint.
+    /// The background work that follows an entry's commands, such as forwarding and assigning
+    /// leases. `None` if the budget covers everything, so that the model needs no hint.
     fn steps_after_commands(&self, clock_ms: u64, ops: &[Op]) -> Result<Option<Vec<Step>>, String> {
         let mut store = self.store.clone();
         let applied = apply_within(
@@ -440,15 +441,15 @@ fn run(
         naive.begin(version, clock_ms);
         naive.told = None;
         if let Some(machine) = &mut machine {
-            // Trimming has a smaller budget than its entry, so queues can remain marked as over
-            // their limit.
+            // Dropping excess ready messages has a smaller budget than the entry, so queues can
+            // remain marked as over their limit.
             machine.defers_work |= !naive.over_limit().is_empty();
         }
         let mut ops: Vec<Op> = Vec::new();
         let mut expected: Vec<Outcome> = Vec::new();
         let mut told: Vec<Step> = Vec::new();
         for op in &entry.ops {
-            // A leader proposes nothing that the active version lacks.
+            // Skip the operations that the active format version lacks, as a leader would.
             let is_known = |op: &Op| {
                 (version >= EXCHANGES || op.check_before_exchanges().is_ok())
                     && (version >= OUTBOXES || op.check_before_outboxes().is_ok())

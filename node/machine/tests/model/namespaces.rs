@@ -11,7 +11,7 @@ const NAMES: [&str; 3] = ["shop", "bank", "default"];
 #[derive(Clone, Copy, Debug)]
 pub struct NamespaceChange {
     name: &'static str,
-    /// The base of the quotas, or `None` to delete the namespace.
+    /// The value from which the namespace's quotas are derived, or `None` to delete the namespace.
     most: Option<u64>,
     /// Whether to send the wrong revision.
     stale: bool,
@@ -79,7 +79,8 @@ pub fn into_namespace(mut op: Op) -> Op {
         Op::Reschedule(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Unpark(one) => (&mut one.namespace, vec![&mut one.queue]),
         Op::Transact(one) => {
-            // Parts that name the default namespace's queues would make nearly all of these fail.
+            // Drop the requirements, settles and joins. They name the default namespace's queues,
+            // and would make nearly all transactions in `shop` fail.
             if let [only] = &one.publish[..]
                 && parts(&only.queue).0 == "shop"
             {

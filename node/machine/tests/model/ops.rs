@@ -20,7 +20,8 @@ use crate::subs::{self, Begin, Revision};
 use crate::transact::{self, TransactInput};
 use crate::users::{self, UserChange};
 
-/// The last one is in another namespace: see [`crate::namespaces::into_namespace`].
+/// The queues that histories use. The last one is in another namespace: see
+/// [`crate::namespaces::into_namespace`].
 pub const QUEUES: [&str; 6] = [
     "free",
     "strict",
@@ -151,7 +152,7 @@ pub enum Resume {
     Another,
 }
 
-/// Mostly one of the queues that [`setup`] creates.
+/// Generates the index of a queue, usually one of those that [`setup`] creates.
 pub fn queue() -> impl Strategy<Value = usize> {
     prop_oneof![18 => 0usize..3, 9 => Just(2usize), 3 => 3usize..5, 6 => Just(5usize)]
 }
@@ -352,7 +353,7 @@ fn attach(session: u8, place: Place, credit: u32) -> Op {
         credit,
         session_timeout_ms: 5000,
         name: format!("worker {session}"),
-        // The default, or enough for one message or for a few.
+        // The byte credit is the default, or enough for one message or for a few.
         credit_bytes: [0, 1, 40, 200][usize::from(session) % 4],
         ..Attach::default()
     })

@@ -237,7 +237,7 @@ impl PublishInput {
                 .iter()
                 .map(attributes)
                 .fold(0, |all, one| all | one),
-            // Some queues get the rule 1.
+            // Most publishes claim validation against schema 1, which some queues require.
             rule: u32::from(!first_seq.is_multiple_of(5)),
         })
     }

@@ -296,7 +296,8 @@ impl Defect {
         }
     }
 
-    /// `queue` is the queue that the subscription belongs to.
+    /// Returns the forward rules `good`, with this defect if it concerns them. `queue` is the queue
+    /// that the subscription belongs to.
     pub fn forward(self, good: Forward, queue: &str) -> Forward {
         match self {
             Defect::Forward(0) => Forward {

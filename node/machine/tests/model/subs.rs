@@ -52,8 +52,8 @@ pub fn revision() -> impl Strategy<Value = Revision> {
 }
 
 impl Begin {
-    /// Until the next tick, the model cannot know which obsolete messages the machine still stores.
-    /// In that case this starts at the latest message, where they make no difference.
+    /// Resolves this choice to a start. While the machine may still store obsolete messages that
+    /// the model cannot know of, the start is `Latest`, where they make no difference.
     fn start(self, queue: Option<&Queue>) -> Start {
         let of = |kind: StartKind, at| Start {
             kind: kind.into(),
@@ -309,8 +309,8 @@ pub fn seek(naive: &Naive, place: Place, begin: Begin) -> Op {
     })
 }
 
-/// These cases are rarer than the others: one history has to use a name, delete it and create it
-/// again.
+/// The coverage cases for reused names. They are rarer than the others, because one history has to
+/// use a name, delete it and create it again.
 pub const RECREATION_CASES: [&str; 2] = [
     "a queue goes on under its name",
     "a subscription goes on with the tokens",

@@ -278,7 +278,7 @@ proptest! {
         entries in prop::collection::vec(prop::collection::vec(command(), 1..16), 1..4),
     ) {
         let mut batched = Both::new(order);
-        // Version 2 defers nothing.
+        // Apply the same commands one by one in version 2, which never batches them, and compare.
         let mut singly = batched.store.clone();
         for ops in entries {
             for (op, reply) in ops.iter().zip(batched.entry(&ops).replies) {
@@ -404,7 +404,7 @@ fn byte_quota_counts_earlier_publishes_in_the_same_log_entry() {
         quotas,
     }
     .into()]);
-    // The model has no quota on bytes.
+    // Apply the entry to the machine alone, because the model has no byte quota.
     let applied = apply(
         &mut both.store,
         &pack_entry(FORMAT_VERSION, &[one(), one(), one()]),

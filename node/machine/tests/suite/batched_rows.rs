@@ -138,7 +138,8 @@ impl Load {
     }
 }
 
-/// Each step acknowledges, publishes, and writes one of 10,000 keys whose version it requires.
+/// The average rows accessed by a transaction that acknowledges, publishes, and writes one of
+/// 10,000 keys whose version it requires.
 fn rows_per_transaction(version: u32) -> f64 {
     let mut seq = 0;
     let mut versions = vec![0; KEYS as usize];
@@ -235,7 +236,8 @@ fn per_key_state_migrates_to_paged_storage_while_log_entry_versions_are_mixed() 
     assert!(lane_rows(&load) < 30, "{}", lane_rows(&load));
 }
 
-/// A tenth of the messages wait behind another of their key, and split the runs around them.
+/// With random keys, a tenth of the messages wait behind another of their key, which splits the
+/// stored ranges around them.
 #[test]
 fn message_with_a_random_key_accesses_at_most_5_storage_rows_on_average() {
     let random = |number: u64| {

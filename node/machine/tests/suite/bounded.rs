@@ -13,7 +13,8 @@ use quorate_machine::reply::Reply;
 use quorate_machine::work::Kind;
 use quorate_machine::{MemoryStore, read};
 
-/// An entry finishes the step that it is in when its budget runs out, so it may exceed the budget.
+/// An entry finishes its current piece of work when its budget runs out, so it may exceed the
+/// budget.
 const ROWS_MAX: u64 = ENTRY_ROWS + ENTRY_ROWS / 2;
 const BATCH: u64 = 4096;
 /// With several leases allowed per key, a consumer holds at most 1024 messages.
@@ -372,7 +373,7 @@ fn detached_consumer_gets_no_more_messages_for_its_keys() {
 }
 
 /// A transaction may publish to one queue several times, and each publish may drop messages. The
-/// steps must identify their publish, or the model confuses them.
+/// machine must report which publish dropped them, or the model confuses the publishes.
 #[test]
 fn each_publish_in_a_transaction_reports_dropped_messages() {
     let mut world = World::new();

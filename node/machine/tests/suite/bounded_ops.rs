@@ -401,7 +401,8 @@ fn kafka_style_log_operations_stay_within_the_row_access_limit_per_raft_entry() 
     assert!(ON_LOGS.iter().all(|op| met.contains(op)));
 }
 
-/// These touch only a few rows, whatever the queues hold. Any follow-up work is left to ticks.
+/// The operations that touch only a few rows, whatever the queues hold. Any follow-up work is left
+/// to ticks.
 const FEW_ROWS: [&str; 19] = [
     "AvoidPartitions",
     "PutLayout",
@@ -430,13 +431,13 @@ fn every_operation_has_a_worst_case_test_or_touches_few_rows() {
         .into_iter()
         .map(|(_, op)| op)
         .chain([Op::Tick(Tick {})]);
-    // See `exchanges.rs`.
+    // `exchanges.rs` tests the row limits of these operations.
     let with_bindings = ["Bind", "RemoveExchange", "RemoveQueue"];
     let elsewhere = with_bindings
         .into_iter()
         .chain(ON_PARTITIONS)
         .chain(ON_LOGS)
-        // See `splits.rs`.
+        // `splits.rs` tests the row limits of these operations.
         .chain(["Import", "EndSplit"]);
     let known: BTreeSet<&str> = cases
         .map(|op| op.name())

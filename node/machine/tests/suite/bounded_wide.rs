@@ -20,8 +20,8 @@ use quorate_machine::reply::{Refusal, Reply};
 
 /// The number of ticks to check after each case.
 const TICKS: usize = 30;
-/// The number of those ticks that are always timed. Later ones are timed only from `MANY_ROWS`
-/// rows.
+/// The number of ticks after each case that are always timed. Later ones are timed only if they
+/// touch at least `MANY_ROWS` rows.
 const TICKS_TIMED: usize = 4;
 const MANY_ROWS: u64 = 10_500;
 
@@ -181,8 +181,8 @@ fn with_unscanned_backlog(names: [&str; 3]) -> World {
     world
 }
 
-/// If they stayed, these subscriptions' rows would accumulate over many deleted queues, and one
-/// tick would have to visit them all.
+/// If the rows of pending scans outlived their queues, they would accumulate, and one tick would
+/// have to visit them all.
 #[test]
 fn deleting_a_queue_removes_subscriptions_that_are_still_scanning_its_backlog() {
     let mut world = with_unscanned_backlog(["first", "second", "third"]);

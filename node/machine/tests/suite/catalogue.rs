@@ -80,7 +80,8 @@ fn publish_one(namespace: &str) -> Op {
     .into()
 }
 
-/// Each new operation, valid in this order in any state without a catalogue.
+/// One sample of each catalogue operation. They are valid in this order in any state without a
+/// catalogue.
 pub fn sample_ops() -> Vec<Op> {
     let floor = Floor {
         position: 3,

@@ -169,7 +169,8 @@ fn applying_keyed_filtered_and_routed_batches_does_not_decompress_them() {
         transact(order_batch(EXCHANGES, 0..9)),
     ] {
         let mut store = set_up(queues.clone());
-        // Decompression would notice the damage.
+        // Corrupt the compressed block, so that applying the entry fails if it decompresses
+        // anything.
         let entry = corrupt_checksum(&proposed_entry(&store, [op]));
         let applied = apply(&mut store, &entry).expect("nothing is decompressed");
         assert!(
@@ -382,7 +383,8 @@ fn format_version_5_entries_reject_compression() {
     )));
 }
 
-/// The file is only read, because a newer compressor may write other bytes.
+/// Only decodes the golden file and does not compare encodings, because a newer compressor may
+/// write other bytes.
 #[test]
 fn golden_compressed_entry_still_yields_its_messages() {
     let mut store = set_up([

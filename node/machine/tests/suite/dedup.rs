@@ -265,7 +265,8 @@ fn closing_a_session_deletes_its_state() {
     assert_eq!(world.run(close(epoch)), Ok(Reply::Done));
     assert_eq!(world.run(close(epoch)), Err(Refusal::UnknownProducer));
     world.tick();
-    // The message's chunk and body, and the last id given out.
+    // Only the message's chunk and body rows remain. The last producer id is in a row that already
+    // existed.
     assert_eq!(world.store.len(), queue_alone + 2);
 }
 

@@ -120,7 +120,7 @@ fn dead_letter_is_forwarded_immediately_with_its_cause_in_headers() {
     );
     park(&mut world, got[1], "no such customer");
     world.attach(1, 0);
-    // Both are still parked, so the fourth and fifth messages drop them.
+    // The first two messages are still parked in the queue, so the fourth and fifth push them out.
     world.publish(&["c", "d", "e"]);
     let update = UpdateQueue {
         name: "jobs".into(),

@@ -190,8 +190,8 @@ fn state_written_by_the_legacy_lmdb_release_is_valid_after_upgrade() {
     }
 }
 
-/// Each message status command gets its own entry, because leases are granted only at the end of an
-/// entry.
+/// The sample entries of version 6. Each command for message statuses gets its own entry, because
+/// leases are granted only at the end of an entry.
 fn entries_of_version_6() -> impl Iterator<Item = Vec<Op>> {
     [crate::outbox::sample_ops()]
         .into_iter()

@@ -134,7 +134,7 @@ fn unroutable_dead_letters_keep_their_order_and_do_not_delay_routable_ones() {
             [Warning::CopiesBlocked(to, 2, Blocked::Unroutable)]
         );
         route(name, "upper").into_iter().for_each(|op| both.run(op));
-        // C is routable at once, but must wait for A and B.
+        // The dead letter C is routable at once, but must wait behind A and B.
         publish_letters(&mut both, header, "cd");
         both.wait();
         assert_eq!(

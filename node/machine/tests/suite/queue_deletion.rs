@@ -130,7 +130,7 @@ fn many_expired_leases_are_processed_in_bounded_steps() {
     for _ in 0..MESSAGES {
         world.publish(&["a"]);
     }
-    // Two consumers in turns, so that no two messages share a run.
+    // Lease to two consumers in turns, so that each lease is stored in a row of its own.
     let sessions = [world.attach(1, 0), world.attach(2, 0)];
     for at in 0..MESSAGES {
         for (index, session) in sessions.iter().enumerate() {

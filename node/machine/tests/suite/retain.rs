@@ -487,7 +487,8 @@ fn new_subscription_skips_messages_compacted_away_while_it_is_catching_up() {
             world.tick();
         }
         let stat = late_stat(&world);
-        // Ten were superseded after the subscription had scanned them.
+        // Twenty messages were superseded, ten of them after the subscription had scanned them.
+        // With `until_done`, those ten are still delivered.
         let superseded = if until_done { 10 } else { 20 };
         assert_eq!(
             (stat.length, stat.counts.dropped),

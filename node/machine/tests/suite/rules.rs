@@ -1,4 +1,5 @@
-//! Tests that a queue with a rule takes only what the leader has validated against that rule.
+//! Tests that a queue with a schema accepts only messages that the leader has validated against
+//! that schema.
 
 use std::assert_matches;
 
@@ -31,7 +32,7 @@ fn update(name: &str, queue: QueueSettings) -> Op {
     })
 }
 
-/// The queue `q` has the rule 7, a route and a binding.
+/// A state in which the queue `q` has schema 7, a route and a binding.
 fn start() -> Both {
     let create = CreateQueue {
         name: "q".into(),
@@ -109,7 +110,7 @@ fn batch_must_have_passed_the_current_rule() {
         assert_eq!(both.try_run(publish(rule)), unvalidated());
     }
     both.run(publish(7));
-    // An update that omits the rule keeps it.
+    // An update that omits the schema keeps it.
     both.run(update("q", QueueSettings::default()));
     assert_eq!(both.try_run(publish(0)), unvalidated());
     both.run(update("q", with_schema(8)));

@@ -1,4 +1,5 @@
-//! Tests the two ends of a split. The simulator compares them with the reference model.
+//! Tests the source and the target shard of a split. The simulator compares them with the reference
+//! model.
 
 use bytes::Bytes;
 use quorate_machine::command::{
@@ -36,7 +37,7 @@ pub fn sample_ops() -> Vec<Op> {
     ]
 }
 
-/// Only the target of a split accepts it.
+/// A sample `Import` command. Only the target shard of a split accepts it.
 pub fn sample_import() -> Op {
     let row = ImportedRow {
         key: vec![Table::Body as u8; 21].into(),
@@ -132,7 +133,8 @@ impl Shards {
         self.layout.split.as_ref().expect("set at the start")
     }
 
-    /// Stores the layout with this state, and copies the catalogue to the target.
+    /// Stores the layout with the split in this state, and copies the catalogue to the target
+    /// shard.
     fn record(&mut self, state: SplitState) {
         self.store_layout(state);
         self.sync();

@@ -352,7 +352,8 @@ fn positions_are_not_reused_after_a_queue_tombstone_is_evicted() {
         let stat = read::stat(&world.store, "", name, "").expect("it is there");
         stat.last_position + 1
     };
-    // The oldest queue has the most messages.
+    // Give the oldest deleted queue the most messages, so that merging its tombstone raises the
+    // floor.
     let all: Vec<u64> = (0..TOMBSTONES_MAX).collect();
     for some in all.chunks(1000) {
         let ops = some

@@ -112,7 +112,7 @@ fn trace_records_publisher_consumers_and_outcome() {
     );
     assert_eq!((failed.token, again.attempt), (got[1].token, 2));
     assert!(again.token > leased.token && again.time_ms > leased.time_ms);
-    // The others were never settled, so their leases expired twice.
+    // The other messages were never settled, so their leases expired twice.
     world.advance(2 * LEASE_MS).tick();
     let first = kinds(&trace(&world, 1));
     assert_eq!(

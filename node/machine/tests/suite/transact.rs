@@ -460,7 +460,8 @@ impl<S: Store> Store for ColdBodies<'_, S> {
     }
 }
 
-/// If it did, a follower would have to fetch the bodies of a backlog from its disk.
+/// If a transaction read the bodies, a follower would have to fetch those of a backlog from its
+/// disk.
 #[test]
 fn acking_in_a_transaction_does_not_read_message_bodies() {
     let (mut world, got) = world();

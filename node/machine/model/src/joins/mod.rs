@@ -26,13 +26,14 @@ use crate::partitions::{Parcel, Placing, Way, partition, plain};
 
 const REJECTED: &str = "$rejected-steps";
 
-/// The partition in which a step is applied.
+/// The partition in which a change to a fan-in or event (a step) is applied.
 struct Home {
-    /// As `namespace@partition`.
+    /// The partition's name, as `namespace@partition`.
     namespace: String,
-    /// The step can no longer be rejected.
+    /// Whether the `Join` was already confirmed to the client, so that it can no longer be
+    /// rejected.
     is_accepted: bool,
-    /// The step's transaction both waits for the event and signals it.
+    /// Whether the same transaction both waits for the event and signals it.
     is_paired: bool,
     published: Option<Placed>,
 }
@@ -71,8 +72,8 @@ pub(crate) fn validate(join: &Join) -> Result<(), Refusal> {
     require(join.kind() != JoinKind::Wait || is_timer, "message")
 }
 
-/// Why a step conflicts with its key's record, if it does. `record` is `None` if the value is not a
-/// record.
+/// Why a `Join` conflicts with the stored fan-in or event, if it does. `record` is `None` if the
+/// key's value is neither.
 fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
     let is_fan_in = matches!(join.kind(), JoinKind::Child | JoinKind::Timeout);
     let problem = match record.filter(|record| record.children().is_some() == is_fan_in) {
@@ -96,7 +97,7 @@ fn find_conflict(join: &Join, record: Option<&Record>) -> Option<String> {
 }
 
 impl Naive {
-    /// Applies a transaction's step, or relays it to its home partition.
+    /// Applies a transaction's `Join`, or relays it to the partition that stores its state.
     pub(crate) fn join(
         &mut self,
         namespace: &str,
@@ -121,7 +122,7 @@ impl Naive {
         Ok(())
     }
 
-    /// Applies a step that another partition has relayed.
+    /// Applies a `Join` that another partition has relayed.
     pub(crate) fn receive_join(&mut self, namespace: &str, join: &Join) -> Result<(), Refusal> {
         if join.removes {
             return self.receive_removal(namespace, join);
@@ -189,7 +190,8 @@ impl Naive {
         })
     }
 
-    /// The step's record, or why the step conflicts with it.
+    /// Reads the stored state of the `Join`'s fan-in or event. The error says why the `Join`
+    /// conflicts with it.
     fn record(&self, home: &Home, join: &Join) -> Result<Option<Record>, String> {
         let Some(kept) = self.kv.get(&path(&home.namespace, &join.key)) else {
             return Ok(None);
@@ -263,7 +265,8 @@ impl Naive {
         self.put(&home.namespace, &put, true, needs_quota)
     }
 
-    /// Applies a step to its record. Returns the outcome and the record's new version.
+    /// Applies a `Join` to the KV record of its fan-in or event. Returns the outcome and the
+    /// record's new version.
     fn apply_step(
         &mut self,
         home: &mut Home,
@@ -415,7 +418,7 @@ impl Naive {
         Ok((Record::new(kind, then), JoinOutcome::Kept))
     }
 
-    /// Fires the first timeout that is due at this time.
+    /// Fires the first timeout of a fan-in or event that is due at this time.
     pub(crate) fn time_out_join(&mut self, time_ms: u64) {
         let due = self
             .kv
@@ -483,7 +486,8 @@ impl Naive {
         Ok(Record::new("waiting", then))
     }
 
-    /// Updates a waiter's record when its timer is rescheduled. Returns when the timer is due.
+    /// Updates an event's record when the delayed message that serves as its timer is rescheduled.
+    /// Returns when the timer is due.
     pub(crate) fn move_timeout(
         &mut self,
         command: &Reschedule,

@@ -31,7 +31,7 @@ pub(super) fn with_header(mut message: Message, name: &str, value: &str) -> Mess
 }
 
 impl Naive {
-    /// Publishes a step's message. If the step can no longer be rejected, the message goes to an
+    /// Publishes a join's message. If the `Join` can no longer be rejected, the message goes to an
     /// outbox when its queue rejects it or earlier messages are waiting.
     pub(super) fn publish_join_message(
         &mut self,
@@ -87,8 +87,9 @@ impl Naive {
         positions
     }
 
-    /// Sets a waiter's timer by storing its message as a delayed one in this partition. Returns
-    /// whether the message belongs to another partition, or `None` if no timer is set.
+    /// Sets the timer of a wait for an event, by storing its message as a delayed one in this
+    /// partition. Returns whether the message belongs to another partition, or `None` if no timer
+    /// is set.
     pub(super) fn set_timer(
         &mut self,
         home: &mut Home,

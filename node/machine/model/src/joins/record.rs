@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::naive::Kept;
 
-/// The order in which fields are written.
+/// The order in which the JSON fields of a record are written.
 const FIELDS: [&str; 16] = [
     "count",
     "last",
@@ -42,8 +42,8 @@ impl Record {
         }
     }
 
-    /// Parses a KV value; `None` if it is not a record. A record can publish on timeout only if a
-    /// step wrote it.
+    /// Parses a KV value as a fan-in or event; `None` if it is neither. A record can publish on
+    /// timeout only if the state machine wrote it, rather than a client.
     pub(super) fn of(kept: &Kept) -> Option<Self> {
         let mut record = match serde_json::from_slice(&kept.value).ok()? {
             Value::String(kind) if ["delivered", "relayed"].contains(&kind.as_str()) => {
@@ -71,7 +71,7 @@ impl Record {
         }
     }
 
-    /// The counts of a fan-in.
+    /// The JSON object that tracks a fan-in's children; `None` if this is not a fan-in.
     pub(super) fn children(&self) -> Option<&Value> {
         match self.kind.as_str() {
             "fan_in" | "expired_fan_in" => Some(&self.body),
@@ -98,7 +98,7 @@ impl Record {
 }
 
 impl Kept {
-    /// When the timeout of its fan-in or waiter is due.
+    /// When the fan-in or event stored in this KV entry times out.
     pub(crate) fn join_due_ms(&self) -> Option<u64> {
         let record = self.is_join.then(|| Record::of(self))??;
         record.stored_continuation()["due_ms"]
@@ -131,7 +131,7 @@ pub(super) fn bytes(value: &Value) -> Vec<u8> {
     STANDARD.decode(text(value)).unwrap_or_default()
 }
 
-/// Whether each child is done.
+/// For each child of a fan-in, whether it is done.
 pub(super) fn done_flags(children: &Value) -> Vec<bool> {
     let bits = bytes(&children["done"]);
     let of = children["of"].as_u64().unwrap_or(0) as usize;

@@ -17,7 +17,8 @@ impl Naive {
         self.kv.get(&path(namespace, key)).and_then(Record::of)
     }
 
-    /// Relays a removal to partition 0, unless the key has a value here. Returns whether it did.
+    /// Relays the deletion of a join, or the cancellation of a wait, to partition 0, unless the key
+    /// has a value here. Returns whether it did.
     fn relay_removal(
         &mut self,
         namespace: &str,
@@ -97,7 +98,8 @@ impl Naive {
         self.put(namespace, put, false, true)
     }
 
-    /// Deleting a record leaves its waiter as a delayed message in its own partition.
+    /// Before an event's record is deleted, turns its waiting message into a delayed message in
+    /// that message's own partition, so that the wait still times out.
     fn detach_waiter(&mut self, namespace: &str, put: &Put) -> Result<(), Refusal> {
         let Some(Record { kind, body }) = self.record_at(namespace, &put.key) else {
             return Ok(());

@@ -40,8 +40,8 @@ impl Naive {
             .map(|_| true)
     }
 
-    /// Before a queue gets limits, removes the timers of waiters that belong to other partitions.
-    /// Returns whether all are removed.
+    /// Before a queue gets limits, removes the event timers (delayed messages) that belong to other
+    /// partitions. Returns whether all are removed.
     pub(crate) fn withdraw_timers(
         &mut self,
         namespace: &str,

@@ -1,4 +1,5 @@
-//! A running queue that gets partitions: they wait for the older messages in partition 0.
+//! Keeps the order by key when a running queue is partitioned: the new partitions wait until
+//! partition 0 has finished the older messages.
 
 use quorate_machine::command::{Definition, OnExhausted, Order, Selector};
 use quorate_machine::limits::{CUT_CHECK_MS, CUT_PARKED_MAX};
@@ -8,26 +9,28 @@ use crate::fields::require;
 use crate::naive::{At, Naive, Queue, Sub};
 use crate::namespaces::parts;
 
-/// A subscription's part in the partitioning of its queue.
+/// A subscription's wait for the messages from before its queue was partitioned.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Cut {
-    /// The queue's next position when it was partitioned; 0 once nothing waits.
+    /// The queue's next position when it was partitioned; 0 once no partition waits any more.
     pub position: u64,
-    /// Where the next check begins. Messages before it cannot be redriven.
+    /// The position at which the next check for unfinished old messages begins. Messages before it
+    /// cannot be redriven.
     pub checked: u64,
-    /// Whether this partition is one that waits.
+    /// Whether this partition delivers nothing until partition 0 has finished the old messages.
     pub is_held: bool,
-    /// The next token of partition 0 when the wait ended.
+    /// Partition 0's next lease token when the wait ended. No later lease has a lower one.
     pub token_floor: u64,
 }
 
 impl Sub {
-    /// Whether it grants no leases.
+    /// Whether the subscription grants no leases, because it is paused or waits for partition 0.
     pub fn is_stopped(&self) -> bool {
         self.is_paused || self.cut.is_held
     }
 
-    /// Whether the other partitions have gone past a parked message in the selector's range.
+    /// Whether the selector's range has a parked message from before the partitioning that the
+    /// other partitions no longer wait for.
     pub(crate) fn has_overtaken_parked(&self, selector: &Selector) -> bool {
         let is_selected = |position| {
             position >= selector.from_position
@@ -50,7 +53,8 @@ impl Sub {
         };
     }
 
-    /// The message that the other partitions wait for, as far as one check can tell.
+    /// The first message from before the partitioning that the other partitions wait for. One check
+    /// skips at most `skips_left` parked messages.
     fn first_before_cut(&self, skips_left: &mut u64) -> Option<u64> {
         let unchecked = self.cut.checked..self.cut.position;
         let unfinished = self.open().filter(|row| row.at != At::Done);
@@ -82,7 +86,8 @@ impl Queue {
         Ok(())
     }
 
-    /// A new keyed subscription waits too, while another one does.
+    /// Makes new keyed subscriptions wait for partition 0's old messages too, if an existing
+    /// subscription is still waiting for them.
     pub(super) fn extend_cut(&mut self, before: &Definition) {
         let position = before.subs.iter().map(|sub| sub.cut).max().unwrap_or(0);
         for (name, sub) in &mut self.subs {
@@ -120,14 +125,16 @@ impl Queue {
 }
 
 impl Naive {
-    /// Fires the timer of the queue with this id.
+    /// Fires the timer that checks whether this newly partitioned queue has finished its old
+    /// messages.
     pub(crate) fn check_cut(&mut self, id: u64) {
         let found = self.queues.iter().find(|(_, queue)| queue.id == id);
         let Some(place) = found.map(|(place, _)| place.clone()) else {
             return;
         };
         let (namespace, name) = parts(&place);
-        // A full outbox postpones the release.
+        // Ignore a refusal: if the outbox is full, the next check tells the other partitions to
+        // start.
         let _ = self.atomically(|own| {
             if own.whole_queue(namespace, name)?.release_finished_cuts() {
                 let definition = own.definition(namespace, name);

@@ -14,7 +14,7 @@ use crate::fields::require;
 use crate::naive::{Naive, Space, Sub, invalid};
 use crate::namespaces::{parts, path};
 
-/// The namespace and the name of the queue, if an operation changes one that exists.
+/// The namespace and name of the existing queue that an operation changes, if any.
 fn changed_queue(op: &mut Op) -> Option<(&mut String, &str)> {
     Some(match op {
         Op::DeclareQueue(one) => (&mut one.create.namespace, &one.create.name),
@@ -60,7 +60,8 @@ fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
 }
 
 impl Naive {
-    /// Whether a namespace takes its queues and subscriptions whatever its quotas are.
+    /// Whether this is a partition other than 0, which accepts relayed queues and subscriptions
+    /// regardless of its quotas.
     pub(crate) fn follows_partition_zero(&self, namespace: &str) -> bool {
         let partition = quorate_terms::partitions::split(namespace).1;
         self.version() >= quorate_machine::versions::JOINS && partition > Some(0)

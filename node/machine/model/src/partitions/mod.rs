@@ -28,9 +28,9 @@ use crate::validate::validate as validate_op;
 pub struct Partitioning {
     /// The number of partitions.
     pub count: u32,
-    /// This partition.
+    /// The number of this partition.
     pub own: u32,
-    /// The partition of the next batch that has neither keys nor ids.
+    /// The round-robin position: the partition for the next batch that has neither keys nor ids.
     pub turn: u32,
     /// The queue's id in partition 0.
     pub origin: u64,

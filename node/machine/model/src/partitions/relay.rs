@@ -143,8 +143,8 @@ impl Naive {
         taken
     }
 
-    /// Keeps a deleted queue's markers from before version 7, so that its messages are not received
-    /// twice.
+    /// Keeps a deleted queue's relay progress markers from before version 7, so that its messages
+    /// are not received twice.
     pub(crate) fn keep_older_markers(&mut self, queue: u64, name: &str) {
         for (&(space, id, source, cargo), marker) in &self.transit.markers {
             if self.has_joins && id == queue && cargo == Cargo::Unplaced {
@@ -253,7 +253,8 @@ impl Naive {
         Ok(())
     }
 
-    /// Returns false if the messages are discarded.
+    /// Applies or stores the contents of a relayed parcel. Returns false if its messages are
+    /// discarded.
     fn store_relayed(
         &mut self,
         command: &Relay,
@@ -320,8 +321,8 @@ impl Naive {
             );
             return self.deliver(namespace, name, &decoded).map(|_| true);
         }
-        // Even a queue without priorities accepts them, because the publish can no longer be
-        // rejected.
+        // Even a queue without priorities accepts messages that have one, because their publish can
+        // no longer be rejected.
         self.transit.is_joining = parcel.is_join;
         let address = parcel.address.as_deref().cloned();
         let stored = self.with_address(address, |own| own.publish_to(namespace, name, messages, 0));

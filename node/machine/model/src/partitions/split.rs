@@ -28,11 +28,11 @@ pub(crate) enum Placing {
     /// Messages without a partition, key or id stay in this partition.
     #[default]
     Local,
-    /// Such messages go to the partitions in round-robin order.
+    /// Messages without a partition, key or id go to the partitions in round-robin order.
     Rotating,
     /// Like `Rotating`, for messages that another partition has already accepted.
     Passing,
-    /// All messages stay in this partition.
+    /// The messages were relayed and have reached their partition, so all of them stay here.
     Arrived,
     /// All messages stay in this partition, and may be rejected like a client's publish.
     Chosen,
@@ -86,7 +86,8 @@ impl Naive {
         messages: &[Bytes],
     ) -> Result<Vec<PositionRun>, Refusal> {
         match self.place_unless_full(namespace, name, messages, false) {
-            // Round-robin messages may fit in another partition. The others are rejected again.
+            // This partition is full, so try again: messages placed round-robin may fit in another
+            // one. Any others are rejected again.
             Err(Refusal::QueueFull { .. } | Refusal::LagReached { .. }) if self.has_joins => {
                 self.place_unless_full(namespace, name, messages, true)
             }

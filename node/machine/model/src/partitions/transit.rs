@@ -51,7 +51,7 @@ pub struct Parcel {
     pub messages: Vec<Bytes>,
     /// Whether they are dead letters or forwarded copies.
     pub is_forwarded: bool,
-    /// If an exchange chose their queue: its id in partition 0.
+    /// If an exchange chose the messages' queue: that queue's id in partition 0.
     pub routed_to: Option<u64>,
     /// The partitions that must receive it.
     pub targets: std::ops::Range<u32>,
@@ -92,7 +92,8 @@ pub enum Movement {
         number: u64,
         /// Its content.
         message: Bytes,
-        /// It was an exchange's copy for a queue that has been deleted.
+        /// Whether it was discarded, because an exchange had routed it to a queue that has since
+        /// been deleted.
         is_discarded: bool,
     },
     /// A parcel left its outbox.
@@ -107,15 +108,16 @@ pub enum Movement {
 /// What a shard knows about messages between partitions.
 #[derive(Clone, Debug, Default)]
 pub struct Transit {
-    /// By the number of their first message.
+    /// The parcels that wait to be relayed, by the relay number of their first message.
     pub parcels: BTreeMap<u64, Parcel>,
-    /// The movements of the last entry.
+    /// The parcels and messages that the last entry sent, received or trimmed.
     pub movements: Vec<Movement>,
     pub(super) last_number: u64,
-    /// Keyed by namespace id, queue id (or 0), source partition and cargo.
+    /// How far each outbox of another partition has been received. Keyed by namespace id, queue id
+    /// (or 0), source partition and cargo.
     pub(super) markers: BTreeMap<(u32, u64, u32, Cargo), Marker>,
-    /// How far unplaced messages have been received, by namespace id, source partition and queue
-    /// name.
+    /// How far partition 0 has received the messages for queues that their sender lacks, by
+    /// namespace id, source partition and queue name.
     pub(super) passed: BTreeMap<(u32, u32, String), u64>,
     /// The highest `Relay::floor` received, by namespace id and source partition.
     pub(super) floors: BTreeMap<(u32, u32), u64>,
@@ -129,14 +131,15 @@ pub struct Transit {
     pub(crate) is_joining: bool,
     /// Set while a workflow step is republished, so that its message id is not deduplicated.
     pub(crate) allows_duplicates: bool,
-    /// The partition that relayed the current fan-in or event step, if it still has earlier
-    /// messages to relay to the step's queue.
+    /// The partition that relayed the current `Join`, if it still has earlier messages to relay to
+    /// the join's queue.
     pub(crate) behind: Option<u32>,
     /// The message being published replaces the delayed copy that served as its timeout.
     pub(crate) replaces_timer: bool,
     /// The source of the messages being stored.
     pub(crate) source: Source,
-    /// The workflow address of the message being published.
+    /// Links the message being published to a workflow run, if it is a step, signal, cancel or
+    /// resume.
     pub(crate) address: Option<Address>,
     /// The relay numbers of the messages that the current command has sent.
     pub(crate) span: Option<Span>,
@@ -261,7 +264,8 @@ impl Naive {
 }
 
 impl Transit {
-    /// Keeps the outboxes and markers of some partitions.
+    /// Drops the outboxes and relay progress markers of all partitions except those that the
+    /// predicates accept.
     pub(crate) fn retain(&mut self, has_way: &dyn Fn(&Way) -> bool, has_id: &dyn Fn(&u32) -> bool) {
         self.parcels.retain(|_, parcel| has_way(&parcel.way));
         self.progress_ms.retain(|way, _| has_way(way));

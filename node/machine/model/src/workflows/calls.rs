@@ -40,7 +40,7 @@ fn outcome_of(step: &Address, source: u32, namespace: u32) -> StepOutcome {
     }
 }
 
-/// The partition, workflow and id of a step.
+/// Identifies a workflow step by its caller's partition and workflow, and its own id.
 fn step_of(StepOutcome { caller, entry, .. }: &StepOutcome) -> [String; 3] {
     [&caller.namespace, &caller.workflow, &entry.id].map(String::clone)
 }
@@ -109,7 +109,7 @@ impl Call {
 }
 
 impl Naive {
-    /// Publishes a step's message, and makes its run wait for it.
+    /// Publishes a workflow step's message, and makes the calling run wait for its outcome.
     pub(super) fn publish_step(
         &mut self,
         namespace: &str,
@@ -199,7 +199,8 @@ impl Naive {
         }
     }
 
-    /// After a seek, the steps from `start` on belong to the subscription's new id.
+    /// After a seek, moves the awaited workflow steps from the position `start` on to the
+    /// subscription's new id.
     pub(crate) fn migrate_calls_from(&mut self, queue: u64, before: u32, after: u32, start: u64) {
         for call in &mut self.calls {
             if (call.queue, call.sub) == (queue, before) && call.position >= start {
@@ -213,7 +214,8 @@ impl Naive {
         calls.find(|call| (call.queue, call.sub, call.position) == (queue, sub, position))
     }
 
-    /// Stores what a worker reports with its acknowledgement, if the message is a step.
+    /// Stores the result or failure that a worker reports with its acknowledgement, if the message
+    /// is a workflow step.
     pub(crate) fn report_step(
         &mut self,
         queue: u64,
@@ -226,7 +228,7 @@ impl Naive {
         }
     }
 
-    /// After a purge, only leased steps belong to the subscription's new id.
+    /// After a purge, moves only the leased workflow steps to the subscription's new id.
     pub(crate) fn keep_leased_calls(&mut self, queue: u64, before: u32, after: u32) {
         let mut calls = std::mem::take(&mut self.calls);
         for call in calls
@@ -252,7 +254,8 @@ impl Naive {
         }
     }
 
-    /// Sends the outcomes that the machine reports, or all without a report.
+    /// Sends step outcomes to their workflow runs: those that the real machine reports, or all if
+    /// the model runs alone.
     pub(super) fn send_outcomes(&mut self) {
         if self.told.is_none() {
             for outcome in std::mem::take(&mut self.outcomes) {

@@ -138,7 +138,8 @@ fn compare_run(
         &(unread, run.has_entry(EntryKind::Cancel)),
     )?;
     match state == RunState::Waiting && queue.subs["default"].row(position).attempt == 1 {
-        // A plain release with a delay also looks like a suspension.
+        // A run that was merely released with a delay also counts as waiting, so compare only a
+        // suspended one.
         true => check_equal(&what, &(info.waiting_for, info.wakes_ms), &run.waiting),
         false => Ok(()),
     }

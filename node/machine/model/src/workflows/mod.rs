@@ -44,7 +44,7 @@ pub struct Run {
     pub key: Bytes,
     /// Every journal entry that the run ever had. The index is the entry's number.
     pub entries: Vec<Entry>,
-    /// How many records its workers have made.
+    /// How many `Record` updates its workers have applied to the run.
     pub records: u64,
     /// The ids of its signals, each with the number of its entry and when it may be forgotten.
     pub signal_ids: BTreeMap<String, (u64, u64)>,
@@ -54,7 +54,7 @@ pub struct Run {
     pub ended_ms: Option<u64>,
     /// Whether it can still be read.
     pub retention: Retention,
-    /// The step that started it as a child.
+    /// For a child run: the partition, workflow and id of the parent's step that started it.
     pub called_by: Option<[String; 3]>,
 }
 
@@ -217,7 +217,8 @@ impl Queue {
         self.wake(position, is_urgent);
     }
 
-    /// Only a cancel or a resume ends the backoff after a failure, or redrives a parked run.
+    /// Makes a suspended run ready. With `is_urgent` (a cancel or resume), also ends a backoff
+    /// after a failure, or redrives a parked run.
     fn wake(&mut self, position: u64, is_urgent: bool) {
         let sub = self.default_sub_mut();
         let row = sub.row_mut(position);
@@ -228,7 +229,8 @@ impl Queue {
         }
     }
 
-    /// Ends the runs whose messages were finished without a record.
+    /// Ends the workflow runs whose queue messages were finished without a worker recording an
+    /// ending.
     fn end_finished_runs(&mut self, now_ms: u64) {
         for (position, run) in self
             .runs
@@ -251,7 +253,8 @@ impl Queue {
 }
 
 impl Naive {
-    /// Ends the runs, and collects the outcomes of the steps, whose messages have finished.
+    /// Ends the workflow runs whose messages have finished, and collects the outcomes of finished
+    /// steps.
     pub(crate) fn collect_finished(&mut self) {
         for queue in self.queues.values_mut() {
             queue.end_finished_runs(self.now_ms);

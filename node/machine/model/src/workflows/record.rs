@@ -97,7 +97,8 @@ impl Naive {
 }
 
 impl Run {
-    /// Returns how the lease ends, and with which delay.
+    /// Applies a worker's journal update to its run. Returns how the lease ends, and with which
+    /// delay.
     fn apply_record(
         &mut self,
         record: &Record,

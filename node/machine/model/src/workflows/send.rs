@@ -23,7 +23,8 @@ fn check_unfinished(run: &Run) -> Result<(), Refusal> {
 }
 
 impl Naive {
-    /// Runs `work`, which publishes one message, with this address on it.
+    /// Runs `work`, which publishes one message, with that message linked to a workflow run by
+    /// `address`.
     pub(crate) fn with_address<T>(
         &mut self,
         address: Option<Address>,
@@ -35,7 +36,7 @@ impl Naive {
         result
     }
 
-    /// Publishes the message that has the current address.
+    /// Publishes a workflow step, signal, cancel or resume, as `address` describes.
     pub(crate) fn publish_addressed(
         &mut self,
         namespace: &str,
@@ -213,7 +214,8 @@ impl Naive {
 }
 
 impl Queue {
-    /// Returns false if the run already has a signal with this id.
+    /// Appends a signal to a workflow run's journal. Returns false if the run already has a signal
+    /// with this id.
     fn signal(
         &mut self,
         position: u64,

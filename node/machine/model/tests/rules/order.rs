@@ -19,7 +19,8 @@ fn only_one_message_per_key_is_leased_at_a_time() {
     // message waits until that is settled.
     assert_eq!(world.states("default"), "1r1r1r");
     world.settle_one(one, To::Ack, 1);
-    // Key `a` is free again, so the round-robin gives it to the next consumer.
+    // Key `a` has no lease any more, so the round-robin gives its next message to the next
+    // consumer.
     assert_eq!(world.states("default"), ".21r1r");
     world.settle_one(two, To::Release, 2);
     assert_eq!(world.states("default"), ".11r1r");
@@ -30,7 +31,8 @@ fn consumer_receives_messages_with_the_same_key_up_to_the_per_key_in_flight_limi
     let mut world = World::new(key_order_settings(3));
     world.publish(&keyed_messages("aaaab"));
     let one = world.attach("", 1, 9);
-    // A round assigns 1 and 5 first. Then the held key continues.
+    // The round-robin assigns positions 1 and 5 first. Then the consumer gets more messages of the
+    // key that it holds.
     assert_eq!(
         (world.states("default"), world.assigned()),
         ("111r1".into(), vec![1, 5, 2, 3])

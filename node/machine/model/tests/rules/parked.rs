@@ -94,7 +94,7 @@ fn redriving_one_message_of_a_dead_lettered_key_resumes_delivery_for_the_key() {
     let one = world.attach("", 1, 9);
     world.settle(one, &[(To::Retry, 1, 2)], "");
     assert_eq!(world.states("default"), "ppp");
-    // The first two messages were parked individually.
+    // Only the first two messages were parked individually, rather than with their key.
     assert_eq!(world.unpark(Action::Redrive, select_position(2)), 2);
     assert_eq!(
         (world.states("default"), world.assigned()),
@@ -271,7 +271,8 @@ fn message_explicitly_dead_lettered_by_a_consumer_does_not_block_later_messages(
         (world.states("default"), world.revoked()),
         ("1p11".into(), vec![])
     );
-    // It returns to its place and is delivered at once, without revoking other leases.
+    // The redriven message returns to its place and is delivered at once, without revoking other
+    // leases.
     world.unpark(Action::Redrive, Selector::default());
     assert_eq!(
         (world.states("default"), world.assigned()),

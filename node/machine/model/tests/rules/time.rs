@@ -80,7 +80,8 @@ fn retrying_a_message_past_its_ttl_does_not_revoke_the_leases_of_later_messages(
         (world.states("default"), world.revoked()),
         (".11".into(), vec![])
     );
-    // All three leases end: the second has expired, the third counts its attempt.
+    // The remaining leases expire. The second message is past its TTL, and the third counts a
+    // failed attempt.
     world.tick_after(1000);
     assert_eq!(
         (world.states("default"), world.revoked()),
@@ -216,7 +217,7 @@ fn delayed_message_can_be_rescheduled_or_cancelled() {
         reschedule(&mut world, 3, 10_900),
         Err(Refusal::NotDelayed(3))
     );
-    // A time at or before now makes it due at once, with its full TTL.
+    // Rescheduling to the past makes the message due at once, with its full TTL.
     assert_eq!(reschedule(&mut world, 1, 1), Ok(Reply::Done));
     assert_eq!(world.states("default"), "r.r");
     world.tick_after(99);

@@ -47,7 +47,8 @@ struct Model {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Keys, and whether each has a value.
+    /// Appends a batch: its producer, if any, and for each record its key and whether it has a
+    /// value.
     Append(Option<u64>, Vec<(u8, bool)>),
     /// Resends one of a producer's batches, selected by counting back from its last.
     Repeat(u64, usize),
@@ -363,7 +364,8 @@ impl Model {
         }
     }
 
-    /// A native read includes the batches that a subscription keeps beyond the retention.
+    /// Checks that each key's last stored value is its latest one. The read includes the batches
+    /// that a subscription keeps beyond the retention.
     fn check_no_value_is_stale(&self, world: &World) {
         let page =
             read::messages(&world.store, "", LOG, &Start::default(), 1000).expect("it exists");
@@ -378,7 +380,8 @@ impl Model {
         );
     }
 
-    /// Once nothing holds it back, compaction leaves exactly the latest values.
+    /// Removes whatever holds compaction back, and checks that it then leaves exactly the latest
+    /// values.
     fn finish(&mut self, world: &mut World) {
         let open = Vec::from_iter(
             self.producers
@@ -391,7 +394,7 @@ impl Model {
         if self.subscribed.is_some() {
             self.step(world, &Step::Subscribe);
         }
-        // The last tombstones stay until a record follows.
+        // Append one more record, because the tombstones at the end of a log are not deleted.
         self.append(world, None, &[(0, true)]);
         (0..3).for_each(|_| self.step(world, &Step::Pass(TOMBSTONE_MS)));
         if self.is_compacted {
@@ -449,7 +452,7 @@ proptest! {
         model.finish(world);
     }
 
-    /// Each entry's invariant check recounts the sizes.
+    /// The invariant check after each entry also verifies the log's size counters.
     #[test]
     fn retention_leaves_the_values_after_its_start(retention_bytes in 1..60u64, retention_ms in 0..2u64, steps in collection::vec(step(), 1..60)) {
         let world = &mut World::with_log(LogSettings { retention_bytes, retention_ms, ..compacted_settings() });

@@ -24,7 +24,7 @@ const RETRY_MS: u64 = 3 * LAG_MS;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Keys, and whether each has a large value.
+    /// Appends a batch: for each record, its key and whether it has a large value.
     Append(Vec<(u8, bool)>),
     Work(Vec<Outcome>),
     TakeCopies,
@@ -55,7 +55,8 @@ struct Model {
     latest: BTreeMap<String, (u64, usize)>,
     end: u64,
     unfinished: BTreeSet<u64>,
-    /// The parked records whose copies have yet to be taken, in order.
+    /// The positions of the parked records whose forwarded copies the test has not consumed yet, in
+    /// order.
     copies: Vec<u64>,
     has_quota: bool,
 }
@@ -204,7 +205,8 @@ impl Model {
         world.advance_and_tick(0);
     }
 
-    /// With the quota in place, everything drains and compaction frees what was replaced.
+    /// Checks that, with the quota in place, everything drains and compaction frees the replaced
+    /// records.
     fn finish(&mut self, world: &mut World) {
         self.step(world, &Step::Upgrade);
         world.advance_and_tick(TOMBSTONE_MS);
@@ -235,7 +237,7 @@ impl Model {
             read,
             BTreeSet::from_iter(self.latest.values().map(|it| it.0))
         );
-        // A batch is rewritten once half of it is replaced.
+        // Allow some excess, because a batch is rewritten only once half of it is replaced.
         let live_bytes: usize = self.latest.values().map(|it| it.1).sum();
         let stored_bytes = read::namespace(&world.store, "default")
             .expect("it exists")

@@ -55,7 +55,8 @@ fn with_key(key: &str) -> Message {
     }
 }
 
-/// For the golden files: leaves a cut that is still open.
+/// Samples for the golden files. They leave a newly partitioned queue that still waits for its old
+/// messages.
 pub fn sample_ops() -> Vec<Op> {
     let create = CreateQueue {
         settings: keyed(OnExhausted::Park),
@@ -73,7 +74,7 @@ impl Cluster {
     /// Gives the partition's consumer this credit, and returns what it holds.
     fn held(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
         let mut held = Vec::new();
-        // An attach lists only the leases from before it.
+        // Attach twice, because an attach lists only the leases granted before it.
         self.run(at, attach(&partition_namespace(at), "jobs", credit))
             .ok();
         if let Ok(Reply::Attached(session)) =

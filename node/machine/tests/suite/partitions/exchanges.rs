@@ -279,8 +279,8 @@ fn cross_partition_message_over_the_target_queue_byte_limit_is_still_delivered()
             cluster.routed_transaction(3, &[&[message.clone(), message]]),
         );
         cluster.drain();
-        // A rejecting queue accepts them one at a time, so that its limit still applies
-        // backpressure.
+        // A queue that rejects when full stores the oversized messages one at a time, so that its
+        // limit still applies backpressure.
         let stored = if on_full == OnFull::Reject { 1 } else { 2 };
         assert_eq!(
             cluster.bodies(home, "small"),

@@ -117,7 +117,8 @@ pub fn apply_all(mut each: impl FnMut(&str, &'static str, u64)) {
         )
     });
     let definitions = cluster.relay_of(0, 1, Cargo::Definitions);
-    // An entry applies only some of the definitions, and messages wait until all have arrived.
+    // Repeat the relay once per definition. An entry applies only some of them, and messages wait
+    // until all have arrived.
     definitions
         .parcels
         .iter()

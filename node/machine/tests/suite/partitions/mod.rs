@@ -135,7 +135,7 @@ impl Cluster {
         match self.run(target, relay.clone()) {
             Ok(Reply::Relayed { next, blocked, .. }) => (next, blocked.map(|why| *why)),
             Ok(Reply::Overtaken { next, numbers }) if numbers.is_empty() => (next, None),
-            // The source trims them, and sends what is left.
+            // The source trims the parcels that were delivered out of order, and sends the rest.
             Ok(Reply::Overtaken { numbers, .. }) => {
                 let mut rest = relay.clone();
                 rest.overtakes = false;

@@ -38,7 +38,7 @@ enum Step {
     /// Creates the queue with this many partitions, or raises it to them.
     Partition(&'static str, u32),
     Change(&'static str, Change),
-    /// With `at` unset, the namespace is not bound to a partition.
+    /// Publishes in the partition `at`. If that is `None`, the request names no partition.
     Publish {
         at: Option<u32>,
         queue: &'static str,
@@ -48,9 +48,9 @@ enum Step {
     Resend(u32),
     Transact(Option<u32>, Vec<(&'static str, Vec<Message>)>),
     Joins(u32, Vec<Join>),
-    /// Cancels the step's waiter if the flag is set, and otherwise deletes its record.
+    /// Cancels the `Join`'s wait if the flag is set, and otherwise deletes its record.
     Remove(u32, Join, bool),
-    /// A transaction with these join steps that also deletes the first step's record.
+    /// A transaction with these `Join`s that also deletes the first one's record.
     Reuse(u32, Vec<Join>),
     /// These partitions are down.
     Avoid(BTreeSet<u32>),
@@ -251,7 +251,8 @@ impl Run {
             }
             Step::Transact(at, mut parts) => {
                 let (at, namespace) = entry_point(at);
-                // Partition 0 resolves its exchanges itself; `exchanges` covers that.
+                // Publish by subject instead in partition 0, which resolves exchanges itself.
+                // `exchanges.rs` covers that case.
                 parts
                     .iter_mut()
                     .filter(|(queue, _)| at == 0 && *queue == EXCHANGES)
@@ -566,8 +567,8 @@ impl Run {
         }
     }
 
-    /// Enough rounds for a definition, a join, a message that partition 0 passes on, and its
-    /// arrival.
+    /// Relays and trims everything. Four rounds are enough for a definition, a join, a message that
+    /// partition 0 passes on, and its arrival.
     fn drain(&mut self) {
         for _ in 0..4 {
             self.sendable_relays(usize::MAX)

@@ -180,7 +180,7 @@ fn recreating_a_queue_lost_in_a_partition_0_restore_keeps_the_other_partitions_d
         let backlogs = cluster.backlogs(1);
         let settings = cluster.settings(1);
         cluster.restore_partition_0(backup, 1000);
-        // The queue gets a higher id than it had.
+        // Create another queue first, so that the recreated one gets a higher id than it had.
         cluster.define(plain("other"));
         cluster.define(create(new, 2));
         for at in HEALTHY {

@@ -56,7 +56,7 @@ fn timeout(of: u32, queue: &str) -> Join {
     }
 }
 
-/// A waiter whose message belongs to this partition.
+/// A wait for the event `name`, whose message belongs to `partition`.
 pub fn wait(name: &str, queue: &str, partition: u32) -> Join {
     let key = format!("event/{name}");
     let message = Message {
@@ -158,7 +158,7 @@ pub fn sample_ops() -> Vec<Op> {
     ]
 }
 
-/// Generates a step of one of two fan-ins or three events, with a short timeout.
+/// Generates a `Join` for one of two fan-ins or three events, with a short timeout.
 pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> + Clone {
     let of = prop_oneof![9 => Just(2), 1 => Just(3)];
     let place = (
@@ -214,7 +214,7 @@ fn start() -> Cluster {
 }
 
 impl Cluster {
-    /// Commits one step, and relays everything.
+    /// Commits one `Join` in the partition `at`, and relays everything.
     #[track_caller]
     fn step(&mut self, at: u32, join: Join) -> JoinOutcome {
         let Reply::Transacted(done) = self.ok(at, steps(at, [join])) else {
@@ -572,7 +572,7 @@ fn deletion(at: u32, key: &str) -> Transact {
     }
 }
 
-/// A transaction that deletes the record of a step's fan-in or event, or cancels its waiter.
+/// A transaction that deletes the record of this `Join`'s fan-in or event, or cancels its wait.
 pub fn removal(at: u32, join: &Join, cancels: bool) -> Transact {
     let cancel = Cancel {
         queue: join.queue.clone(),

@@ -23,10 +23,11 @@ use super::{
 use crate::outbox::delete;
 
 const WORKFLOWS: [&str; 2] = ["flow", "child"];
-/// `auto` acknowledges by itself, and skips messages with a subject.
+/// The queues in the histories. `auto` acknowledges automatically, and skips messages with a
+/// subject.
 const QUEUES: [&str; 4] = ["flow", "child", "bank", "auto"];
 
-/// A message for a run, or a step.
+/// A signal, cancel or resume for a workflow run, or a workflow step's message.
 #[derive(Clone, Debug)]
 struct Sent {
     queue: &'static str,
@@ -42,7 +43,7 @@ enum Step {
     Record {
         lease: Index,
         then: Then,
-        /// 1 to 3 make the token, the sequence or `seen` outdated.
+        /// The defect to inject: 1, 2 or 3 makes the token, the sequence or `seen` outdated.
         flaw: u8,
         entries: Vec<Entry>,
         sleep_ms: Option<u64>,
