@@ -123,7 +123,7 @@ impl<'a, S: Store> Digested<'a, S> {
         Ok(last)
     }
 
-    fn touch(&self, bytes: usize) {
+    fn charge_row_access(&self, bytes: usize) {
         self.touched
             .set(self.touched.get() + 1 + (bytes / LONG_ROW_BYTES) as u64);
     }
@@ -145,7 +145,7 @@ impl<'a, S: Store> Digested<'a, S> {
             self.subtract(key, old);
         }
         self.add(key, &value);
-        self.touch(value.len());
+        self.charge_row_access(value.len());
         self.invalidate(key);
         self.save_old_value(key, old);
         self.store.put(key, value)
@@ -193,7 +193,7 @@ impl<'a, S: Store> Digested<'a, S> {
             return Err(corruption_error("has an unexpected value", key));
         }
         self.subtract(key, old);
-        self.touch(old.len());
+        self.charge_row_access(old.len());
         self.invalidate(key);
         self.save_old_value(key, Some(old));
         self.store.delete(key)
@@ -204,7 +204,7 @@ impl<'a, S: Store> Digested<'a, S> {
     /// to the body by then.
     pub(crate) fn forget_body(&mut self, key: &Key) -> Result<(), StoreError> {
         assert!(!(CHECKS_WRITES && is_digested(key)));
-        self.touch(0);
+        self.charge_row_access(0);
         if self.sum_before.is_some() {
             self.undo.forget_body(key);
             return Ok(());
@@ -268,7 +268,7 @@ impl<'a, S: Store> Digested<'a, S> {
 impl<S: Store> Read for Digested<'_, S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let found = self.store.get(key)?;
-        self.touch(found.as_ref().map_or(0, Bytes::len));
+        self.charge_row_access(found.as_ref().map_or(0, Bytes::len));
         Ok(found)
     }
 
@@ -282,13 +282,13 @@ impl<S: Store> Read for Digested<'_, S> {
         } else {
             self.store.first(from, to)?
         };
-        self.touch(found.as_ref().map_or(0, |(_, value)| value.len()));
+        self.charge_row_access(found.as_ref().map_or(0, |(_, value)| value.len()));
         Ok(found)
     }
 
     fn last(&self, from: &[u8], to: &[u8]) -> Result<Option<(Bytes, Bytes)>, StoreError> {
         let found = self.store.last(from, to)?;
-        self.touch(found.as_ref().map_or(0, |(_, value)| value.len()));
+        self.charge_row_access(found.as_ref().map_or(0, |(_, value)| value.len()));
         Ok(found)
     }
 
@@ -297,7 +297,7 @@ impl<S: Store> Read for Digested<'_, S> {
         let memo = memos
             .iter()
             .rfind(|memo| memo.key[..] < *to && *to <= memo.until[..])?;
-        self.touch(0);
+        self.charge_row_access(0);
         Some((memo.key.clone(), memo.value.clone()))
     }
 

@@ -56,7 +56,7 @@ impl Joining {
     }
 
     /// Runs `publish` with this exemption from limits, unless the current one is already wider.
-    pub(crate) fn in_scope<S: Store, T>(
+    pub(crate) fn with_exemption<S: Store, T>(
         self,
         tx: &mut Tx<'_, S>,
         publish: impl FnOnce(&mut Tx<'_, S>) -> T,

@@ -37,11 +37,20 @@ pub fn is_limited(
     ))
 }
 
-pub(crate) fn queue(store: &impl Read, namespace: &str, queue: &str) -> Result<(), Stop> {
+pub(crate) fn check_queue_exists(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+) -> Result<(), Stop> {
     lookup::whole_queue(store, namespace, queue).map(drop)
 }
 
-pub(crate) fn sub(store: &impl Read, namespace: &str, queue: &str, sub: &str) -> Result<(), Stop> {
+pub(crate) fn check_sub_exists(
+    store: &impl Read,
+    namespace: &str,
+    queue: &str,
+    sub: &str,
+) -> Result<(), Stop> {
     let (queue, _) = lookup::whole_queue(store, namespace, queue)?;
     lookup::sub(store, queue, sub).map(drop)
 }
@@ -63,7 +72,7 @@ fn current_session(store: &impl Read, producer: u64, epoch: u64) -> Result<Optio
     Ok(Some(row))
 }
 
-pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
+pub(crate) fn check_publish(store: &impl Read, command: &Publish) -> Result<(), Stop> {
     let (queue, partitions) = lookup::whole_queue(store, &command.namespace, &command.queue)?;
     let session = current_session(store, command.producer, command.epoch)?;
     // A resent batch gets its receipts even if the queue is full.
@@ -73,7 +82,7 @@ pub(crate) fn publish(store: &impl Read, command: &Publish) -> Result<(), Stop> 
     check_capacity(store, queue, command.attributes, &command.lengths)
 }
 
-pub(crate) fn transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
+pub(crate) fn check_transact(store: &impl Read, command: &Transact) -> Result<(), Stop> {
     let row = current_session(store, command.producer, command.epoch)?;
     let is_known =
         row.is_some() && receipts::stored(store, command.producer, command.seq)?.is_some();

@@ -265,7 +265,7 @@ pub enum Refusal {
     #[error("the schema or the routes of {0:?} changed during the request")]
     Unvalidated(String),
     /// A message body violates its queue's schema. Only the leader's service reports this.
-    #[error("the body{} does not match the schema of {queue:?}: {}{problem}", of_message(*.index), prefix(.pointer))]
+    #[error("the body{} does not match the schema of {queue:?}: {}{problem}", message_index_phrase(*.index), pointer_prefix(.pointer))]
     SchemaViolation {
         /// The queue.
         queue: String,
@@ -498,11 +498,11 @@ fn describe_limit(what: &str) -> &str {
     }
 }
 
-fn of_message(index: Option<u32>) -> String {
+fn message_index_phrase(index: Option<u32>) -> String {
     index.map_or_else(String::new, |index| format!(" of message {index}"))
 }
 
-fn prefix(pointer: &str) -> String {
+fn pointer_prefix(pointer: &str) -> String {
     match pointer {
         "" => String::new(),
         _ => format!("{pointer}: "),

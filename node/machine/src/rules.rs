@@ -32,7 +32,7 @@ pub(crate) fn check_settings(queue: &QueueSettings) -> Result<(), Refusal> {
 }
 
 /// If these queue settings have a schema, records that the namespace has had a queue with one.
-pub(crate) fn note<S: Store>(
+pub(crate) fn record_schema_use<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     settings: &QueueSettings,

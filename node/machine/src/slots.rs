@@ -155,15 +155,15 @@ impl<T: Header> Slots<T> {
 
     /// Commits the changes since [`Slots::begin`].
     pub(crate) fn commit(&mut self) {
-        self.end(|_, _| {});
+        self.drain_undo_log(|_, _| {});
     }
 
     /// Rolls back the changes since [`Slots::begin`].
     pub(crate) fn roll_back(&mut self) {
-        self.end(|row, before| *row = before);
+        self.drain_undo_log(|row, before| *row = before);
     }
 
-    fn end(&mut self, each: impl Fn(&mut Option<T>, Option<T>)) {
+    fn drain_undo_log(&mut self, each: impl Fn(&mut Option<T>, Option<T>)) {
         self.is_begun = false;
         while let Some((id, before)) = self.undo.pop() {
             if let Some(slot) = self.slots.get_mut(&id) {

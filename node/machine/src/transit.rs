@@ -148,7 +148,7 @@ pub(crate) fn push<S: Store>(
 ) -> Result<u64, StoreError> {
     let place = key::transit(namespace, &to);
     let new = Transit {
-        progress_ms: progress_ms(tx),
+        progress_ms: progress_timestamp_ms(tx),
         ..to
     };
     let mut outbox = row::get(&tx.rows, &place)?.unwrap_or(new);
@@ -211,7 +211,7 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
         outbox.bytes = outbox
             .bytes
             .saturating_sub(lengths.into_iter().map(u64::from).sum());
-        outbox.progress_ms = progress_ms(tx);
+        outbox.progress_ms = progress_timestamp_ms(tx);
         match outbox.messages {
             0 => tx.rows.delete(&place)?,
             _ => tx.put_message(&place, &outbox)?,
@@ -242,6 +242,6 @@ pub(crate) fn trim<S: Store>(tx: &mut Tx<'_, S>, command: &TrimRelayed) -> Done 
     Ok(Reply::Done)
 }
 
-fn progress_ms<S: Store>(tx: &Tx<'_, S>) -> u64 {
+fn progress_timestamp_ms<S: Store>(tx: &Tx<'_, S>) -> u64 {
     if tx.version >= JOINS { tx.now_ms } else { 0 }
 }

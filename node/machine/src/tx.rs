@@ -111,7 +111,7 @@ impl<'a, S: Store> Tx<'a, S> {
         let old = rows.get(&key::now())?;
         rows.charge_rows(1); // the format counts this read twice
         let before_ms = old.as_deref().map_or(Ok(0), row::to_u64)?;
-        let role = Role::of_last_garbage(rows.last_garbage()?)?;
+        let role = Role::from_last_garbage_row(rows.last_garbage()?)?;
         let now_ms = if planted(Bug::TimeGoesBack) {
             time_ms
         } else if role.is_importing() && !planted(Bug::ImporterUsesOwnClock) {

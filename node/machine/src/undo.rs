@@ -24,13 +24,16 @@ pub(crate) struct Undo {
 impl Undo {
     /// Saves the old value of a row that is about to be written.
     pub(crate) fn save_old_value(&mut self, key: &[u8], old: Option<&[u8]>) {
-        let row = (self.copy(key), old.map(|old| self.copy(old)));
+        let row = (
+            self.append_to_buffer(key),
+            old.map(|old| self.append_to_buffer(old)),
+        );
         self.rows.push(row);
     }
 
     /// Schedules a body for deletion on commit.
     pub(crate) fn forget_body(&mut self, key: &[u8]) {
-        let key = self.copy(key);
+        let key = self.append_to_buffer(key);
         self.bodies.push(key);
     }
 
@@ -59,7 +62,7 @@ impl Undo {
         Ok(())
     }
 
-    fn copy(&mut self, bytes: &[u8]) -> Range<usize> {
+    fn append_to_buffer(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
         start..self.bytes.len()

@@ -248,7 +248,7 @@ impl Naive {
         if let Some(layout) = &command.layout {
             self.layout = layout.clone();
             self.progress.complete = command.revision;
-            self.follow_layout();
+            self.update_import_role();
         }
         Ok(Reply::Done)
     }

@@ -152,7 +152,7 @@ impl Naive {
         Ok((copy, visited))
     }
 
-    pub(crate) fn dead_letter(
+    pub(crate) fn send_dead_letter(
         &mut self,
         one: &Unsent,
         to: &DeadLetter,
@@ -199,7 +199,7 @@ impl Naive {
         };
         if let Some(sent) = self
             .has_outboxes
-            .then(|| self.must_wait(one, &copy, why))
+            .then(|| self.wait_result_if_blocked(one, &copy, why))
             .flatten()
         {
             return sent;
@@ -267,7 +267,12 @@ impl Naive {
 
     /// Decides whether a dead letter must wait. It waits in the outbox of its routing class, unless
     /// the cause blocks every class.
-    fn must_wait(&mut self, one: &Unsent, copy: &Message, why: Blocked) -> Option<CopyResult> {
+    fn wait_result_if_blocked(
+        &mut self,
+        one: &Unsent,
+        copy: &Message,
+        why: Blocked,
+    ) -> Option<CopyResult> {
         let namespace = parts(&one.to).0;
         let name = copy.exchange().to_string();
         let leads_on = self.topology(namespace).is_ok_and(|all| {

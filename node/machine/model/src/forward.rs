@@ -290,7 +290,7 @@ impl Naive {
     pub(crate) fn send(&mut self, one: &Unsent, owners: &[u64]) -> CopyResult {
         let sent = match &one.dead_letter {
             _ if one.routed.is_some() => self.retry_routed(one),
-            Some(to) => self.dead_letter(one, to, owners),
+            Some(to) => self.send_dead_letter(one, to, owners),
             None => self.send_by_rule(one, owners),
         };
         if sent != CopyResult::Queued && !one.is_published() {

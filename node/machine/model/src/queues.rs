@@ -22,8 +22,11 @@ const TOMBSTONES_MAX: usize = 100_000;
 impl Naive {
     pub(crate) fn create_queue(&mut self, command: &CreateQueue) -> Outcome {
         let space = self.space(&command.namespace)?;
-        let settings =
-            validate::sub_settings(&command.queue, &command.settings, command.filter.as_ref())?;
+        let settings = validate::resolve_sub_settings(
+            &command.queue,
+            &command.settings,
+            command.filter.as_ref(),
+        )?;
         let queue = fields::resolve_queue_settings(&command.queue)?;
         let filter = fields::resolve_filter(command.filter.as_ref())?;
         if queue.priorities && settings.order() != Order::None {
@@ -53,7 +56,7 @@ impl Naive {
         let is_target = self.is_forward_target(&command.namespace, &command.name);
         fields::require(queue.rule() == 0 || !is_target, "schema_id")?;
         let held = self.held_in(&command.namespace, space.id);
-        if !self.follows_partition_zero(&command.namespace) {
+        if !self.is_exempt_from_definition_quotas(&command.namespace) {
             check("queues", held.queues + 1, space.quotas.queues)?;
             check(
                 "subscriptions",
@@ -133,7 +136,7 @@ impl Naive {
             return Err(invalid("retain"));
         }
         fields::require(settings.workflow() == queue.settings.workflow(), "workflow")?;
-        validate::queue_settings(&settings)?;
+        validate::check_workflow_settings(&settings)?;
         let gains_schema = queue.settings.rule() == 0 && settings.rule() != 0;
         fields::require(!gains_schema || !is_target, "schema_id")?;
         fields::check_routes(&command.routes)?;

@@ -154,14 +154,14 @@ impl Naive {
 
     /// Starts importing if the new layout makes this shard the target of a split, and activates the
     /// shard once the layout shows the split as complete.
-    pub(crate) fn follow_layout(&mut self) {
+    pub(crate) fn update_import_role(&mut self) {
         let shard = self.progress.shard;
         let entry = self.layout.shard(shard).filter(|entry| entry.is_active);
         match self.splitting.importing {
             None if self.layout.is_split_target(shard) => self.splitting.importing = Some((0, 0)),
             Some((_, count)) if entry.is_some_and(|it| (1..=count).contains(&it.imports)) => {
                 match self.splitting.arriving.take() {
-                    Some(arriving) => self.take_over(*arriving),
+                    Some(arriving) => self.adopt_released_namespaces(*arriving),
                     None => {
                         self.wrong = Some("a target is active, but nothing was released".into())
                     }
@@ -173,7 +173,7 @@ impl Naive {
 
     /// Replaces the target shard's state with the namespaces that the source released. Keeps what
     /// belongs to the shard itself, such as users and the catalogue.
-    fn take_over(&mut self, released: Self) {
+    fn adopt_released_namespaces(&mut self, released: Self) {
         let own = std::mem::replace(self, released);
         self.now_ms = own.now_ms;
         self.users = own.users;

@@ -15,7 +15,7 @@ use quorate_machine::work::{Kind, Step};
 use crate::event::Event;
 use crate::naive::{At, Consumer, Message, Naive, Queue, Row, Sub, invalid, take_step};
 use crate::namespaces::check;
-use crate::workflows::validate::sub_settings;
+use crate::workflows::validate::resolve_sub_settings;
 use crate::{fields, filter};
 
 /// The most subscriptions per queue.
@@ -313,7 +313,8 @@ impl Naive {
         let space = self.space(&command.namespace)?;
         let held = self.held_in(&command.namespace, space.id).subscriptions;
         let queue = self.queue(&command.namespace, &command.queue)?;
-        let settings = sub_settings(&queue.settings, &command.settings, command.filter.as_ref())?;
+        let settings =
+            resolve_sub_settings(&queue.settings, &command.settings, command.filter.as_ref())?;
         let filter = fields::resolve_filter(command.filter.as_ref())?;
         if let Some(known) = queue.subs.get(&command.name) {
             if known.settings != settings
@@ -328,7 +329,7 @@ impl Naive {
             });
         }
         self.check_forward_targets(&command.namespace, &command.forward)?;
-        let has_quota = !self.follows_partition_zero(&command.namespace);
+        let has_quota = !self.is_exempt_from_definition_quotas(&command.namespace);
         let queue = self.queue(&command.namespace, &command.queue)?;
         fields::require(!queue.settings.workflow(), "name")?;
         if queue.settings.priorities && settings.order() != Order::None {
@@ -367,7 +368,7 @@ impl Naive {
         let queue = self.queue(&command.namespace, &command.queue)?;
         let of_queue = queue.settings;
         let sub = queue.sub(&command.name)?;
-        let settings = sub_settings(&of_queue, &command.settings, command.filter.as_ref())?;
+        let settings = resolve_sub_settings(&of_queue, &command.settings, command.filter.as_ref())?;
         let filter = fields::resolve_filter(command.filter.as_ref())?;
         fields::check_revision(command.revision, sub.revision)?;
         if settings.order != sub.settings.order {

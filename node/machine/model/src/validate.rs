@@ -25,11 +25,14 @@ pub(crate) fn validate(op: &Op) -> Result<(), Refusal> {
     match op {
         Op::CreateQueue(one) => {
             check_names(&one.namespace, &[("name", &one.name)])?;
-            let settings =
-                workflows::validate::sub_settings(&one.queue, &one.settings, one.filter.as_ref())?;
+            let settings = workflows::validate::resolve_sub_settings(
+                &one.queue,
+                &one.settings,
+                one.filter.as_ref(),
+            )?;
             let queue = fields::resolve_queue_settings(&one.queue)?;
             check_filter(one.filter.as_ref())?;
-            workflows::validate::queue_settings(&queue)?;
+            workflows::validate::check_workflow_settings(&queue)?;
             forward::check(&one.forward, &one.name)?;
             require(
                 !queue.priorities || settings.order() == Order::None,
@@ -262,7 +265,7 @@ fn validate_transaction(one: &Transact) -> Result<(), Refusal> {
     }
     one.put.iter().try_for_each(fields::check_put)?;
     one.joins.iter().try_for_each(crate::joins::validate)?;
-    workflows::validate::transaction(one)?;
+    workflows::validate::check_workflow_parts(one)?;
     require(
         one.reports.windows(2).all(|pair| pair[0].nth < pair[1].nth),
         "report",

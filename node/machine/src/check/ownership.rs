@@ -74,13 +74,13 @@ pub fn check_import(source: &impl Read, target: &impl Read, split: &Split) -> Re
             "the source has the row {expected:02x?}, and the target {found:02x?}"
         ));
     }
-    let [expected, found] = [summary(source)?, summary(target)?];
+    let [expected, found] = [time_and_id_counters(source)?, time_and_id_counters(target)?];
     ensure(expected == found, || {
         format!("the source's time and counters are {expected:?}, and the target's {found:?}")
     })
 }
 
-fn summary(store: &impl Read) -> Result<[u64; 6], String> {
+fn time_and_id_counters(store: &impl Read) -> Result<[u64; 6], String> {
     let ids: Ids = row::get(store, &key::ids())
         .map_err(failed)?
         .unwrap_or_default();

@@ -33,7 +33,7 @@ operations! {
     1 CreateQueue {
         reply: QueueCreated = Reply::QueueCreated { settings, created, created_at_ms, queue }
             => QueueCreated { settings, created, created_at_ms, queue },
-        validate: validate::create_queue(c),
+        validate: validate::check_create_queue(c),
         precheck: Ok(()),
         apply: ops::create_queue(tx, &c),
         weight: SMALL,
@@ -43,7 +43,7 @@ operations! {
     /// Deletes a queue and its messages.
     2 DeleteQueue {
         reply: () = Reply::Done => (),
-        validate: validate::queue(&c.namespace, "name", &c.name),
+        validate: validate::check_queue_path(&c.namespace, "name", &c.name),
         precheck: Ok(()),
         apply: ops::delete_queue(tx, &c),
         weight: WHOLE_ENTRY,
@@ -53,7 +53,7 @@ operations! {
     /// Opens or resumes a producer session, fencing its previous holder.
     3 OpenProducer {
         reply: ProducerOpened = Reply::ProducerOpened(opened) => opened,
-        validate: validate::open_producer(c),
+        validate: validate::check_open_producer(c),
         precheck: Ok(()),
         apply: ops::open_producer(tx, &c),
         weight: SMALL,
@@ -73,8 +73,8 @@ operations! {
     /// Appends messages to a queue.
     5 Publish {
         reply: Vec<PositionRun> = Reply::Published { positions } | Reply::Relaying { positions, .. } => positions,
-        validate: validate::publish(c),
-        precheck: precheck::publish(store, c),
+        validate: validate::check_publish(c),
+        precheck: precheck::check_publish(store, c),
         apply: ops::publish(tx, c),
         weight: weight::batch(c.lengths.len(), c.attributes),
         audit: None,
@@ -83,8 +83,8 @@ operations! {
     /// Opens or resumes a consumer session.
     6 Attach {
         reply: Attached = Reply::Attached(attached) => attached,
-        validate: validate::attach(c),
-        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.subscription),
+        validate: validate::check_attach(c),
+        precheck: precheck::check_sub_exists(store, &c.namespace, &c.queue, &c.subscription),
         apply: ops::attach(tx, c),
         weight: SMALL,
         audit: None,
@@ -93,7 +93,7 @@ operations! {
     /// Replaces a consumer's credit.
     7 Credit {
         reply: () = Reply::Done => (),
-        validate: validate::credit(c),
+        validate: validate::check_credit(c),
         precheck: Ok(()),
         apply: ops::credit(tx, c),
         weight: SMALL,
@@ -113,7 +113,7 @@ operations! {
     /// Acknowledges, returns or extends leases.
     9 Settle {
         reply: Settled = Reply::Settled(settled) => settled,
-        validate: validate::settle(c),
+        validate: validate::check_settle(c),
         precheck: Ok(()),
         apply: ops::settle(tx, &c),
         weight: c.ranges.iter().map(weight::range).sum(),
@@ -141,8 +141,8 @@ operations! {
     /// Changes a queue's settings.
     12 UpdateQueue {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::update_queue(c),
-        precheck: precheck::queue(store, &c.namespace, &c.name),
+        validate: validate::check_update_queue(c),
+        precheck: precheck::check_queue_exists(store, &c.namespace, &c.name),
         apply: ops::update_queue(tx, &c),
         weight: INCREMENTAL,
         audit: acts::queue_event(Act::UpdateQueue, &c.namespace, &c.name),
@@ -151,8 +151,8 @@ operations! {
     /// Removes the messages of a queue that are not leased.
     13 Purge {
         reply: () = Reply::Done => (),
-        validate: validate::queue(&c.namespace, "name", &c.name),
-        precheck: precheck::queue(store, &c.namespace, &c.name),
+        validate: validate::check_queue_path(&c.namespace, "name", &c.name),
+        precheck: precheck::check_queue_exists(store, &c.namespace, &c.name),
         apply: ops::purge(tx, &c),
         weight: WHOLE_ENTRY,
         audit: acts::queue_event(Act::PurgeQueue, &c.namespace, &c.name),
@@ -161,8 +161,8 @@ operations! {
     /// Adds a subscription to a queue.
     14 CreateSub {
         reply: SubCreated = Reply::SubCreated { settings, created } => SubCreated { settings, created },
-        validate: validate::create_sub(c),
-        precheck: precheck::queue(store, &c.namespace, &c.queue),
+        validate: validate::check_create_sub(c),
+        precheck: precheck::check_queue_exists(store, &c.namespace, &c.queue),
         apply: ops::create_sub(tx, &c),
         weight: INCREMENTAL,
         audit: acts::sub_event(Act::CreateSubscription, &c.namespace, &c.queue, &c.name),
@@ -171,8 +171,8 @@ operations! {
     /// Changes a subscription's settings.
     15 UpdateSub {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::update_sub(c),
-        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        validate: validate::check_update_sub(c),
+        precheck: precheck::check_sub_exists(store, &c.namespace, &c.queue, &c.name),
         apply: ops::update_sub(tx, &c),
         weight: SMALL,
         audit: acts::sub_event(Act::UpdateSubscription, &c.namespace, &c.queue, &c.name),
@@ -181,7 +181,7 @@ operations! {
     /// Deletes a subscription and its progress.
     16 DeleteSub {
         reply: () = Reply::Done => (),
-        validate: validate::sub(&c.namespace, &c.queue, "name", &c.name),
+        validate: validate::check_sub_path(&c.namespace, &c.queue, "name", &c.name),
         precheck: Ok(()),
         apply: ops::delete_sub(tx, &c),
         weight: WHOLE_ENTRY,
@@ -191,8 +191,8 @@ operations! {
     /// Pauses or resumes a subscription.
     17 Pause {
         reply: () = Reply::Done => (),
-        validate: validate::sub(&c.namespace, &c.queue, "name", &c.name),
-        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        validate: validate::check_sub_path(&c.namespace, &c.queue, "name", &c.name),
+        precheck: precheck::check_sub_exists(store, &c.namespace, &c.queue, &c.name),
         apply: ops::pause(tx, &c),
         weight: SMALL,
         audit: acts::pause_event(c),
@@ -201,8 +201,8 @@ operations! {
     /// Moves a subscription to another position.
     18 Seek {
         reply: u64 = Reply::Sought { position } => position,
-        validate: validate::seek(c),
-        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.name),
+        validate: validate::check_seek(c),
+        precheck: precheck::check_sub_exists(store, &c.namespace, &c.queue, &c.name),
         apply: ops::seek(tx, &c),
         weight: INCREMENTAL,
         audit: acts::sub_event(Act::SeekSubscription, &c.namespace, &c.queue, &c.name),
@@ -211,8 +211,8 @@ operations! {
     /// Cancels a delayed message, or changes its delivery time.
     19 Reschedule {
         reply: () = Reply::Done => (),
-        validate: validate::reschedule(c),
-        precheck: precheck::queue(store, &c.namespace, &c.queue),
+        validate: validate::check_reschedule(c),
+        precheck: precheck::check_queue_exists(store, &c.namespace, &c.queue),
         apply: ops::reschedule(tx, &c),
         weight: SMALL,
         audit: acts::queue_event(Act::RescheduleMessage, &c.namespace, &c.queue),
@@ -221,8 +221,8 @@ operations! {
     /// Redrives or discards parked messages.
     20 Unpark {
         reply: Unparked = Reply::Unparked { messages, job } => Unparked { messages, job },
-        validate: validate::unpark(c),
-        precheck: precheck::sub(store, &c.namespace, &c.queue, &c.subscription),
+        validate: validate::check_unpark(c),
+        precheck: precheck::check_sub_exists(store, &c.namespace, &c.queue, &c.subscription),
         apply: ops::unpark(tx, &c),
         weight: INCREMENTAL,
         audit: acts::unpark_event(c),
@@ -231,8 +231,8 @@ operations! {
     /// Settles, publishes and writes keys, all or nothing.
     21 Transact {
         reply: Transacted = Reply::Transacted(done) => done,
-        validate: validate::transact(c),
-        precheck: precheck::transact(store, c),
+        validate: validate::check_transact(c),
+        precheck: precheck::check_transact(store, c),
         apply: ops::transact(tx, &c),
         weight: weight::transaction(c),
         audit: acts::schedule_event(c).or_else(|| acts::workflow_run_event(c)),
@@ -250,7 +250,7 @@ operations! {
     /// Creates, changes or deletes a user.
     23 PutUser {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::put_user(c),
+        validate: validate::check_put_user(c),
         precheck: Ok(()),
         apply: ops::put_user(tx, c),
         weight: SMALL,
@@ -260,7 +260,7 @@ operations! {
     /// Creates, changes or deletes a namespace.
     24 PutNamespace {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::put_namespace(c),
+        validate: validate::check_put_namespace(c),
         precheck: Ok(()),
         apply: ops::put_namespace(tx, &c),
         weight: SMALL,
@@ -270,7 +270,7 @@ operations! {
     /// Records an administrative action that is not an operation itself.
     25 RecordAudit {
         reply: () = Reply::Done => (),
-        validate: validate::record_audit(c),
+        validate: validate::check_record_audit(c),
         precheck: Ok(()),
         apply: Ok(Reply::Done),
         weight: SMALL,
@@ -289,7 +289,7 @@ operations! {
     /// Creates a queue with options, or renews it.
     27 DeclareQueue {
         reply: () = Reply::Done => (),
-        validate: validate::declare_queue(c),
+        validate: validate::check_declare_queue(c),
         precheck: Ok(()),
         apply: ops::declare_queue(tx, &c),
         weight: SMALL,
@@ -299,7 +299,7 @@ operations! {
     /// Keeps an unused queue from expiring.
     28 RenewQueue {
         reply: () = Reply::Done => (),
-        validate: validate::queue(&c.namespace, "name", &c.name),
+        validate: validate::check_queue_path(&c.namespace, "name", &c.name),
         precheck: Ok(()),
         apply: ops::renew_queue(tx, &c),
         weight: SMALL,
@@ -309,7 +309,7 @@ operations! {
     /// Deletes a queue if it is unused or empty.
     29 RemoveQueue {
         reply: () = Reply::Done => (),
-        validate: validate::queue(&c.namespace, "name", &c.name),
+        validate: validate::check_queue_path(&c.namespace, "name", &c.name),
         precheck: Ok(()),
         apply: ops::remove_queue(tx, &c),
         weight: WHOLE_ENTRY,
@@ -319,7 +319,7 @@ operations! {
     /// Creates an exchange.
     30 DeclareExchange {
         reply: () = Reply::Done => (),
-        validate: validate::declare_exchange(c),
+        validate: validate::check_declare_exchange(c),
         precheck: Ok(()),
         apply: ops::declare_exchange(tx, &c),
         weight: SMALL,
@@ -330,7 +330,7 @@ operations! {
     /// be repeated.
     31 RemoveExchange {
         reply: bool = Reply::ExchangeRemoved { is_gone } => is_gone,
-        validate: validate::queue(&c.namespace, "name", &c.name),
+        validate: validate::check_queue_path(&c.namespace, "name", &c.name),
         precheck: Ok(()),
         apply: ops::remove_exchange(tx, &c),
         weight: 2 * WHOLE_ENTRY,
@@ -340,7 +340,7 @@ operations! {
     /// Adds or removes a binding.
     32 Bind {
         reply: () = Reply::Done => (),
-        validate: validate::bind(c),
+        validate: validate::check_bind(c),
         precheck: Ok(()),
         apply: ops::bind(tx, &c),
         weight: INCREMENTAL,
@@ -350,7 +350,7 @@ operations! {
     /// Sets a subscription's limits, and how long it keeps the status of finished messages.
     33 SetSubOptions {
         reply: () = Reply::Done => (),
-        validate: validate::set_sub_options(c),
+        validate: validate::check_set_sub_options(c),
         precheck: Ok(()),
         apply: ops::set_sub_options(tx, c),
         weight: SMALL,
@@ -360,7 +360,7 @@ operations! {
     /// Replaces the catalogue's list of nodes and shards.
     34 PutLayout {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::layout(&c.layout),
+        validate: validate::check_layout(&c.layout),
         precheck: Ok(()),
         apply: ops::put_layout(tx, c),
         weight: INCREMENTAL,
@@ -370,7 +370,7 @@ operations! {
     /// Creates a namespace in a data shard.
     35 PlaceNamespace {
         reply: u64 = Reply::Updated { revision } => revision,
-        validate: validate::place_namespace(c),
+        validate: validate::check_place_namespace(c),
         precheck: Ok(()),
         apply: ops::place_namespace(tx, &c),
         weight: INCREMENTAL,
@@ -379,7 +379,7 @@ operations! {
     }
     /// Completes or abandons the deletion of a namespace in a data shard.
     36 ClosePlacement {
-        validate: validate::close_placement(c),
+        validate: validate::check_close_placement(c),
         precheck: Ok(()),
         apply: ops::close_placement(tx, &c),
         weight: SMALL,
@@ -388,7 +388,7 @@ operations! {
     }
     /// Updates a copy of the catalogue.
     37 SyncCatalogue {
-        validate: validate::sync_catalogue(c),
+        validate: validate::check_sync_catalogue(c),
         precheck: Ok(()),
         apply: ops::sync_catalogue(tx, c),
         weight: INCREMENTAL + 2 * SMALL * c.records() as u64,
@@ -397,7 +397,7 @@ operations! {
     }
     /// Creates a partitioned queue, or raises the number of a queue's partitions.
     38 PartitionQueue {
-        validate: validate::partition_queue(c),
+        validate: validate::check_partition_queue(c),
         precheck: Ok(()),
         apply: ops::partition_queue(tx, &c),
         weight: INCREMENTAL,
@@ -410,7 +410,7 @@ operations! {
     }
     /// Accepts messages or queue definitions that another partition relays.
     39 Relay {
-        validate: validate::relay(c),
+        validate: validate::check_relay(c),
         precheck: Ok(()),
         apply: ops::relay(tx, &c),
         weight: weight::relay(c),
@@ -419,7 +419,7 @@ operations! {
     }
     /// Deletes the parcels (relayed batches) that their target partitions have accepted.
     40 TrimRelayed {
-        validate: validate::trim_relayed(c),
+        validate: validate::check_trim_relayed(c),
         precheck: Ok(()),
         apply: transit::trim(tx, &c),
         weight: SMALL * c.numbers.len() as u64,
@@ -429,7 +429,7 @@ operations! {
     /// Creates a log queue.
     41 CreateLog {
         reply: () = Reply::Done => (),
-        validate: validate::create_log(c),
+        validate: validate::check_create_log(c),
         precheck: Ok(()),
         apply: ops::create_log(tx, &c),
         weight: INCREMENTAL,
@@ -439,7 +439,7 @@ operations! {
     /// Changes a log queue's settings.
     42 UpdateLog {
         reply: () = Reply::Done => (),
-        validate: validate::update_log(c),
+        validate: validate::check_update_log(c),
         precheck: Ok(()),
         apply: ops::update_log(tx, &c),
         weight: INCREMENTAL,
@@ -449,7 +449,7 @@ operations! {
     /// Appends a batch to one partition.
     43 Append {
         reply: Appended = Reply::Appended(appended) => appended,
-        validate: validate::append(c),
+        validate: validate::check_append(c),
         precheck: Ok(()),
         apply: ops::append_batch(tx, &c),
         weight: weight::append(c),
@@ -459,7 +459,7 @@ operations! {
     /// Begins, commits or aborts a Kafka transaction in one partition.
     44 Mark {
         reply: () = Reply::Done => (),
-        validate: validate::mark(c),
+        validate: validate::check_mark(c),
         precheck: Ok(()),
         apply: ops::mark(tx, &c),
         weight: INCREMENTAL / 2,
@@ -469,7 +469,7 @@ operations! {
     /// Deletes the start of a log queue. The reply is the log's new first offset.
     45 TrimLog {
         reply: u64 = Reply::Sought { position } => position,
-        validate: validate::queue(&c.namespace, "queue", &c.queue),
+        validate: validate::check_queue_path(&c.namespace, "queue", &c.queue),
         precheck: Ok(()),
         apply: ops::trim_log(tx, &c),
         weight: INCREMENTAL,
@@ -478,7 +478,7 @@ operations! {
     }
     /// Sets the partitions that are skipped when a message has no key.
     46 AvoidPartitions {
-        validate: validate::avoid_partitions(c),
+        validate: validate::check_avoid_partitions(c),
         precheck: Ok(()),
         apply: ops::avoid_partitions(tx, c),
         weight: SMALL,
@@ -487,7 +487,7 @@ operations! {
     }
     /// Stores copied rows in the target shard of a split.
     47 Import {
-        validate: validate::import(c),
+        validate: validate::check_import(c),
         precheck: Ok(()),
         apply: split::import(tx, c),
         weight: INCREMENTAL + 4 * c.rows.len() as u64,
@@ -496,7 +496,7 @@ operations! {
     }
     /// In the source shard of a split, hands over the namespaces or aborts the split.
     48 EndSplit {
-        validate: validate::end_split(c),
+        validate: validate::check_end_split(c),
         precheck: Ok(()),
         apply: split::end(tx, &c),
         weight: WHOLE_ENTRY,

@@ -11,7 +11,7 @@ use crate::tables::{Key, key};
 use crate::tx::Tx;
 
 /// Removes the bindings to a queue or an exchange that is deleted.
-pub(crate) fn bindings_to<S: Store>(
+pub(crate) fn remove_bindings_to<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     to_exchange: bool,
@@ -22,24 +22,24 @@ pub(crate) fn bindings_to<S: Store>(
         &key::bindings_to(namespace, to_exchange, name),
         binding_limit(tx.version, TARGET_BINDINGS_MAX),
     )?;
-    bindings(tx, namespace, all.into_iter().map(|(_, row)| row).collect())
+    remove_bindings(tx, namespace, all.into_iter().map(|(_, row)| row).collect())
 }
 
 /// Removes bindings by the keys of their rows.
-pub(crate) fn bindings<S: Store>(
+pub(crate) fn remove_bindings<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     mut rows: Vec<Bytes>,
 ) -> Result<(), StoreError> {
     while let Some(row) = rows.pop() {
-        let Some(source) = binding(tx, namespace, &Key::read(&row)?)? else {
+        let Some(source) = remove_binding(tx, namespace, &Key::read(&row)?)? else {
             continue;
         };
         let others = key::bindings_from(namespace, &source);
         if find(&tx.rows, namespace, &source)?.is_some_and(|row| row.exchange.auto_delete)
             && tx.rows.first(&others, &others.end())?.is_none()
         {
-            exchange(tx, namespace, &source)?;
+            remove_exchange(tx, namespace, &source)?;
             rows.extend(
                 rows_under(
                     &tx.rows,
@@ -55,7 +55,7 @@ pub(crate) fn bindings<S: Store>(
 }
 
 /// Removes one binding and nothing else. Returns the name of its source exchange.
-pub(crate) fn binding<S: Store>(
+pub(crate) fn remove_binding<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     row: &Key,
@@ -84,7 +84,7 @@ pub(crate) fn binding<S: Store>(
 }
 
 /// Removes an exchange, but not its bindings.
-pub(crate) fn exchange<S: Store>(
+pub(crate) fn remove_exchange<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     name: &str,

@@ -157,7 +157,7 @@ fn index_next_messages<S: Store>(
     size::add(tx.queue(id)?, &chunk, &info);
     mark_removed(tx, id, &replaced)?;
     if is_expired && to == chunk.end() {
-        chunks::collect(tx, id, &chunk)?;
+        chunks::delete_or_compact(tx, id, &chunk)?;
     } else if log.size.is_some() && to == chunk.end() {
         // The chunk is now indexed, so it counts towards the retention limit.
         sweep::after_publish(tx, id, &[])?;

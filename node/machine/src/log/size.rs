@@ -54,7 +54,7 @@ pub(crate) fn schedule_upgrade<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), Store
 
 /// Starts measuring the size of each log queue from the key `at` on, within the work budget.
 /// Returns true if none is left.
-pub(crate) fn upgrade<S: Store>(
+pub(crate) fn start_measuring_logs<S: Store>(
     tx: &mut Tx<'_, S>,
     at: &mut Option<Key>,
     until: u64,

@@ -65,7 +65,7 @@ pub(super) fn write<S: Store>(
     let version = counts.last_version;
     let size = |value: &[u8]| (put.key.len() + value.len()) as u64;
     if let Some(old) = &old {
-        uncount(&mut counts, &put.key, old);
+        subtract_from_usage(&mut counts, &put.key, old);
         joins::index_rows(namespace, name, old)
             .iter()
             .try_for_each(|row| tx.rows.remove(row, &[]))?;
@@ -176,7 +176,7 @@ fn check_reserve(before: &Namespace, after: &Namespace) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn uncount(counts: &mut Namespace, key: &str, old: &Value) {
+fn subtract_from_usage(counts: &mut Namespace, key: &str, old: &Value) {
     let (keys, bytes) = counts.kv_counters(old.is_record);
     *keys = keys.saturating_sub(1);
     *bytes = bytes.saturating_sub((key.len() + old.value.len()) as u64);
@@ -189,7 +189,7 @@ pub(super) fn expire<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<(), Sto
     let key = key::kv(namespace, KvKey::stored(&name)?);
     let old: Value = row::get(&tx.rows, &key)?
         .ok_or_else(|| StoreError(format!("key {name:?} has an expiry but no record")))?;
-    uncount(tx.namespace(namespace)?, &name, &old);
+    subtract_from_usage(tx.namespace(namespace)?, &name, &old);
     for row in joins::index_rows(namespace, KvKey::stored(&name)?, &old) {
         tx.rows.remove(&row, &[])?;
     }

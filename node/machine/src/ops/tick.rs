@@ -208,7 +208,7 @@ fn check_cut<S: Store>(tx: &mut Tx<'_, S>, row: &[u8]) -> Result<Option<Part>, S
         return Ok(None);
     }
     tx.rows.delete(&Key::read(row)?)?;
-    super::partitioned::cut::check(tx, queue)?;
+    super::partitioned::cut::release_if_drained(tx, queue)?;
     Ok(Some(Part {
         queue: queue.queue,
         ..Part::single(0)

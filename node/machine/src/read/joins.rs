@@ -74,7 +74,7 @@ pub fn step_outboxes(store: &impl Read, namespace: &str) -> Result<Vec<Outbound>
 /// the fields that decide whether its queue accepts it. If `removes` is set, the check assumes that
 /// the transaction deletes the join's record first.
 pub fn check_join(store: &impl Read, namespace: &str, join: &Join) -> Result<(), ReadError> {
-    crate::validate::join(&Join {
+    crate::validate::check_join(&Join {
         removes: false,
         ..join.clone()
     })?;

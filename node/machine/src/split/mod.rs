@@ -15,7 +15,7 @@ use quorate_simpoint::{Bug, planted};
 
 pub use copier::Copier;
 pub(crate) use source::{end, schedule_sweep, stop_serving, sweep};
-pub(crate) use target::{follow_layout, import};
+pub(crate) use target::{import, update_import_role};
 
 use crate::command::{Op, SplitOutcome};
 use crate::store::{Read, Store, StoreError};
@@ -61,7 +61,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    pub(crate) fn of_last_garbage(last: Option<(Bytes, Bytes)>) -> Result<Self, StoreError> {
+    pub(crate) fn from_last_garbage_row(last: Option<(Bytes, Bytes)>) -> Result<Self, StoreError> {
         Ok(match last {
             Some((key, it)) if key == key::importing()[..] => {
                 Self::Importing(row::decode(&key, it)?)
@@ -75,7 +75,7 @@ impl Role {
 
     pub(crate) fn read(store: &impl Read) -> Result<Self, StoreError> {
         let all = key::all(Table::Garbage);
-        Self::of_last_garbage(store.last(&key::departure(), &all.end())?)
+        Self::from_last_garbage_row(store.last(&key::departure(), &all.end())?)
     }
 
     pub(crate) fn is_importing(&self) -> bool {

@@ -14,7 +14,7 @@ use crate::tx::Tx;
 
 /// Starts importing if the new layout makes this shard the target of a split, and activates the
 /// shard once the layout shows the split as complete.
-pub(crate) fn follow_layout<S: Store>(
+pub(crate) fn update_import_role<S: Store>(
     tx: &mut Tx<'_, S>,
     shard: u32,
     layout: &Layout,

@@ -53,7 +53,7 @@ pub(crate) fn check_capacity<S: Store>(
     if tx.joining == Joining::Replacing {
         sizes.iter_mut().for_each(|size| size.messages = 0);
     }
-    let settings = own_limits(tx.queue(queue)?);
+    let settings = settings_without_ready_limits(tx.queue(queue)?);
     match check_limits(&settings, &sizes, lengths, || lookup::subs(&tx.rows, queue))? {
         Some(refusal) => Err(refusal.into()),
         None => Ok(()),
@@ -122,11 +122,16 @@ pub(crate) fn capacity_refusal(
 ) -> Result<Option<Refusal>, StoreError> {
     let size = |(id, sub): &(SubId, Sub)| Size::of(*id, sub, queue);
     let sizes: Vec<Size> = subs.iter().map(size).collect();
-    check_limits(&own_limits(queue), &sizes, lengths, names)
+    check_limits(
+        &settings_without_ready_limits(queue),
+        &sizes,
+        lengths,
+        names,
+    )
 }
 
 /// A queue's settings without the limits that [`super::ready_limit`] enforces.
-fn own_limits(queue: &Queue) -> QueueSettings {
+fn settings_without_ready_limits(queue: &Queue) -> QueueSettings {
     match queue.ready_limit {
         Some(_) => QueueSettings {
             max_length: 0,
@@ -200,7 +205,7 @@ pub(crate) fn drop_excess<S: Store>(
     if !is_limited(tx, queue)? {
         return Ok(());
     }
-    let settings = own_limits(tx.queue(queue)?);
+    let settings = settings_without_ready_limits(tx.queue(queue)?);
     let (max_length, max_bytes) = match settings.on_full() {
         OnFull::DropOldest => (settings.max_length, settings.max_bytes),
         OnFull::Reject | OnFull::Unspecified => (0, 0),

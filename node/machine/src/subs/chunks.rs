@@ -39,7 +39,7 @@ pub(crate) fn release<S: Store>(
             tx.rows
                 .put(&key::garbage_chunk(queue, chunk.first), Bytes::new())?;
         } else {
-            collect(tx, queue, &chunk)?;
+            delete_or_compact(tx, queue, &chunk)?;
         }
         at = chunk.end();
     }
@@ -48,13 +48,13 @@ pub(crate) fn release<S: Store>(
 
 /// Deletes a chunk that a subscription may have finished, if nothing needs it any more. Otherwise
 /// lets log compaction resume its work on the chunk.
-pub(crate) fn collect<S: Store>(
+pub(crate) fn delete_or_compact<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,
 ) -> Result<(), StoreError> {
     if is_deletable(tx, queue, chunk)? {
-        expire(tx, queue, chunk)
+        delete_once_indexed(tx, queue, chunk)
     } else {
         compact::resume(tx, queue, chunk)
     }
@@ -62,7 +62,7 @@ pub(crate) fn collect<S: Store>(
 
 /// Deletes an unneeded chunk. If compaction has to index the chunk first, compaction deletes it
 /// instead.
-pub(crate) fn expire<S: Store>(
+pub(crate) fn delete_once_indexed<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     chunk: &Chunk,

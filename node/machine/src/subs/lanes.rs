@@ -22,7 +22,7 @@ use crate::tables::{Key, LaneId, QueueId, SubId, chunk, key, row};
 use crate::tx::Tx;
 
 impl LaneId {
-    fn queued(self, position: u64) -> Key {
+    fn queued_row_key(self, position: u64) -> Key {
         key::queued(self.sub, self.lane, position)
     }
 }
@@ -91,7 +91,8 @@ pub(crate) fn join<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result
 
 /// Queues a waiting, retrying or blocked message in its key's lane.
 pub(crate) fn queue<S: Store>(tx: &mut Tx<'_, S>, id: LaneId, run: Run) -> Result<(), StoreError> {
-    tx.rows.insert(&id.queued(run.first), bytes::Bytes::new())?;
+    tx.rows
+        .insert(&id.queued_row_key(run.first), bytes::Bytes::new())?;
     update_queued_counts(tx, id, run.state, 1)?;
     runs::place(tx, id.sub, run)
 }
@@ -104,7 +105,7 @@ fn unqueue<S: Store>(
     position: u64,
     state: State,
 ) -> Result<(), StoreError> {
-    tx.rows.remove(&id.queued(position), &[])?;
+    tx.rows.remove(&id.queued_row_key(position), &[])?;
     update_queued_counts(tx, id, state, -1)
 }
 
@@ -405,7 +406,7 @@ pub(crate) fn waiting_from(
 ) -> Result<Option<u64>, StoreError> {
     let end = key::queued_in(id.sub, id.lane).end();
     let mut at = from;
-    while let Some((key, _)) = rows.first(&id.queued(at), &end)? {
+    while let Some((key, _)) = rows.first(&id.queued_row_key(at), &end)? {
         let position = key::last_u64(&key)?;
         if waiting_run(rows, id.sub, position)?.is_some() {
             return Ok(Some(position));

@@ -394,7 +394,7 @@ fn evict<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, chunk: &Chunk) -> Result<
         return Ok(());
     }
     // A subscription that has not scanned the chunk yet will skip the gap.
-    chunks::expire(tx, queue, chunk)
+    chunks::delete_once_indexed(tx, queue, chunk)
 }
 
 /// Drops the superseded messages at these ascending positions until the entry has touched `until`

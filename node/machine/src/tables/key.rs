@@ -475,7 +475,7 @@ pub(crate) fn garbage_chunk(id: QueueId, first_position: u64) -> Key {
 }
 
 /// Every [`garbage_chunk`] of a queue.
-pub(crate) fn garbage_chunks_singly(id: QueueId) -> Key {
+pub(crate) fn all_garbage_chunk_checks(id: QueueId) -> Key {
     Key::table(Table::Garbage).u8(6).queue(id)
 }
 

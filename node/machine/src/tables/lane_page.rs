@@ -17,17 +17,17 @@ pub(crate) fn take<'a>(page: &mut &'a [u8]) -> Result<Option<(u64, &'a [u8])>, S
     if page.is_empty() {
         return Ok(None);
     }
-    let (hash, rest) = page.split_first_chunk().ok_or_else(truncated)?;
-    let (length, rest) = rest.split_first_chunk().ok_or_else(truncated)?;
+    let (hash, rest) = page.split_first_chunk().ok_or_else(truncated_page_error)?;
+    let (length, rest) = rest.split_first_chunk().ok_or_else(truncated_page_error)?;
     let (lane, rest) = rest
         .split_at_checked(u16::from_be_bytes(*length).into())
-        .ok_or_else(truncated)?;
+        .ok_or_else(truncated_page_error)?;
     *page = rest;
     Ok(Some((u64::from_be_bytes(*hash), lane)))
 }
 
 #[cold]
-fn truncated() -> StoreError {
+fn truncated_page_error() -> StoreError {
     StoreError("a page of ordering groups is truncated".into())
 }
 

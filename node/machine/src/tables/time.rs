@@ -22,7 +22,7 @@ pub(crate) fn next_deadline_ms(store: &impl Read) -> Result<Option<u64>, StoreEr
         Some((key, _)) => Some(key::deadline(&key)?.0),
         None => None,
     };
-    match Role::of_last_garbage(last_garbage)? {
+    match Role::from_last_garbage_row(last_garbage)? {
         Role::Ordinary => {}
         Role::Importing(_) if !planted(Bug::ImporterTicks) => return Ok(None),
         Role::Importing(_) => {}

@@ -19,7 +19,7 @@ use crate::tables::row::Ids;
 /// overflowing.
 const NUMBER_MAX: u64 = 1 << 62;
 
-pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {
+pub(crate) fn check_layout(layout: &Layout) -> Result<(), Refusal> {
     if let Some(split) = &layout.split {
         let count = split.placements.len() as u64;
         at_most(
@@ -38,16 +38,16 @@ pub(crate) fn layout(layout: &Layout) -> Result<(), Refusal> {
     )
 }
 
-pub(crate) fn place_namespace(command: &PlaceNamespace) -> Result<(), Refusal> {
+pub(crate) fn check_place_namespace(command: &PlaceNamespace) -> Result<(), Refusal> {
     check_name(&command.name)
 }
 
-pub(crate) fn close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
+pub(crate) fn check_close_placement(command: &ClosePlacement) -> Result<(), Refusal> {
     check_name(&command.name)?;
     check_floor(command.ended_at.unwrap_or_default())
 }
 
-pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
+pub(crate) fn check_sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
     at_most(
         "records",
         command.records() as u64,
@@ -57,7 +57,7 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
     check_number("revision", command.revision)?;
     at_most("numbers_from", command.numbers_from, NUMBER_MAX, "")?;
     for copy in &command.users {
-        super::user::user(&copy.name, copy.user.as_ref())?;
+        super::user::check_user(&copy.name, copy.user.as_ref())?;
         check_number("id", copy.id)?;
         check_number("revision", copy.revision)?;
     }
@@ -70,7 +70,7 @@ pub(crate) fn sync_catalogue(command: &SyncCatalogue) -> Result<(), Refusal> {
         )?;
     }
     command.placements.iter().try_for_each(check_placement)?;
-    command.layout.as_ref().map_or(Ok(()), layout)
+    command.layout.as_ref().map_or(Ok(()), check_layout)
 }
 
 fn check_placement(placement: &Placement) -> Result<(), Refusal> {
@@ -108,7 +108,7 @@ fn check_floor(
     at_most("floor", position.max(token).max(version), NUMBER_MAX, "")
 }
 
-pub(crate) fn import(command: &Import) -> Result<(), Refusal> {
+pub(crate) fn check_import(command: &Import) -> Result<(), Refusal> {
     let rows = command.rows.len() as u64;
     at_most("rows", rows, IMPORT_ROWS_MAX as u64, "rows")?;
     if Ids::decode(command.counters.clone()).is_err() {
@@ -120,7 +120,7 @@ pub(crate) fn import(command: &Import) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn end_split(command: &EndSplit) -> Result<(), Refusal> {
+pub(crate) fn check_end_split(command: &EndSplit) -> Result<(), Refusal> {
     let reason = command.outcome.reason.len() as u64;
     at_most("reason", reason, REASON_BYTES_MAX as u64, "bytes")
 }

@@ -69,13 +69,13 @@ fn decode_checked(encoded: &Bytes, now_ms: impl FnOnce() -> u64) -> Result<Messa
     let message = Message::decode(encoded.clone()).map_err(unreadable)?;
     check(&message)?;
     if message.deliver_at_ms != 0 {
-        deliver_at(message.deliver_at_ms, now_ms())?;
+        check_deliver_at(message.deliver_at_ms, now_ms())?;
     }
     Ok(message)
 }
 
 /// Checks that a delivery time is no further ahead than the longest delay.
-pub(crate) fn deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
+pub(crate) fn check_deliver_at(deliver_at_ms: u64, now_ms: u64) -> Result<(), Refusal> {
     Refusal::unless_at_most(
         "deliver_at_ms",
         deliver_at_ms.saturating_sub(now_ms),

@@ -21,27 +21,31 @@ pub(super) fn at_most(
     Refusal::unless_at_most(field, given, limit, unit)
 }
 
-pub(super) fn namespace(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_namespace_name(name: &str) -> Result<(), Refusal> {
     Name::namespace("namespace", name).map(drop)
 }
 
-pub(crate) fn queue(namespace_name: &str, field: &'static str, name: &str) -> Result<(), Refusal> {
-    namespace(namespace_name)?;
+pub(crate) fn check_queue_path(
+    namespace_name: &str,
+    field: &'static str,
+    name: &str,
+) -> Result<(), Refusal> {
+    check_namespace_name(namespace_name)?;
     Name::queue(field, name).map(drop)
 }
 
-pub(crate) fn sub(
+pub(crate) fn check_sub_path(
     namespace_name: &str,
     queue_name: &str,
     field: &'static str,
     name: &str,
 ) -> Result<(), Refusal> {
-    queue(namespace_name, "queue", queue_name)?;
+    check_queue_path(namespace_name, "queue", queue_name)?;
     Name::or_default(field, name).map(drop)
 }
 
 /// Checks a message reference, which is either a position or an id.
-pub(super) fn message(position: u64, id: &str) -> Result<(), Refusal> {
+pub(super) fn check_message_reference(position: u64, id: &str) -> Result<(), Refusal> {
     if position != 0 && !id.is_empty() {
         return invalid("id", "position and id are mutually exclusive");
     }

@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::names::{KvKey, Name};
 use crate::reply::{Problem, Refusal};
 
-pub(crate) fn join(join: &Join) -> Result<(), Refusal> {
+pub(crate) fn check_join(join: &Join) -> Result<(), Refusal> {
     check_enum::<JoinKind>("kind", join.kind)?;
     KvKey::of(&join.key)?;
     if join.removes {

@@ -3,12 +3,12 @@
 use prost::Message as _;
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 
-use super::field::{at_most, check_enum, invalid, queue};
+use super::field::{at_most, check_enum, check_queue_path, invalid};
 use crate::command::{Append, CreateLog, LogSettings, Mark, Marker, UpdateLog};
 use crate::limits::{APPEND_MESSAGES_MAX, LOG_SETTINGS_BYTES_MAX};
 use crate::reply::{Problem, Refusal};
 
-pub(crate) fn create_log(command: &CreateLog) -> Result<(), Refusal> {
+pub(crate) fn check_create_log(command: &CreateLog) -> Result<(), Refusal> {
     if !(1..=PARTITIONS_MAX).contains(&command.partitions) {
         let found = command.partitions.into();
         return invalid(
@@ -20,12 +20,12 @@ pub(crate) fn create_log(command: &CreateLog) -> Result<(), Refusal> {
             },
         );
     }
-    queue(&command.namespace, "name", &command.name)?;
+    check_queue_path(&command.namespace, "name", &command.name)?;
     check_settings(&command.settings)
 }
 
-pub(crate) fn update_log(command: &UpdateLog) -> Result<(), Refusal> {
-    queue(&command.namespace, "name", &command.name)?;
+pub(crate) fn check_update_log(command: &UpdateLog) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "name", &command.name)?;
     check_settings(&command.settings)
 }
 
@@ -38,8 +38,8 @@ fn check_settings(given: &LogSettings) -> Result<(), Refusal> {
     )
 }
 
-pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
-    queue(&command.namespace, "queue", &command.queue)?;
+pub(crate) fn check_append(command: &Append) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "queue", &command.queue)?;
     if split(&command.namespace).1.is_none() {
         return invalid("namespace", "must name a partition");
     }
@@ -63,7 +63,7 @@ pub(crate) fn append(command: &Append) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn mark(command: &Mark) -> Result<(), Refusal> {
-    queue(&command.namespace, "queue", &command.queue)?;
+pub(crate) fn check_mark(command: &Mark) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "queue", &command.queue)?;
     check_enum::<Marker>("marker", command.marker)
 }

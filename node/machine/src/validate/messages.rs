@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::field::{at_most, invalid, queue};
+use super::field::{at_most, check_queue_path, invalid};
 use crate::command::{Publish, Settle, SettleRange};
 use crate::compression;
 use crate::limits::{
@@ -11,9 +11,9 @@ use crate::limits::{
 };
 use crate::reply::Refusal;
 
-pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
-    queue(&command.namespace, "queue", &command.queue)?;
-    batch(&command.lengths, &command.messages)?;
+pub(crate) fn check_publish(command: &Publish) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "queue", &command.queue)?;
+    check_batch(&command.lengths, &command.messages)?;
     let has_session = command.producer != 0 || command.epoch != 0;
     if has_session && command.first_seq == 0 {
         return invalid("first_seq", "must be at least 1");
@@ -22,7 +22,7 @@ pub(crate) fn publish(command: &Publish) -> Result<(), Refusal> {
 }
 
 /// Checks the number of messages, and that their lengths add up to the size of the batch.
-pub(super) fn batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
+pub(super) fn check_batch(lengths: &[u32], messages: &Bytes) -> Result<(), Refusal> {
     if !(1..=PUBLISH_MESSAGES_MAX).contains(&lengths.len()) {
         let problem = format!(
             "got {} messages, but a batch must have 1 to {PUBLISH_MESSAGES_MAX}",
@@ -55,12 +55,12 @@ pub(super) fn plain_size(lengths: &[u32], messages: &Bytes) -> Result<u64, Refus
 
 /// Checks only the counts and the reasons. Each range is checked when it is applied, since one
 /// range can be refused without the others.
-pub(crate) fn settle(command: &Settle) -> Result<(), Refusal> {
-    ranges("ranges", command.ranges.iter())?;
-    reasons(&command.reasons)
+pub(crate) fn check_settle(command: &Settle) -> Result<(), Refusal> {
+    check_ranges("ranges", command.ranges.iter())?;
+    check_reasons(&command.reasons)
 }
 
-pub(super) fn ranges<'a>(
+pub(super) fn check_ranges<'a>(
     field: &'static str,
     ranges: impl ExactSizeIterator<Item = &'a SettleRange>,
 ) -> Result<(), Refusal> {
@@ -75,7 +75,7 @@ pub(super) fn ranges<'a>(
 }
 
 /// Checks the length of each reason, and that the number of reasons is within the limit for ranges.
-pub(super) fn reasons(reasons: &[String]) -> Result<(), Refusal> {
+pub(super) fn check_reasons(reasons: &[String]) -> Result<(), Refusal> {
     at_most(
         "reasons",
         reasons.len() as u64,

@@ -18,19 +18,22 @@ mod user;
 mod workflow;
 
 pub(crate) use catalogue::{
-    close_placement, end_split, import, layout, place_namespace, sync_catalogue,
+    check_close_placement, check_end_split, check_import, check_layout, check_place_namespace,
+    check_sync_catalogue,
 };
-pub(crate) use content::deliver_at;
+pub(crate) use content::check_deliver_at;
 pub use content::{admit, admit_plain};
-pub(crate) use field::{queue, sub};
-pub(crate) use join::join;
-pub(crate) use log::{append, create_log, mark, update_log};
-pub(crate) use messages::{publish, settle};
-pub(crate) use partition::{avoid_partitions, partition_queue, relay, trim_relayed};
-pub(crate) use sub_options::set_sub_options;
-pub(crate) use topology::{bind, declare_exchange, declare_queue};
-pub(crate) use transact::transact;
-pub(crate) use user::put_user;
+pub(crate) use field::{check_queue_path, check_sub_path};
+pub(crate) use join::check_join;
+pub(crate) use log::{check_append, check_create_log, check_mark, check_update_log};
+pub(crate) use messages::{check_publish, check_settle};
+pub(crate) use partition::{
+    check_avoid_partitions, check_partition_queue, check_relay, check_trim_relayed,
+};
+pub(crate) use sub_options::check_set_sub_options;
+pub(crate) use topology::{check_bind, check_declare_exchange, check_declare_queue};
+pub(crate) use transact::check_transact;
+pub(crate) use user::check_put_user;
 
 use crate::command::{
     Action, Attach, CreateQueue, CreateSub, Credit, Filter, OpenProducer, PutNamespace,
@@ -45,17 +48,17 @@ use crate::ops::{credit_bytes, session_timeout_ms, ttl_ms};
 use crate::reply::Refusal;
 use crate::subs::{filter, forward};
 use crate::{routes, settings, workflows};
-use field::{at_most, invalid, namespace};
+use field::{at_most, check_namespace_name, invalid};
 
-pub(crate) fn put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
+pub(crate) fn check_put_namespace(command: &PutNamespace) -> Result<(), Refusal> {
     if Name::stored_namespace("name", &command.name)? == Name::DEFAULT && command.quotas.is_none() {
         return invalid("name", "the default namespace cannot be deleted");
     }
     Ok(())
 }
 
-pub(crate) fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
-    queue(&command.namespace, "name", &command.name)?;
+pub(crate) fn check_create_queue(command: &CreateQueue) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "name", &command.name)?;
     let filter = command
         .filter
         .as_ref()
@@ -70,14 +73,14 @@ pub(crate) fn create_queue(command: &CreateQueue) -> Result<(), Refusal> {
     routes::check(&command.routes)
 }
 
-pub(crate) fn update_queue(command: &UpdateQueue) -> Result<(), Refusal> {
-    queue(&command.namespace, "name", &command.name)?;
+pub(crate) fn check_update_queue(command: &UpdateQueue) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "name", &command.name)?;
     settings::resolve_queue(&command.queue)?;
     routes::check(&command.routes)
 }
 
-pub(crate) fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
-    queue(&command.namespace, "queue", &command.queue)?;
+pub(crate) fn check_create_sub(command: &CreateSub) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "queue", &command.queue)?;
     Name::of("name", &command.name)?;
     settings::resolve(&command.settings)?;
     filter::check(command.filter.as_ref())?;
@@ -85,8 +88,8 @@ pub(crate) fn create_sub(command: &CreateSub) -> Result<(), Refusal> {
     check_start(&command.start)
 }
 
-pub(crate) fn update_sub(command: &UpdateSub) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, "name", &command.name)?;
+pub(crate) fn check_update_sub(command: &UpdateSub) -> Result<(), Refusal> {
+    check_sub_path(&command.namespace, &command.queue, "name", &command.name)?;
     settings::resolve(&command.settings)?;
     filter::check(command.filter.as_ref())?;
     forward::check(&command.forward, &command.queue)
@@ -99,8 +102,8 @@ fn check_start(start: &Start) -> Result<(), Refusal> {
     }
 }
 
-pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
-    namespace(&command.namespace)?;
+pub(crate) fn check_open_producer(command: &OpenProducer) -> Result<(), Refusal> {
+    check_namespace_name(&command.namespace)?;
     ProducerName::of(&command.session)?;
     let given = command.holder.len();
     if given != PRODUCER_HOLDER_BYTES {
@@ -112,8 +115,8 @@ pub(crate) fn open_producer(command: &OpenProducer) -> Result<(), Refusal> {
     ttl_ms(command.ttl_ms).map(drop)
 }
 
-pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
-    sub(
+pub(crate) fn check_attach(command: &Attach) -> Result<(), Refusal> {
+    check_sub_path(
         &command.namespace,
         &command.queue,
         "subscription",
@@ -137,7 +140,7 @@ pub(crate) fn attach(command: &Attach) -> Result<(), Refusal> {
     session_timeout_ms(command.session_timeout_ms).map(drop)
 }
 
-pub(crate) fn credit(command: &Credit) -> Result<(), Refusal> {
+pub(crate) fn check_credit(command: &Credit) -> Result<(), Refusal> {
     at_most(
         "credit",
         command.credit.into(),
@@ -146,13 +149,13 @@ pub(crate) fn credit(command: &Credit) -> Result<(), Refusal> {
     )
 }
 
-pub(crate) fn reschedule(command: &Reschedule) -> Result<(), Refusal> {
-    queue(&command.namespace, "queue", &command.queue)?;
-    field::message(command.position, &command.id)
+pub(crate) fn check_reschedule(command: &Reschedule) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "queue", &command.queue)?;
+    field::check_message_reference(command.position, &command.id)
 }
 
-pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
-    sub(
+pub(crate) fn check_unpark(command: &Unpark) -> Result<(), Refusal> {
+    check_sub_path(
         &command.namespace,
         &command.queue,
         "subscription",
@@ -183,12 +186,12 @@ pub(crate) fn unpark(command: &Unpark) -> Result<(), Refusal> {
     filter::check(selector.filter.as_ref()).map(drop)
 }
 
-pub(crate) fn seek(command: &Seek) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, "name", &command.name)?;
+pub(crate) fn check_seek(command: &Seek) -> Result<(), Refusal> {
+    check_sub_path(&command.namespace, &command.queue, "name", &command.name)?;
     check_start(&command.to)
 }
 
-pub(crate) fn record_audit(command: &RecordAudit) -> Result<(), Refusal> {
+pub(crate) fn check_record_audit(command: &RecordAudit) -> Result<(), Refusal> {
     at_most(
         "subject",
         command.subject.len() as u64,

@@ -3,12 +3,12 @@
 use quorate_terms::partitions::{PARTITIONS_MAX, split};
 use quorate_terms::routing::EXCHANGES;
 
-use super::field::{at_most, check_enum, invalid, namespace, queue};
+use super::field::{at_most, check_enum, check_namespace_name, check_queue_path, invalid};
 use crate::command::{AvoidPartitions, Cargo, PartitionQueue, Relay, TrimRelayed};
 use crate::limits::{PUBLISH_MESSAGES_MAX, RELAY_PARCELS_MAX};
 use crate::reply::{Problem, Refusal};
 
-pub(crate) fn partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
+pub(crate) fn check_partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
     if !(2..=PARTITIONS_MAX).contains(&command.partitions) {
         let found = command.partitions.into();
         return invalid(
@@ -21,13 +21,13 @@ pub(crate) fn partition_queue(command: &PartitionQueue) -> Result<(), Refusal> {
         );
     }
     match command.raises {
-        true => queue(&command.create.namespace, "name", &command.create.name),
-        false => super::create_queue(&command.create),
+        true => check_queue_path(&command.create.namespace, "name", &command.create.name),
+        false => super::check_create_queue(&command.create),
     }
 }
 
-pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
-    namespace(&command.namespace)?;
+pub(crate) fn check_relay(command: &Relay) -> Result<(), Refusal> {
+    check_namespace_name(&command.namespace)?;
     check_enum::<Cargo>("cargo", command.cargo)?;
     let is_fit = match (command.cargo(), split(&command.namespace).1) {
         (Cargo::Placed, Some(_)) => !["", EXCHANGES].contains(&command.queue.as_str()),
@@ -72,7 +72,7 @@ pub(crate) fn relay(command: &Relay) -> Result<(), Refusal> {
     })
 }
 
-pub(crate) fn trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
+pub(crate) fn check_trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
     at_most(
         "numbers",
         command.numbers.len() as u64,
@@ -81,8 +81,8 @@ pub(crate) fn trim_relayed(command: &TrimRelayed) -> Result<(), Refusal> {
     )
 }
 
-pub(crate) fn avoid_partitions(command: &AvoidPartitions) -> Result<(), Refusal> {
-    namespace(&command.namespace)?;
+pub(crate) fn check_avoid_partitions(command: &AvoidPartitions) -> Result<(), Refusal> {
+    check_namespace_name(&command.namespace)?;
     let ascend = command.partitions.is_sorted_by(|one, next| one < next);
     if !ascend
         || command

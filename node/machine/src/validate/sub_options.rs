@@ -1,12 +1,12 @@
 //! Validates the options of a subscription.
 
-use super::field::{at_most, invalid, sub};
+use super::field::{at_most, check_sub_path, invalid};
 use crate::command::{SetSubOptions, SubOptions};
 use crate::limits::{NAME_BYTES_MAX, RATE_MAX, RATE_PERIOD_MS_MAX, TTL_MS_MAX};
 use crate::reply::Refusal;
 
-pub(crate) fn set_sub_options(command: &SetSubOptions) -> Result<(), Refusal> {
-    sub(&command.namespace, &command.queue, "name", &command.name)?;
+pub(crate) fn check_set_sub_options(command: &SetSubOptions) -> Result<(), Refusal> {
+    check_sub_path(&command.namespace, &command.queue, "name", &command.name)?;
     let SubOptions {
         keep_status_ms,
         rate,

@@ -1,17 +1,17 @@
 //! Validates exchanges, bindings and queue options.
 
-use super::field::{at_most, check_enum, queue};
+use super::field::{at_most, check_enum, check_queue_path};
 use crate::command::{Bind, DeclareExchange, DeclareQueue, ExchangeKind, Label};
 use crate::limits::{LABEL_BYTES_MAX, LABELS_MAX, PRIORITY_MAX, ROUTING_KEY_BYTES_MAX, TTL_MS_MAX};
 use crate::names::check_queue_name;
 use crate::reply::Refusal;
 
-pub(crate) fn declare_queue(
+pub(crate) fn check_declare_queue(
     DeclareQueue {
         create, options, ..
     }: &DeclareQueue,
 ) -> Result<(), Refusal> {
-    super::create_queue(create)?;
+    super::check_create_queue(create)?;
     check_labels(&options.labels)?;
     at_most("expires_ms", options.expires_ms, TTL_MS_MAX, "ms")?;
     at_most(
@@ -29,19 +29,19 @@ pub(crate) fn declare_queue(
     check_routing_key("dead_letter", dead_letter.routing_key())
 }
 
-pub(crate) fn declare_exchange(command: &DeclareExchange) -> Result<(), Refusal> {
-    queue(&command.namespace, "name", &command.name)?;
+pub(crate) fn check_declare_exchange(command: &DeclareExchange) -> Result<(), Refusal> {
+    check_queue_path(&command.namespace, "name", &command.name)?;
     check_enum::<ExchangeKind>("kind", command.exchange.kind)?;
     check_optional_name("alternate", &command.exchange.alternate)?;
     check_labels(&command.exchange.labels)
 }
 
-pub(crate) fn bind(
+pub(crate) fn check_bind(
     Bind {
         namespace, binding, ..
     }: &Bind,
 ) -> Result<(), Refusal> {
-    queue(namespace, "source", &binding.source)?;
+    check_queue_path(namespace, "source", &binding.source)?;
     check_queue_name("target", &binding.target)?;
     check_routing_key("key", &binding.key)?;
     check_labels(&binding.labels)?;

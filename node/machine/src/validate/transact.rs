@@ -1,7 +1,7 @@
 //! Validates the parts of a transaction and their counts.
 
-use super::field::{at_most, invalid, message, namespace};
-use super::messages::{batch, ranges, reasons};
+use super::field::{at_most, check_message_reference, check_namespace_name, invalid};
+use super::messages::{check_batch, check_ranges, check_reasons};
 use crate::command::{
     Cancel, Condition, ExchangeRoute, LeaseRange, Outcome, Put, Report, Require,
     RequireLengthBelow, RequireTail, RequireVersion, SettleLease, SettleRange, TakeParked,
@@ -16,8 +16,8 @@ use crate::names::{KvKey, Name};
 use crate::ops::Range;
 use crate::reply::Refusal;
 
-pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
-    namespace(&command.namespace)?;
+pub(crate) fn check_transact(command: &Transact) -> Result<(), Refusal> {
+    check_namespace_name(&command.namespace)?;
     let has_session = command.producer != 0 || command.epoch != 0;
     if has_session && command.seq == 0 {
         return invalid("seq", "must be at least 1");
@@ -27,7 +27,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     for part in &command.require {
         check_requirement(part)?;
     }
-    reasons(&command.reasons)?;
+    check_reasons(&command.reasons)?;
     for SettleLease {
         queue,
         subscription,
@@ -46,7 +46,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
     } in &command.cancel
     {
         Name::queue("queue", queue)?;
-        message(*position, id)?;
+        check_message_reference(*position, id)?;
     }
     for TakeParked {
         queue,
@@ -61,7 +61,7 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         if !["", quorate_terms::routing::EXCHANGES].contains(&part.queue.as_str()) {
             Name::queue("queue", &part.queue)?;
         }
-        batch(&part.lengths, &part.messages)?;
+        check_batch(&part.lengths, &part.messages)?;
     }
     for queue in command.routes.iter().flat_map(|route| &route.queues) {
         Name::queue("routes", queue)?;
@@ -79,8 +79,8 @@ pub(crate) fn transact(command: &Transact) -> Result<(), Refusal> {
         }
     }
     command.put.iter().try_for_each(check_put)?;
-    command.joins.iter().try_for_each(super::join)?;
-    super::workflow::parts(command)?;
+    command.joins.iter().try_for_each(super::check_join)?;
+    super::workflow::check_workflow_parts(command)?;
     check_reports(command)
 }
 
@@ -166,7 +166,7 @@ fn check_counts(command: &Transact) -> Result<(), Refusal> {
         SETTLE_MESSAGES_MAX,
         "messages in lease preconditions",
     )?;
-    ranges("settle", settle.iter().map(|lease| &lease.range))?;
+    check_ranges("settle", settle.iter().map(|lease| &lease.range))?;
     at_most(
         "cancel",
         cancel.len() as u64,

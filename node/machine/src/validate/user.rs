@@ -14,11 +14,11 @@ use crate::limits::{
 use crate::names::{Name, UserName};
 use crate::reply::Refusal;
 
-pub(crate) fn put_user(command: &PutUser) -> Result<(), Refusal> {
-    user(&command.name, command.user.as_ref())
+pub(crate) fn check_put_user(command: &PutUser) -> Result<(), Refusal> {
+    check_user(&command.name, command.user.as_ref())
 }
 
-pub(super) fn user(name: &str, user: Option<&crate::command::User>) -> Result<(), Refusal> {
+pub(super) fn check_user(name: &str, user: Option<&crate::command::User>) -> Result<(), Refusal> {
     UserName::of(name)?;
     let Some(user) = user else { return Ok(()) };
     at_most(

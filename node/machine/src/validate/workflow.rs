@@ -6,7 +6,7 @@ use quorate_terms::workflows::{
 };
 
 use super::field::{check_enum, invalid};
-use super::messages::reasons;
+use super::messages::check_reasons;
 use crate::command::{Address, AddressKind, Entry, EntryKind, Outcome, Record, Then, Transact};
 use crate::limits::MESSAGE_ID_BYTES_MAX;
 use crate::names::Name;
@@ -15,7 +15,7 @@ use crate::reply::Refusal;
 /// Maximum length of a step's name, including its occurrence number and the prefix of an undo step.
 const OPERATION_BYTES_MAX: usize = STEP_NAME_BYTES_MAX + 32;
 
-pub(super) fn parts(command: &Transact) -> Result<(), Refusal> {
+pub(super) fn check_workflow_parts(command: &Transact) -> Result<(), Refusal> {
     command.record.as_deref().map_or(Ok(()), check_record)?;
     if !command
         .addresses
@@ -53,7 +53,7 @@ fn check_record(record: &Record) -> Result<(), Refusal> {
     at_most("value", &record.value, VALUE_BYTES_MAX)?;
     match record.then() {
         Then::Suspend => at_most("text", &record.text, TEXT_BYTES_MAX)?,
-        _ => reasons(std::slice::from_ref(&record.text))?,
+        _ => check_reasons(std::slice::from_ref(&record.text))?,
     }
     Refusal::unless_at_most(
         "entries",
@@ -78,7 +78,7 @@ fn check_entry(entry: &Entry) -> Result<(), Refusal> {
     for text in [&entry.id, &entry.queue, &entry.argument] {
         at_most("entries", text, TEXT_BYTES_MAX)?;
     }
-    reasons(std::slice::from_ref(&entry.error))
+    check_reasons(std::slice::from_ref(&entry.error))
 }
 
 fn check_address(command: &Transact, address: &Address) -> Result<(), Refusal> {
@@ -114,7 +114,7 @@ fn check_failure(command: &Transact, nth: u32) -> Result<(), Refusal> {
     let report = command.reports.iter().find(|report| report.nth == nth);
     match report.and_then(|report| str::from_utf8(&report.value).ok()) {
         Some(text) if lease.is_some_and(|it| it.range.outcome() == Outcome::Ack) => {
-            reasons(&[text.into()])
+            check_reasons(&[text.into()])
         }
         _ => invalid(
             "failures",

@@ -57,7 +57,7 @@ pub(crate) fn end<S: Store>(
     journal.header.ended_ms = tx.now_ms;
     journal.header.error = failure::split(&last.error).0.into();
     journal.header.waiting_for.clear();
-    journal.header.called_by = outcomes::caller_of(tx, id)?;
+    journal.header.called_by = outcomes::parent_step_hash(tx, id)?;
     journal.header.last = journal.append(tx, last)?;
     let header = &journal.header;
     let workflow = state(tx, id.queue)?;

@@ -59,7 +59,10 @@ fn hash_of(address: &ReturnAddress) -> u64 {
 
 /// The hash of the parent's step that started this child run, or 0 if it has no parent. See
 /// [`Journal::called_by`](row::Journal::called_by). The run's message must be unfinished.
-pub(super) fn caller_of<S: Store>(tx: &mut Tx<'_, S>, run: RunId) -> Result<u64, StoreError> {
+pub(super) fn parent_step_hash<S: Store>(
+    tx: &mut Tx<'_, S>,
+    run: RunId,
+) -> Result<u64, StoreError> {
     let sub = super::sub_of(run.queue);
     if tx.sub(sub)?.return_addresses == 0 {
         return Ok(0);
@@ -94,7 +97,7 @@ pub(crate) fn store_return_address<S: Store>(
     address: ReturnAddress,
 ) -> Result<(), StoreError> {
     if is_finished(tx, sub, position)? {
-        return reject(
+        return report_step_failure(
             tx,
             address,
             "its subscription has skipped or finished the message",
@@ -135,7 +138,7 @@ pub(crate) fn on_duplicate<S: Store>(
             let report = Report::of_run(&last.unwrap_or_default());
             enqueue(tx, with_report(address, report))?;
         }
-        None => reject(tx, address, "its id is in use by another message or run")?,
+        None => report_step_failure(tx, address, "its id is in use by another message or run")?,
     }
     Ok(false)
 }
@@ -234,7 +237,7 @@ pub(crate) fn on_completion<S: Store>(
             ),
             None => format!("{UNHANDLED_PREFIX}{what}"),
         };
-        reject(tx, address, &error)?;
+        report_step_failure(tx, address, &error)?;
     }
     Ok(())
 }
@@ -268,7 +271,7 @@ pub(crate) fn migrate<S: Store>(
     Ok(())
 }
 
-fn reject<S: Store>(
+fn report_step_failure<S: Store>(
     tx: &mut Tx<'_, S>,
     address: ReturnAddress,
     error: &str,

@@ -125,7 +125,7 @@ impl Shards {
             target: World::new(),
             layout,
         };
-        shards.record(SplitState::Copying);
+        shards.store_and_sync_layout(SplitState::Copying);
         shards
     }
 
@@ -135,7 +135,7 @@ impl Shards {
 
     /// Stores the layout with the split in this state, and copies the catalogue to the target
     /// shard.
-    fn record(&mut self, state: SplitState) {
+    fn store_and_sync_layout(&mut self, state: SplitState) {
         self.store_layout(state);
         self.sync();
     }
@@ -178,7 +178,7 @@ impl Shards {
         imports
     }
 
-    fn end(&self, imports: usize) -> Op {
+    fn end_split_op(&self, imports: usize) -> Op {
         let outcome = SplitOutcome {
             target: 1,
             imports: imports as u64,
@@ -208,7 +208,7 @@ fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
     assert!(imports.iter().any(|it| it.rows.len() == IMPORT_ROWS_MAX));
     let before: MemoryStore = shards.source.store.clone();
     check::check_import(&before, &shards.target.store, shards.split()).unwrap();
-    let release = shards.end(imports.len());
+    let release = shards.end_split_op(imports.len());
     assert_eq!(run_bounded(&mut shards.source, release), Ok(Reply::Done));
     for world in [&mut shards.source, &mut shards.target] {
         assert_eq!(world.run(publish_to("shop")), Err(Refusal::Moved));
@@ -233,11 +233,11 @@ fn one_shard_at_most_serves_the_namespace_and_all_steps_are_bounded() {
 fn release_is_refused_after_a_change_and_after_an_abort() {
     let mut shards = Shards::new(1);
     let imports = shards.copy().len();
-    let stale = shards.end(imports);
+    let stale = shards.end_split_op(imports);
     shards.source.run(publish_to("shop")).unwrap();
     assert_eq!(shards.source.run(stale), Err(Refusal::Postponed));
-    shards.source.run(shards.end(0)).unwrap();
-    assert!(shards.source.run(shards.end(imports)).is_err());
+    shards.source.run(shards.end_split_op(0)).unwrap();
+    assert!(shards.source.run(shards.end_split_op(imports)).is_err());
     shards.source.run(publish_to("shop")).unwrap();
 }
 
@@ -262,7 +262,7 @@ fn target_skips_repeats_and_refuses_gaps_and_other_senders() {
 fn target_that_has_lost_imports_never_serves() {
     let mut shards = Shards::new(1);
     let imports = shards.copy().len() + 1;
-    shards.source.run(shards.end(imports)).unwrap();
+    shards.source.run(shards.end_split_op(imports)).unwrap();
     shards.activate(imports);
     assert_eq!(shards.target.run(publish_to("shop")), Err(Refusal::Moved));
 }
@@ -271,7 +271,7 @@ fn target_that_has_lost_imports_never_serves() {
 fn namespace_that_is_placed_before_the_target_is_active_is_created() {
     let mut shards = Shards::new(1);
     let imports = shards.copy().len();
-    shards.source.run(shards.end(imports)).unwrap();
+    shards.source.run(shards.end_split_op(imports)).unwrap();
     shards.record_done(imports);
     let place = PlaceNamespace {
         name: "mail".into(),

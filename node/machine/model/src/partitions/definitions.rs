@@ -62,7 +62,7 @@ fn differing_subs(one: &Definition, other: &Definition) -> Vec<String> {
 impl Naive {
     /// Whether this is a partition other than 0, which accepts relayed queues and subscriptions
     /// regardless of its quotas.
-    pub(crate) fn follows_partition_zero(&self, namespace: &str) -> bool {
+    pub(crate) fn is_exempt_from_definition_quotas(&self, namespace: &str) -> bool {
         let partition = quorate_terms::partitions::split(namespace).1;
         self.version() >= quorate_machine::versions::JOINS && partition > Some(0)
     }

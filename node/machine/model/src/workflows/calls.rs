@@ -41,7 +41,7 @@ fn outcome_of(step: &Address, source: u32, namespace: u32) -> StepOutcome {
 }
 
 /// Identifies a workflow step by its caller's partition and workflow, and its own id.
-fn step_of(StepOutcome { caller, entry, .. }: &StepOutcome) -> [String; 3] {
+fn step_identity(StepOutcome { caller, entry, .. }: &StepOutcome) -> [String; 3] {
     [&caller.namespace, &caller.workflow, &entry.id].map(String::clone)
 }
 
@@ -137,7 +137,7 @@ impl Naive {
         let position = stored.first_position;
         let known = self
             .call_at(queue, sub, position)
-            .map(|call| step_of(&call.outcome));
+            .map(|call| step_identity(&call.outcome));
         let is_done = self.sub_of(queue, sub).row(position).at == At::Done;
         let has_own_id = Message::decode(messages[0].clone()).is_ok_and(|it| it.id == step.id);
         let child = self.whole_queue(namespace, name)?.runs.get_mut(&position);
@@ -148,7 +148,7 @@ impl Naive {
             ),
             child if !stored.duplicate => {
                 if let Some(child) = child {
-                    child.called_by = Some(step_of(&outcome));
+                    child.called_by = Some(step_identity(&outcome));
                 }
                 self.calls.push(Call {
                     queue,
@@ -158,7 +158,7 @@ impl Naive {
                 });
                 return Ok(positions);
             }
-            _ if known == Some(step_of(&outcome)) => {
+            _ if known == Some(step_identity(&outcome)) => {
                 self.call_at(queue, sub, position)
                     .expect("it is known")
                     .outcome = outcome;
@@ -171,7 +171,7 @@ impl Naive {
                 return again;
             }
             Some(ref child)
-                if child.called_by == Some(step_of(&outcome))
+                if child.called_by == Some(step_identity(&outcome))
                     && let Some(last) = child.ending() =>
             {
                 reported_outcome(&outcome, child_result(last))

@@ -14,7 +14,7 @@ const VALUE_BYTES_MAX: usize = 1 << 20;
 const TEXT_BYTES_MAX: usize = 512;
 const OPERATION_BYTES_MAX: usize = 288;
 
-pub(crate) fn queue_settings(given: &QueueSettings) -> Result<(), Refusal> {
+pub(crate) fn check_workflow_settings(given: &QueueSettings) -> Result<(), Refusal> {
     for (field, value, range) in [
         ("keep_runs_ms", given.keep_runs_ms(), 1000..=TTL_MS_MAX),
         ("journal_entries", given.journal_entries(), 10..=1_000_000),
@@ -41,7 +41,7 @@ pub(crate) fn queue_settings(given: &QueueSettings) -> Result<(), Refusal> {
 }
 
 /// The settings of a subscription of this queue, with the defaults filled in.
-pub(crate) fn sub_settings(
+pub(crate) fn resolve_sub_settings(
     queue: &QueueSettings,
     given: &Settings,
     filter: Option<&Filter>,
@@ -74,7 +74,7 @@ pub(crate) fn sub_settings(
     })
 }
 
-pub(crate) fn transaction(given: &Transact) -> Result<(), Refusal> {
+pub(crate) fn check_workflow_parts(given: &Transact) -> Result<(), Refusal> {
     given.record.as_deref().map_or(Ok(()), validate_record)?;
     require(
         given

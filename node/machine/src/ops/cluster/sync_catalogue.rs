@@ -65,7 +65,7 @@ pub(crate) fn sync_catalogue<S: Store>(tx: &mut Tx<'_, S>, command: SyncCatalogu
     };
     if let Some(layout) = layout {
         tx.put_message(&key::layout(), &layout)?;
-        split::follow_layout(tx, shard, &layout)?;
+        split::update_import_role(tx, shard, &layout)?;
         progress.complete = revision;
     }
     tx.put_message(&key::catalogue(), &progress)?;

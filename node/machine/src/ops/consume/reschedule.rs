@@ -12,11 +12,11 @@ use crate::subs::scan::make_ready;
 use crate::tables::chunk::{self, Chunk};
 use crate::tables::{QueueId, SubId, key};
 use crate::tx::Tx;
-use crate::validate::deliver_at;
+use crate::validate::check_deliver_at;
 
 pub(crate) fn reschedule<S: Store>(tx: &mut Tx<'_, S>, command: &Reschedule) -> Done {
     let queue = lookup::queue(&tx.rows, &command.namespace, &command.queue)?;
-    deliver_at(command.deliver_at_ms, tx.now_ms)?;
+    check_deliver_at(command.deliver_at_ms, tx.now_ms)?;
     if command.position == 0
         && crate::ops::joins::reschedule_untimed(
             tx,

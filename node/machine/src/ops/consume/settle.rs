@@ -115,7 +115,7 @@ pub(crate) fn apply_range<S: Store>(
             tx,
             sub,
             &part,
-            event_of(range.outcome),
+            trace_event_kind(range.outcome),
             failures::split(tx.version, reason).0,
         )?;
         match range.outcome {
@@ -159,7 +159,7 @@ pub(crate) fn apply_range<S: Store>(
     Ok(refused)
 }
 
-fn event_of(outcome: Outcome) -> EventKind {
+fn trace_event_kind(outcome: Outcome) -> EventKind {
     match outcome {
         Outcome::Ack => EventKind::Acknowledged,
         Outcome::Release => EventKind::Released,

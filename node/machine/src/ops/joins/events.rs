@@ -172,7 +172,7 @@ pub(super) fn signal<S: Store>(
                     .retain(|header| header.name != TIMEOUT_HEADER);
                 let message = with_header(message, EVENT_HEADER, &join.event);
                 Joining::Replacing
-                    .in_scope(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
+                    .with_exemption(tx, |tx| replace_timer(tx, home, &then.queue, &message))?;
                 (Record::Delivered, JoinOutcome::Delivered)
             }
             None => (Record::Late(join.event.clone()), JoinOutcome::Late),

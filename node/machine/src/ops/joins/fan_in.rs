@@ -3,7 +3,7 @@
 use quorate_terms::joins::TIMEOUT_HEADER;
 
 use super::home::{Home, decode, with_header};
-use super::{Decision, is_small};
+use super::{Decision, is_quota_exempt_size};
 use crate::command::{Join, JoinOutcome};
 use crate::error::Stop;
 use crate::joins::{Children, Continuation, Record};
@@ -16,7 +16,7 @@ pub(super) fn complete_child<S: Store>(
     join: &Join,
     record: Option<Record>,
 ) -> Result<Decision, Stop> {
-    let is_exempt = (record.is_some() || home.is_accepted) && is_small(join);
+    let is_exempt = (record.is_some() || home.is_accepted) && is_quota_exempt_size(join);
     let (mut children, timeout) = match record {
         None => (Children::new(join.of), None),
         Some(Record::FanIn(children)) => (children, None),

@@ -122,7 +122,7 @@ impl Home {
         queue: &str,
         message: &Message,
     ) -> Result<(), Stop> {
-        Joining::Exempt.in_scope(tx, |tx| self.publish(tx, queue, message))
+        Joining::Exempt.with_exemption(tx, |tx| self.publish(tx, queue, message))
     }
 
     /// Publishes a join's message. If the `Join` can no longer be refused and the queue cannot take
@@ -141,7 +141,9 @@ impl Home {
         };
         let is_behind = self.is_accepted && tx.rows.get(&key::transit(self.id, &outbox))?.is_some();
         let stored = match self.queue(&tx.rows, queue)? {
-            Some(id) if !is_behind && !follows_unplaced(tx, id)? => self.store(tx, id, &encoded),
+            Some(id) if !is_behind && !must_wait_for_relayed_messages(tx, id)? => {
+                self.store(tx, id, &encoded)
+            }
             None if !self.is_accepted && self.partition > 0 => {
                 let from = split::Sender {
                     id: self.id,
@@ -180,7 +182,10 @@ impl Home {
 
 /// Whether the partition that relayed the `Join` lacks the queue and still has earlier messages for
 /// it to relay. The join's message must not overtake those.
-fn follows_unplaced<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool, Stop> {
+fn must_wait_for_relayed_messages<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<bool, Stop> {
     let Some(via) = tx.sent.via.filter(|_| tx.sent.is_behind) else {
         return Ok(false);
     };

@@ -74,7 +74,7 @@ pub(super) fn apply<S: Store>(
         Found::Nothing if join.home != here.partition && !stays => {
             (JoinOutcome::Relayed, relay(tx, &here, join)?)
         }
-        found => Joining::Yes.in_scope(tx, |tx| apply_step(tx, &mut here, join, found))?,
+        found => Joining::Yes.with_exemption(tx, |tx| apply_step(tx, &mut here, join, found))?,
     };
     let nth = (command.publish.len() + index) as u32;
     done.published
@@ -156,7 +156,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
     let placed = with_own_partition(tx, here, join)?;
     // Check the quota only for the message. The leader has already checked it for the record of a
     // new fan-in or event.
-    if join.kind() != JoinKind::Child || !is_small(join) {
+    if join.kind() != JoinKind::Child || !is_quota_exempt_size(join) {
         quotas::check_stored(tx, here.id, join.message.len() as u64)?;
     }
     push_to_outbox(tx, here.id, to, &placed)?;
@@ -176,7 +176,7 @@ fn relay<S: Store>(tx: &mut Tx<'_, S>, here: &Home, join: &Join) -> Result<u64, 
 
 /// Whether the message of a fan-in's child is small enough to skip the quota. Each fan-in then
 /// exceeds the quota by at most one such message.
-fn is_small(join: &Join) -> bool {
+fn is_quota_exempt_size(join: &Join) -> bool {
     join.message.len() <= KEPT_MESSAGE_BYTES_MAX
 }
 
@@ -239,7 +239,7 @@ fn with_own_partition<S: Store>(tx: &Tx<'_, S>, here: &Home, join: &Join) -> Res
 
 /// Applies a `Join` that another partition has accepted and relayed. One that does not match the
 /// stored fan-in or event is added to the list of rejections.
-pub(super) fn take_relayed<S: Store>(
+pub(super) fn apply_relayed_join<S: Store>(
     tx: &mut Tx<'_, S>,
     id: u32,
     namespace: &str,
@@ -259,7 +259,7 @@ pub(super) fn take_relayed<S: Store>(
             }
         )
     };
-    validate::join(join).or_else(|refusal| {
+    validate::check_join(join).or_else(|refusal| {
         if is_too_long(&refusal) {
             Ok(())
         } else {
@@ -268,9 +268,9 @@ pub(super) fn take_relayed<S: Store>(
     })?;
     let mut home = Home::new(id, namespace, true);
     let found = joins::read(&tx.rows, id, KvKey::of(&join.key)?)?;
-    let reason = match tx
-        .atomically(|tx| Joining::Yes.in_scope(tx, |tx| apply_step(tx, &mut home, join, found)))
-    {
+    let reason = match tx.atomically(|tx| {
+        Joining::Yes.with_exemption(tx, |tx| apply_step(tx, &mut home, join, found))
+    }) {
         Err(Stop::Refused(Refusal::Invalid {
             field: STEP_FIELD,
             problem,
@@ -313,7 +313,7 @@ pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
         end: 1,
     });
     let outer = std::mem::replace(&mut tx.placing, Placing::Passing);
-    let done = expire(tx, id, &name, record);
+    let done = apply_timeout(tx, id, &name, record);
     tx.placing = outer;
     done.map_err(|stop| match stop {
         Stop::Store(error) => error,
@@ -323,7 +323,12 @@ pub(super) fn time_out<S: Store>(tx: &mut Tx<'_, S>, deadline: &[u8]) -> Result<
     })
 }
 
-fn expire<S: Store>(tx: &mut Tx<'_, S>, id: u32, name: &str, record: Record) -> Result<(), Stop> {
+fn apply_timeout<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: u32,
+    name: &str,
+    record: Record,
+) -> Result<(), Stop> {
     let record = match record {
         Record::TimedFanIn { children, timeout } => fan_in::time_out(tx, id, children, &timeout)?,
         Record::Waiting(then) => events::time_out(tx, id, name, then)?,

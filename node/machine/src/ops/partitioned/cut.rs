@@ -22,7 +22,10 @@ use crate::tx::Tx;
 /// Records the queue's next position (the cut) in each keyed subscription, so that the new
 /// partitions wait for the messages before it. Refuses a backlog that would hold them back until an
 /// operator acts or a delay ends.
-pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), Stop> {
+pub(super) fn hold_back_new_partitions<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<(), Stop> {
     let cut = tx.queue(queue)?.next_position;
     for (name, id) in lookup::subs(&tx.rows, queue)? {
         let sub = tx.sub(id)?;
@@ -30,10 +33,14 @@ pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
             continue;
         }
         if sub.delayed > 0 {
-            return Err(refuse(&name, "delayed", "wait for them or cancel them"));
+            return Err(backlog_refusal(
+                &name,
+                "delayed",
+                "wait for them or cancel them",
+            ));
         }
         if sub.parked > 0 && !skips_parked(sub) {
-            return Err(refuse(&name, "parked", "redrive or discard them"));
+            return Err(backlog_refusal(&name, "parked", "redrive or discard them"));
         }
         sub.cut = cut;
     }
@@ -45,7 +52,7 @@ pub(super) fn begin<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
 
 /// Makes new keyed subscriptions, which `before` lacks, wait for partition 0's old messages too, if
 /// an existing subscription is still waiting for them.
-pub(super) fn extend<S: Store>(
+pub(super) fn hold_back_new_subs<S: Store>(
     tx: &mut Tx<'_, S>,
     queue: QueueId,
     before: &Definition,
@@ -61,7 +68,7 @@ pub(super) fn extend<S: Store>(
     Ok(())
 }
 
-fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
+fn backlog_refusal(sub: &str, kind: &str, advice: &str) -> Stop {
     let problem = format!(
         "the subscription {sub:?} has {kind} messages, and most keys would wait for those. First \
          {advice}, or give up their order with remap-keys"
@@ -78,7 +85,7 @@ fn refuse(sub: &str, kind: &str, advice: &str) -> Stop {
 pub(super) fn release_all<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
     for (_, id) in lookup::subs(&tx.rows, queue)? {
         if tx.sub(id)?.cut != 0 {
-            release(tx, id)?;
+            release_hold(tx, id)?;
         }
         tx.sub(id)?.cut_checked = 0;
     }
@@ -105,7 +112,10 @@ pub(crate) fn check_redrive(sub: &Sub, position: u64) -> Result<(), Refusal> {
 
 /// Handles the timer of a newly partitioned queue. Tells the other partitions to start delivering
 /// in each subscription whose old messages partition 0 has finished.
-pub(crate) fn check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), StoreError> {
+pub(crate) fn release_if_drained<S: Store>(
+    tx: &mut Tx<'_, S>,
+    queue: QueueId,
+) -> Result<(), StoreError> {
     let Some(row) = tx.queue(queue)?.partitioning.clone() else {
         return Ok(());
     };
@@ -125,7 +135,7 @@ pub(crate) fn check<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<(), 
 
 /// Applies a relayed subscription definition: whether to wait for partition 0's old messages, and
 /// the lowest token for new leases.
-pub(super) fn adopt<S: Store>(
+pub(super) fn adopt_hold<S: Store>(
     tx: &mut Tx<'_, S>,
     id: SubId,
     wanted: &SubDefinition,
@@ -177,7 +187,7 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
         match first_awaited(&tx.rows, id, &row, &sub, &mut skips_left)? {
             Some(position) => tx.sub(id)?.cut_checked = position,
             None => {
-                release(tx, id)?;
+                release_hold(tx, id)?;
                 has_released = true;
             }
         }
@@ -185,7 +195,7 @@ fn release_finished<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId) -> Result<bool
     Ok(has_released)
 }
 
-fn release<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
+fn release_hold<S: Store>(tx: &mut Tx<'_, S>, id: SubId) -> Result<(), StoreError> {
     let sub = tx.sub(id)?;
     sub.cut_checked = std::mem::take(&mut sub.cut);
     sub.token_floor = sub.next_token;

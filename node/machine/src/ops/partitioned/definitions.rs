@@ -251,7 +251,7 @@ fn adopt_subs<S: Store>(
         // A queue with priorities refuses an ordered subscription.
         tx.queue(id)?.settings.priorities &= exists || priorities;
         adopt_sub(tx, namespace, name, sub.clone(), exists)?;
-        super::cut::adopt(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;
+        super::cut::adopt_hold(tx, lookup::sub(&tx.rows, id, &sub.name)?, &sub)?;
     }
     Ok(())
 }

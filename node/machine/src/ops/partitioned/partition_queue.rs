@@ -50,7 +50,7 @@ pub(crate) fn partition_queue<S: Store>(tx: &mut Tx<'_, S>, command: &PartitionQ
             Reply::Done if before != partitions => {
                 check_raise(tx, id, before, command)?;
                 if !command.remaps_keys {
-                    cut::begin(tx, id)?;
+                    cut::hold_back_new_partitions(tx, id)?;
                 }
             }
             Reply::Done if command.releases => cut::release_all(tx, id)?,
@@ -159,7 +159,7 @@ pub(crate) fn apply<S: Store>(tx: &mut Tx<'_, S>, mut op: Op) -> Done {
         let mut before = definitions::of(tx, id, &name)?;
         let has_workers = matches!(&op, Op::CreateSub(one) if !one.is_share_group);
         let reply = op.apply(tx)?;
-        cut::extend(tx, id, &before)?;
+        cut::hold_back_new_subs(tx, id, &before)?;
         let targets_end = if has_workers {
             local_keys::on_worker_subscription(tx, id, partitions)?
         } else {

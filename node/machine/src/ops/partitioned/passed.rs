@@ -30,7 +30,7 @@ pub(crate) fn next_expected(
     )?))
 }
 
-pub(crate) fn advance<S: Store>(
+pub(crate) fn advance_marker<S: Store>(
     tx: &mut Tx<'_, S>,
     namespace: u32,
     command: &Relay,

@@ -80,7 +80,7 @@ pub(crate) fn relay<S: Store>(tx: &mut Tx<'_, S>, command: &Relay) -> Done {
     }
     let (next, blocked) = store_parcels(tx, command, queue, before.next)?;
     if is_by_name {
-        passed::advance(tx, queue.namespace, command, next)?;
+        passed::advance_marker(tx, queue.namespace, command, next)?;
         return Ok(Reply::Relayed {
             next,
             blocked,
@@ -173,7 +173,7 @@ fn store_parcels<S: Store>(
         });
         tx.sent.is_behind = parcel.is_behind && command.cargo() == Cargo::Joins;
         let taken = Joining::of(parcel)
-            .in_scope(tx, |tx| store_parcel(tx, command, queue, parcel, &mut next));
+            .with_exemption(tx, |tx| store_parcel(tx, command, queue, parcel, &mut next));
         tx.sent.via = None;
         tx.sent.is_behind = false;
         match taken {
@@ -268,7 +268,7 @@ fn store_messages<S: Store>(
     };
     if command.cargo() == Cargo::Joins {
         let join = Join::decode(messages.bytes.clone()).map_err(invalid)?;
-        return joins::take_relayed(tx, queue.namespace, &command.namespace, &join);
+        return joins::apply_relayed_join(tx, queue.namespace, &command.namespace, &join);
     }
     if command.cargo() == Cargo::Outcomes {
         let outcome = StepOutcome::decode(messages.bytes.clone()).map_err(invalid)?;

@@ -64,7 +64,7 @@ pub(crate) fn create_queue<S: Store>(tx: &mut Tx<'_, S>, command: &CreateQueue) 
     counts.subscriptions += 1;
     let former = tombstone::take(tx, &mut counts, namespace, name)?;
     *tx.namespace(namespace)? = counts;
-    rules::note(tx, namespace, &queue_settings)?;
+    rules::record_schema_use(tx, namespace, &queue_settings)?;
 
     let created_at_ms = tx.now_ms;
     tx.rows.insert(&name_key, row::of_u64(id.queue))?;

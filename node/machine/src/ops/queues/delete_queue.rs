@@ -58,7 +58,7 @@ pub(crate) fn delete<S: Store>(
 ) -> Result<(), StoreError> {
     if tx.version >= crate::versions::EXCHANGES {
         exchanges::options::remove(tx, id)?;
-        exchanges::remove::bindings_to(tx, id.namespace, false, name.as_str())?;
+        exchanges::remove::remove_bindings_to(tx, id.namespace, false, name.as_str())?;
     }
     if tx.version >= crate::versions::JOINS {
         crate::ops::partitioned::passed::migrate_markers(tx, id, name.as_str())?;

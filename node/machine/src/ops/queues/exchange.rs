@@ -115,12 +115,12 @@ pub(crate) fn remove_exchange<S: Store>(tx: &mut Tx<'_, S>, command: &RemoveExch
         .into());
     }
     for (row, _) in &own {
-        remove::binding(tx, namespace, &Key::read(row)?)?;
+        remove::remove_binding(tx, namespace, &Key::read(row)?)?;
     }
     let is_gone = (own.len() as u64) < BINDINGS_MAX;
     if is_gone {
-        remove::exchange(tx, namespace, name)?;
-        remove::bindings_to(tx, namespace, true, name)?;
+        remove::remove_exchange(tx, namespace, name)?;
+        remove::remove_bindings_to(tx, namespace, true, name)?;
     }
     Ok(Reply::ExchangeRemoved { is_gone })
 }
@@ -136,7 +136,7 @@ pub(crate) fn bind<S: Store>(tx: &mut Tx<'_, S>, command: &Bind) -> Done {
         } else {
             find_unlabelled_binding(tx, namespace, binding)?
         };
-        remove::bindings(tx, namespace, known.into_iter().chain(twin).collect())?;
+        remove::remove_bindings(tx, namespace, known.into_iter().chain(twin).collect())?;
         return Ok(Reply::Done);
     }
     let kind = exchanges::get(&tx.rows, namespace, &binding.source)?

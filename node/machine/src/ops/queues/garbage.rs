@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::ids;
 use crate::limits::{RETAIN_ROWS_MIN, SWEEP_ROWS_MIN};
 use crate::store::{Read, Store, StoreError};
-use crate::subs::chunks::{collect, remove_dependents};
+use crate::subs::chunks::{delete_or_compact, remove_dependents};
 use crate::subs::runs::{self, Run};
 use crate::subs::{retain, status, sweep, trace};
 use crate::tables::chunk::{self, Chunk};
@@ -129,7 +129,7 @@ fn sweep_one<S: Store>(
                 .collect()
         }
         Some(4) if *row == *key::unmeasured_logs() => {
-            return crate::log::size::upgrade(tx, at, until);
+            return crate::log::size::start_measuring_logs(tx, at, until);
         }
         Some(4) => return sweep_chunks(tx, fields.queue()?, at, until),
         Some(5) => return sweep::sweep(tx, fields.queue()?, at, until),
@@ -240,7 +240,7 @@ pub(crate) fn sweep_unneeded<S: Store>(tx: &mut Tx<'_, S>, id: QueueId) -> Resul
     if tx.rows.get(&key::garbage_chunks(id))?.is_some() {
         sweep_chunks(tx, id, &mut None, until)?;
     }
-    let all = key::garbage_chunks_singly(id);
+    let all = key::all_garbage_chunk_checks(id);
     while tx.rows.touched() < until {
         let Some((row, value)) = tx.rows.first(&all, &all.end())? else {
             break;
@@ -257,7 +257,7 @@ fn sweep_chunk<S: Store>(tx: &mut Tx<'_, S>, queue: QueueId, first: u64) -> Resu
         return Ok(()); // the queue's own sweep deletes everything
     }
     if let Some(chunk) = chunk::at(&tx.rows, queue, first)? {
-        collect(tx, queue, &chunk)?;
+        delete_or_compact(tx, queue, &chunk)?;
     }
     Ok(())
 }
@@ -279,7 +279,7 @@ fn sweep_chunks<S: Store>(
             return Ok(true);
         };
         let chunk = Chunk::decode(&row, value)?;
-        collect(tx, id, &chunk)?;
+        delete_or_compact(tx, id, &chunk)?;
         *at = Some(Key::read(&row)?.next());
     }
     Ok(false)

@@ -53,7 +53,7 @@ pub(crate) fn update_queue<S: Store>(tx: &mut Tx<'_, S>, command: &UpdateQueue) 
         // Delete what has already left the retention, so that wider limits do not bring it back.
         garbage::sweep_unneeded(tx, id)?;
     }
-    rules::note(tx, id.namespace, &queue)?;
+    rules::record_schema_use(tx, id.namespace, &queue)?;
     let row = tx.queue(id)?;
     if before != queue || has_other_routes {
         row.settings = queue;

@@ -165,7 +165,7 @@ fn start_fan_out<S: Store>(
     let mut result = Sent::HandedOn;
     let mut done = 0;
     while done < at_once && tx.rows.touched() <= until {
-        result = match fan_out::first_attempt(tx, copies, of, &targets[done])? {
+        result = match fan_out::store_or_move_to_outbox(tx, copies, of, &targets[done])? {
             Sent::HandedOn => result,
             sent => sent,
         };

@@ -104,7 +104,7 @@ pub(crate) fn resume<S: Store>(
 ) -> Result<Sent, StoreError> {
     let target = &of.targets[nth];
     if of.only.is_empty() {
-        return first_attempt(tx, copies, of, target);
+        return store_or_move_to_outbox(tx, copies, of, target);
     }
     if let Some(class) = waiting_class(tx, copies, of)? {
         return Ok(Sent::Aside(Blocked::Unspecified, class));
@@ -143,7 +143,7 @@ pub(crate) fn resume<S: Store>(
 }
 
 /// Stores a queue's copies. Those that the queue cannot accept move to an outbox for that queue.
-pub(crate) fn first_attempt<S: Store>(
+pub(crate) fn store_or_move_to_outbox<S: Store>(
     tx: &mut Tx<'_, S>,
     copies: &mut Copies,
     of: &Unsent,
@@ -236,7 +236,7 @@ fn store_copies<S: Store>(
     let adapter = Adapter::of(tx, id)?;
     match copies.append(tx, id, &adapter, numbers) {
         Ok(_) => Ok(Sent::Stored),
-        Err(Stop::Refused(refusal)) => Ok(Sent::refused(&refusal)),
+        Err(Stop::Refused(refusal)) => Ok(Sent::from_refusal(&refusal)),
         Err(Stop::Store(error)) => Err(error),
     }
 }

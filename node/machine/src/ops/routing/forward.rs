@@ -44,7 +44,7 @@ pub(crate) enum Sent {
 /// and earlier ones have triggered. Always handles at least one message.
 pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
     let mut copier = Copier::default();
-    collect_events(tx, &mut copier.fresh);
+    collect_unsent(tx, &mut copier.fresh);
     if copier.fresh.is_empty() && tx.due_outboxes.is_empty() && !tx.has_unsent()? {
         return Ok(());
     }
@@ -63,7 +63,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
         end: 0,
     });
     while copies == 0 || tx.rows.touched() < until {
-        let stored = oldest_event(&tx.rows)?;
+        let stored = oldest_unsent_row(&tx.rows)?;
         let (row, next) = match stored {
             Some((number, value)) => (
                 Some((number, value.clone())),
@@ -74,7 +74,7 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
                 None => break,
             },
         };
-        let sent = copier.send_new(tx, &next, copies == 0, until)?;
+        let sent = copier.forward_new_messages(tx, &next, copies == 0, until)?;
         let count = next.lengths.len();
         copies += sent as u64;
         if let Some((number, value)) = &row {
@@ -105,14 +105,14 @@ pub(crate) fn forward<S: Store>(tx: &mut Tx<'_, S>) -> Result<(), StoreError> {
 
 /// Moves the messages that await forwarding to `fresh`, sorted so that their order does not depend
 /// on how they were triggered.
-fn collect_events<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
+fn collect_unsent<S: Store>(tx: &mut Tx<'_, S>, fresh: &mut VecDeque<Unsent>) {
     let mut noted = std::mem::take(&mut tx.unsent);
     noted.sort_by_key(|one| (one.queue, one.sub, one.on, one.first_position));
     fresh.extend(noted);
 }
 
 /// The oldest stored row of messages that await forwarding, with its number.
-fn oldest_event(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
+fn oldest_unsent_row(rows: &impl Read) -> Result<Option<(u64, Bytes)>, StoreError> {
     let all = key::all_unsent();
     let found = rows.first(&all, &all.end())?;
     found
@@ -130,7 +130,7 @@ fn store_remaining<S: Store>(
         return Ok(());
     }
     let all = key::all_unsent();
-    let first = oldest_event(&tx.rows)?.map_or(0, |(number, _)| number);
+    let first = oldest_unsent_row(&tx.rows)?.map_or(0, |(number, _)| number);
     let mut next = match tx.rows.last(&all, &all.end())? {
         Some((key, value)) => {
             let last: Unsent = row::decode(&key, value)?;
@@ -154,7 +154,7 @@ fn store_remaining<S: Store>(
 /// Deletes the bodies of deleted chunks that were kept for forwarding, once no message awaits
 /// forwarding.
 fn delete_kept_bodies<S: Store>(tx: &mut Tx<'_, S>, until: u64) -> Result<(), StoreError> {
-    if oldest_event(&tx.rows)?.is_some() {
+    if oldest_unsent_row(&tx.rows)?.is_some() {
         return Ok(());
     }
     tx.some_unsent = Some(false);
@@ -188,7 +188,7 @@ pub(crate) struct Copier {
 impl Copier {
     /// Makes the first attempt to forward the messages in `of`, within the work budget. Returns how
     /// many it handled.
-    fn send_new<S: Store>(
+    fn forward_new_messages<S: Store>(
         &mut self,
         tx: &mut Tx<'_, S>,
         of: &Unsent,
@@ -236,7 +236,7 @@ impl Copier {
                 self.staged = Copies::load(&tx.rows, of)?;
             }
             let sent = fan_out::resume(tx, &mut self.staged, of, number)?;
-            collect_events(tx, &mut self.fresh);
+            collect_unsent(tx, &mut self.fresh);
             return Ok(sent);
         }
         let mut owners = if of.dead_letter.is_some() {
@@ -260,7 +260,7 @@ impl Copier {
             None => forward_rule::publish(tx, of, of.first_position + number as u64, message)?,
         };
         tx.quota_allowance = 0;
-        collect_events(tx, &mut self.fresh);
+        collect_unsent(tx, &mut self.fresh);
         Ok(sent)
     }
 
@@ -301,7 +301,7 @@ impl Copier {
 }
 
 impl Sent {
-    pub(crate) fn refused(refusal: &Refusal) -> Self {
+    pub(crate) fn from_refusal(refusal: &Refusal) -> Self {
         Self::Blocked(match refusal {
             Refusal::UnknownQueue(_) => Blocked::NoQueue,
             Refusal::Invalid { .. } => Blocked::Unsuitable,

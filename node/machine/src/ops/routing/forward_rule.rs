@@ -31,7 +31,7 @@ pub(crate) fn publish<S: Store>(
         Err(Stop::Refused(Refusal::Invalid {
             field: "forward", ..
         })) => Sent::Dropped("it came from there"),
-        Err(Stop::Refused(refusal)) => Sent::refused(&refusal),
+        Err(Stop::Refused(refusal)) => Sent::from_refusal(&refusal),
         Err(Stop::Store(error)) => return Err(error),
     })
 }

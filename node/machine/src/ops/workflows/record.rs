@@ -71,7 +71,7 @@ pub(in crate::ops) fn record<S: Store>(
         if entry.kind() == EntryKind::Received {
             mark_read(tx, &mut journal, entry.link, number)?;
         } else if entry.kind() == EntryKind::Patched {
-            note_patch(tx, id, &entry.name)?;
+            record_first_patch_use(tx, id, &entry.name)?;
         }
     }
     let has_unseen = done.first > record.seen && !planted(Bug::SuspendIgnoresSeen);
@@ -88,7 +88,11 @@ pub(in crate::ops) fn record<S: Store>(
 
 /// Remembers when a run first took a patch (a versioned change to the workflow's code), so that
 /// workers can tell which runs started after it.
-fn note_patch<S: Store>(tx: &mut Tx<'_, S>, id: RunId, name: &str) -> Result<(), StoreError> {
+fn record_first_patch_use<S: Store>(
+    tx: &mut Tx<'_, S>,
+    id: RunId,
+    name: &str,
+) -> Result<(), StoreError> {
     /// The patches are stored in the queue's row, which must stay small.
     const PATCHES_MAX: usize = 16;
     let since_ms = tx.now_ms;

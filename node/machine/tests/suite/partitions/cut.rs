@@ -21,7 +21,7 @@ use super::{
 };
 use crate::common::{Delivery, range};
 
-fn keyed(on_exhausted: OnExhausted) -> Settings {
+fn key_order_settings(on_exhausted: OnExhausted) -> Settings {
     Settings {
         order: Order::Key.into(),
         on_exhausted: on_exhausted.into(),
@@ -33,15 +33,15 @@ fn keyed(on_exhausted: OnExhausted) -> Settings {
     }
 }
 
-fn running(on_exhausted: OnExhausted) -> Cluster {
+fn cluster_with_keyed_queue(on_exhausted: OnExhausted) -> Cluster {
     let create = CreateQueue {
-        settings: keyed(on_exhausted),
+        settings: key_order_settings(on_exhausted),
         ..plain("jobs")
     };
-    Cluster::modelled().defining([create.into()])
+    Cluster::modelled().with_definitions([create.into()])
 }
 
-fn cut() -> PartitionQueue {
+fn partition_keeping_key_order() -> PartitionQueue {
     PartitionQueue {
         remaps_keys: false,
         ..raise_partition_count("jobs", PARTITIONS)
@@ -59,7 +59,7 @@ fn with_key(key: &str) -> Message {
 /// messages.
 pub fn sample_ops() -> Vec<Op> {
     let create = CreateQueue {
-        settings: keyed(OnExhausted::Park),
+        settings: key_order_settings(OnExhausted::Park),
         ..plain("running")
     };
     let cut = PartitionQueue {
@@ -72,7 +72,7 @@ pub fn sample_ops() -> Vec<Op> {
 
 impl Cluster {
     /// Gives the partition's consumer this credit, and returns what it holds.
-    fn held(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
+    fn lease_with_credit(&mut self, at: u32, credit: u32) -> Vec<Delivery> {
         let mut held = Vec::new();
         // Attach twice, because an attach lists only the leases granted before it.
         self.run(at, attach(&partition_namespace(at), "jobs", credit))
@@ -93,7 +93,7 @@ impl Cluster {
     }
 
     fn settle_held(&mut self, at: u32, credit: u32, outcome: Settled) -> Vec<Delivery> {
-        let held = self.held(at, credit);
+        let held = self.lease_with_credit(at, credit);
         for some in held.chunks(SETTLE_RANGES_MAX) {
             let settle = Settle {
                 consumer: some[0].consumer,
@@ -112,11 +112,11 @@ impl Cluster {
 
     /// Partitions the queue, and publishes a message to partition 1.
     fn cut_and_publish(&mut self) {
-        self.define(cut());
+        self.define(partition_keeping_key_order());
         self.define(publish("", "jobs", &messages_for(1, "n")));
     }
 
-    fn awaited(&self, at: u32, sub: &str) -> Option<u64> {
+    fn awaited_position(&self, at: u32, sub: &str) -> Option<u64> {
         let explained = read::explain(self.store(at), &partition_namespace(at), "jobs", sub);
         let (obstacles, _) = explained.expect("it exists");
         obstacles.into_iter().find_map(|it| match it {
@@ -128,15 +128,15 @@ impl Cluster {
 
 #[test]
 fn new_partitions_wait_for_the_backlog_and_continue_its_tokens() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a"), with_key("a")]));
     cluster.cut_and_publish();
     cluster.define(publish("", "jobs", &messages_for(0, "later")));
     for position in [1, 2] {
         cluster.check_cut();
-        assert_eq!(cluster.awaited(0, ""), Some(position));
-        assert_eq!(cluster.awaited(1, ""), Some(0));
-        assert_eq!(cluster.held(1, 1), []);
+        assert_eq!(cluster.awaited_position(0, ""), Some(position));
+        assert_eq!(cluster.awaited_position(1, ""), Some(0));
+        assert_eq!(cluster.lease_with_credit(1, 1), []);
         assert_eq!(
             cluster.settle_held(0, 1, Settled::Ack)[0].position,
             position
@@ -144,19 +144,22 @@ fn new_partitions_wait_for_the_backlog_and_continue_its_tokens() {
     }
     cluster.check_cut();
     assert_eq!(
-        (cluster.awaited(0, ""), cluster.awaited(1, "")),
+        (
+            cluster.awaited_position(0, ""),
+            cluster.awaited_position(1, "")
+        ),
         (None, None)
     );
-    assert_eq!(cluster.held(1, 1)[0].token, 3);
+    assert_eq!(cluster.lease_with_credit(1, 1)[0].token, 3);
     let deadline = cluster.world(0).last.as_ref().unwrap().next_deadline_ms;
     assert_eq!(deadline, None, "the timer has ended");
 }
 
 #[test]
 fn only_keyed_subscriptions_with_a_backlog_wait() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     for (name, settings) in [
-        ("slow", keyed(OnExhausted::Park)),
+        ("slow", key_order_settings(OnExhausted::Park)),
         ("unordered", Settings::default()),
     ] {
         cluster.define(CreateSub {
@@ -169,20 +172,20 @@ fn only_keyed_subscriptions_with_a_backlog_wait() {
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.settle_held(0, 1, Settled::Ack);
     cluster.cut_and_publish();
-    let waits = ["", "slow", "unordered"].map(|sub| cluster.awaited(1, sub).is_some());
+    let waits = ["", "slow", "unordered"].map(|sub| cluster.awaited_position(1, sub).is_some());
     assert_eq!(waits, [false, true, false]);
-    assert_eq!(cluster.held(1, 1)[0].token, 2);
+    assert_eq!(cluster.lease_with_credit(1, 1)[0].token, 2);
 }
 
 #[test]
 fn keyed_subscription_that_is_created_during_the_hold_waits_too() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.cut_and_publish();
     cluster.define(CreateSub {
         queue: "jobs".into(),
         name: "late".into(),
-        settings: keyed(OnExhausted::Park),
+        settings: key_order_settings(OnExhausted::Park),
         start: Start {
             kind: StartKind::Earliest.into(),
             at: 0,
@@ -191,7 +194,7 @@ fn keyed_subscription_that_is_created_during_the_hold_waits_too() {
     });
     cluster.settle_held(0, 1, Settled::Ack);
     cluster.check_cut();
-    let waits = ["", "late"].map(|sub| cluster.awaited(1, sub).is_some());
+    let waits = ["", "late"].map(|sub| cluster.awaited_position(1, sub).is_some());
     assert_eq!(waits, [false, true]);
 }
 
@@ -204,17 +207,21 @@ fn parked_messages_hold_the_partitions_only_if_they_hold_their_key() {
         (OnExhausted::ParkKey, true),
         (OnExhausted::Block, true),
     ] {
-        let mut cluster = running(on_exhausted);
+        let mut cluster = cluster_with_keyed_queue(on_exhausted);
         cluster.define(publish("", "jobs", &[with_key("a")]));
         cluster.cut_and_publish();
         cluster.settle_held(0, 1, Settled::Park);
         cluster.check_cut();
-        assert_eq!(cluster.held(1, 1).is_empty(), holds, "{on_exhausted:?}");
+        assert_eq!(
+            cluster.lease_with_credit(1, 1).is_empty(),
+            holds,
+            "{on_exhausted:?}"
+        );
         cluster.define(PartitionQueue {
             releases: true,
             ..cut()
         });
-        assert_eq!(cluster.held(1, 1).len(), 1);
+        assert_eq!(cluster.lease_with_credit(1, 1).len(), 1);
     }
 }
 
@@ -233,10 +240,10 @@ fn redrive(from_position: u64) -> Unpark {
 
 #[test]
 fn message_from_before_the_cut_is_redriven_only_after_a_release() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.settle_held(0, 1, Settled::Park);
-    cluster.define(cut());
+    cluster.define(partition_keeping_key_order());
     cluster.define(publish("", "jobs", &messages_for(0, "later")));
     let later = cluster.settle_held(0, 1, Settled::Park)[0].position;
     cluster.assert_invalid(0, redrive(0), "selector");
@@ -254,7 +261,7 @@ fn message_from_before_the_cut_is_redriven_only_after_a_release() {
 
 #[test]
 fn running_redrive_leaves_the_messages_that_the_cut_has_passed() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a"), with_key("b")]));
     cluster.settle_held(0, 2, Settled::Park);
     let slowly = Unpark {
@@ -263,50 +270,50 @@ fn running_redrive_leaves_the_messages_that_the_cut_has_passed() {
     };
     cluster.ok(0, slowly);
     assert_eq!(cluster.settle_held(0, 2, Settled::Ack).len(), 1);
-    cluster.define(cut());
+    cluster.define(partition_keeping_key_order());
     cluster.world(0).advance(2000).tick();
-    assert_eq!(cluster.held(0, 1), []);
+    assert_eq!(cluster.lease_with_credit(0, 1), []);
 }
 
 #[test]
 fn many_parked_messages_take_several_checks() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     let count = 2 * CUT_PARKED_MAX as usize + 1;
     cluster.define(publish("", "jobs", &vec![Message::default(); count]));
     cluster.settle_held(0, count as u32, Settled::Park);
     cluster.cut_and_publish();
     cluster.check_cut();
-    assert_eq!(cluster.held(1, 1), []);
+    assert_eq!(cluster.lease_with_credit(1, 1), []);
     cluster.check_cut();
-    assert_eq!(cluster.held(1, 1).len(), 1);
+    assert_eq!(cluster.lease_with_credit(1, 1).len(), 1);
 }
 
 #[test]
 fn a_backlog_that_would_not_end_by_itself_is_refused() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     let delayed = Message {
         delay_ms: 60_000,
         ..with_key("a")
     };
     cluster.define(publish("", "jobs", &[delayed]));
-    cluster.assert_invalid(0, cut(), "partitions");
+    cluster.assert_invalid(0, partition_keeping_key_order(), "partitions");
 
-    let mut cluster = running(OnExhausted::ParkKey);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::ParkKey);
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.settle_held(0, 1, Settled::Park);
-    cluster.assert_invalid(0, cut(), "partitions");
+    cluster.assert_invalid(0, partition_keeping_key_order(), "partitions");
 }
 
 #[test]
 fn format_version_6_still_needs_remap_keys() {
     let mut cluster = Cluster::with([plain("jobs").into()]);
     cluster.world(0).version = Some(OUTBOXES);
-    cluster.assert_invalid(0, cut(), "partitions");
+    cluster.assert_invalid(0, partition_keeping_key_order(), "partitions");
 }
 
 #[test]
 fn a_seek_keeps_the_hold() {
-    let mut cluster = running(OnExhausted::Park);
+    let mut cluster = cluster_with_keyed_queue(OnExhausted::Park);
     cluster.define(publish("", "jobs", &[with_key("a")]));
     cluster.cut_and_publish();
     for at in [0, 1] {
@@ -322,10 +329,10 @@ fn a_seek_keeps_the_hold() {
         cluster.ok(at, seek);
     }
     cluster.check_cut();
-    assert_eq!(cluster.held(1, 1), []);
+    assert_eq!(cluster.lease_with_credit(1, 1), []);
     cluster.settle_held(0, 1, Settled::Ack);
     cluster.check_cut();
-    assert_eq!(cluster.held(1, 1).len(), 1);
+    assert_eq!(cluster.lease_with_credit(1, 1).len(), 1);
 }
 
 #[derive(Clone, Debug)]
@@ -374,7 +381,7 @@ impl Run {
                 let messages = Vec::from_iter(keys.into_iter().map(numbered));
                 self.cluster.ok(0, publish("", "jobs", &messages));
             }
-            Step::Cut => drop(self.cluster.ok(0, cut())),
+            Step::Cut => drop(self.cluster.ok(0, partition_keeping_key_order())),
             Step::Lease(at, credit) => self.lease(at, credit, false),
             Step::Settle(at, outcome) => {
                 self.lease(at, 3, outcome != Settled::Release);
@@ -386,7 +393,7 @@ impl Run {
     }
 
     fn lease(&mut self, at: u32, credit: u32, finishes: bool) {
-        for got in self.cluster.held(at, credit) {
+        for got in self.cluster.lease_with_credit(at, credit) {
             let store = self.cluster.store(at);
             let namespace = partition_namespace(at);
             let found = read::peek(store, &namespace, "jobs", "", got.position, 1, None);
@@ -406,7 +413,7 @@ proptest! {
 
     #[test]
     fn every_key_keeps_its_order_and_its_tokens_rise(steps in collection::vec(step(), 0..50)) {
-        let mut run = Run { cluster: running(OnExhausted::Park), keys: BTreeMap::new() };
+        let mut run = Run { cluster: cluster_with_keyed_queue(OnExhausted::Park), keys: BTreeMap::new() };
         steps.into_iter().for_each(|step| run.step(step));
         while let Some(left) = run.keys.values().map(|(all, done, _)| all - done).max().filter(|left| *left > 0) {
             let before = run.keys.clone();

@@ -25,7 +25,7 @@ fn copy_is_relayed_although_its_entry_deletes_the_source() {
         partitioned(plain("jobs"), 2),
         short.into(),
     ];
-    let mut cluster = Cluster::modelled().defining(queues);
+    let mut cluster = Cluster::modelled().with_definitions(queues);
     cluster.ok(
         0,
         DeleteQueue {

@@ -57,10 +57,10 @@ impl Cluster {
 
     /// Applies commands in partition 0, and relays their results.
     fn with(ops: impl IntoIterator<Item = Op>) -> Self {
-        Self::new().defining(ops)
+        Self::new().with_definitions(ops)
     }
 
-    fn defining(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
+    fn with_definitions(mut self, ops: impl IntoIterator<Item = Op>) -> Self {
         ops.into_iter().for_each(|op| self.define(op));
         self
     }

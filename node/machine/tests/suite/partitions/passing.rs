@@ -15,7 +15,7 @@ use crate::outbox::{delete, set_limit};
 
 /// A cluster whose queue `mail` has only two partitions, so partition 3 lacks it.
 fn with_two_partitions() -> Cluster {
-    Cluster::modelled().defining([partitioned(plain("mail"), 2)])
+    Cluster::modelled().with_definitions([partitioned(plain("mail"), 2)])
 }
 
 impl Cluster {
@@ -78,7 +78,7 @@ impl Cluster {
 #[test]
 fn recreated_queue_does_not_get_the_untrimmed_messages_again() {
     for create in [plain("mail").into(), partitioned(plain("mail"), 2)] {
-        let mut cluster = Cluster::modelled().defining([create.clone()]);
+        let mut cluster = Cluster::modelled().with_definitions([create.clone()]);
         let relay = cluster.relay_to_partition_0("mail", &messages_for(0, "ab"));
         cluster.ok(0, delete("mail"));
         let end = relay.parcels[0].end();
@@ -161,7 +161,7 @@ fn parcel_that_was_passed_on_in_version_6_is_taken_once_and_stays_pending() {
 
 #[test]
 fn messages_without_a_key_avoid_the_partitions_that_are_down() {
-    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
+    let mut cluster = Cluster::modelled().with_definitions([partitioned(plain("jobs"), 4)]);
     let avoid = |partitions: &[u32]| AvoidPartitions {
         namespace: "default".into(),
         partitions: partitions.into(),
@@ -176,7 +176,7 @@ fn messages_without_a_key_avoid_the_partitions_that_are_down() {
 
 #[test]
 fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
-    let mut cluster = Cluster::modelled().defining([partitioned(plain("jobs"), 4)]);
+    let mut cluster = Cluster::modelled().with_definitions([partitioned(plain("jobs"), 4)]);
     cluster.ok(0, publish("", "jobs", &messages_for(1, "x")));
     cluster.world(0).advance(STALLED_OUTBOX_MS);
     cluster.publish_without_key("abcd");
@@ -189,7 +189,7 @@ fn messages_without_a_key_avoid_a_stalled_outbox_until_it_moves_again() {
 #[test]
 fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_full() {
     let mut cluster =
-        Cluster::modelled().defining([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
+        Cluster::modelled().with_definitions([partitioned(plain("jobs"), 2), set_limit("jobs", 1)]);
     cluster.ok(0, publish("", "jobs", &messages_for(0, "x")));
     cluster.publish_without_key("ab");
     cluster.drain();
@@ -201,7 +201,7 @@ fn messages_without_a_key_avoid_a_full_partition_0_and_are_refused_when_all_are_
 
 #[test]
 fn recreated_queue_does_not_get_what_it_took_in_version_6_again() {
-    let mut cluster = Cluster::modelled().defining([plain("mail").into()]);
+    let mut cluster = Cluster::modelled().with_definitions([plain("mail").into()]);
     cluster.ok(
         3,
         transact(&partition_namespace(3), "mail", &messages_for(0, "a")),

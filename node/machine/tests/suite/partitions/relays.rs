@@ -524,7 +524,7 @@ fn new_subscription_starts_at_the_same_point_in_every_partition() {
 
 #[test]
 fn latest_subscription_gets_what_a_partition_stored_before_it_learned_of_it() {
-    let cluster = &mut Cluster::modelled().defining([partitioned(plain("jobs"), 2)]);
+    let cluster = &mut Cluster::modelled().with_definitions([partitioned(plain("jobs"), 2)]);
     cluster.ok(
         1,
         transact(&partition_namespace(1), "jobs", &messages_for(1, "a")),

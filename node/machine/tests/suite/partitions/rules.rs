@@ -72,7 +72,7 @@ fn sub(name: &str) -> CreateSub {
     }
 }
 
-fn limits() -> [Op; 2] {
+fn ops_setting_limits() -> [Op; 2] {
     let none = SubOptions::default;
     [
         SubOptions { rate: 5, ..none() },
@@ -91,7 +91,7 @@ fn limits() -> [Op; 2] {
     })
 }
 
-fn options() -> [QueueOptions; 5] {
+fn unsupported_queue_options() -> [QueueOptions; 5] {
     let none = QueueOptions::default;
     let dead_letter = Some(DeadLetter {
         exchange: "amq.fanout".into(),
@@ -162,11 +162,11 @@ fn settings_that_cannot_be_enforced_across_partitions_are_rejected() {
         },
         "order",
     );
-    limits()
+    ops_setting_limits()
         .into_iter()
         .for_each(|op| cluster.assert_invalid(0, op, "limits"));
     // A declaration never changes `single_active`.
-    for options in options()
+    for options in unsupported_queue_options()
         .into_iter()
         .filter(|options| !options.single_active)
     {
@@ -244,8 +244,8 @@ fn partition_count_cannot_be_increased_for_a_queue_with_incompatible_settings() 
         (vec![partitioned(latest, 2)], "partitions"),
         (vec![partitioned(plain("jobs"), 4)], "partitions"),
     ];
-    cases.extend(limits().map(|op| (after(op), "limits")));
-    cases.extend(options().map(|options| (declare(options), "options")));
+    cases.extend(ops_setting_limits().map(|op| (after(op), "limits")));
+    cases.extend(unsupported_queue_options().map(|options| (declare(options), "options")));
     for (ops, field) in cases {
         Cluster::with(ops).assert_invalid(0, raise_partition_count("jobs", 3), field);
     }

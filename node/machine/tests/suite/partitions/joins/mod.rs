@@ -210,7 +210,7 @@ pub fn any_step(queues: &'static [&'static str]) -> impl Strategy<Value = Join> 
 }
 
 fn start() -> Cluster {
-    Cluster::modelled().defining([plain("jobs").into(), partitioned(plain("parts"), 4)])
+    Cluster::modelled().with_definitions([plain("jobs").into(), partitioned(plain("parts"), 4)])
 }
 
 impl Cluster {

@@ -18,7 +18,7 @@ fn cluster() -> Cluster {
         unchecked: true,
         ..World::new()
     };
-    let mut cluster = Cluster::of(world).defining([
+    let mut cluster = Cluster::of(world).with_definitions([
         workflow(FLOW).into(),
         plain("bank").into(),
         worker(0, FLOW, 1).into(),

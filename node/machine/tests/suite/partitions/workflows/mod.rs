@@ -113,7 +113,7 @@ fn record_transaction(at: u32, record: Record) -> Transact {
 impl Cluster {
     /// With the workflow [`FLOW`], which has no partitions, and a worker.
     fn with_workflow(create: CreateQueue) -> Self {
-        Self::modelled().defining([create.into(), worker(0, FLOW, 10).into()])
+        Self::modelled().with_definitions([create.into(), worker(0, FLOW, 10).into()])
     }
 
     #[track_caller]

@@ -292,7 +292,7 @@ fn pick_lease(
     (!all.is_empty()).then(|| index.get(&all).clone())
 }
 
-fn add(
+fn with_sent_message(
     transact: Transact,
     Sent {
         queue,
@@ -306,7 +306,13 @@ fn add(
     }
 }
 
-fn operate(cluster: &mut Cluster, at: u32, name: &str, operation: Operation, partitions: u32) {
+fn apply_operation(
+    cluster: &mut Cluster,
+    at: u32,
+    name: &str,
+    operation: Operation,
+    partitions: u32,
+) {
     let namespace = partition_namespace(at);
     let queue = name.to_owned();
     let op: Op = match operation {
@@ -378,7 +384,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
         Step::Start(at, name, input) => {
             (at, publish(&partition_namespace(at), name, &[input]).into())
         }
-        Step::Send(at, sent) => (at, add(in_partition(at), sent).into()),
+        Step::Send(at, sent) => (at, with_sent_message(in_partition(at), sent).into()),
         Step::Record {
             lease,
             then,
@@ -411,7 +417,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
             (
                 at,
                 sent.into_iter()
-                    .fold(record_transaction(at, record), add)
+                    .fold(record_transaction(at, record), with_sent_message)
                     .into(),
             )
         }
@@ -452,7 +458,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
             return None;
         }
         Step::Operate(at, queue, operation) => {
-            operate(cluster, at, queue, operation, partitions);
+            apply_operation(cluster, at, queue, operation, partitions);
             return None;
         }
         Step::Wait(ms) => {
@@ -472,7 +478,7 @@ fn apply(cluster: &mut Cluster, step: Step, partitions: u32) -> Option<()> {
 }
 
 fn run(partitions: [u32; 4], steps: Vec<Step>) {
-    let mut cluster = Cluster::modelled().defining([plain("unread").into()]);
+    let mut cluster = Cluster::modelled().with_definitions([plain("unread").into()]);
     for (name, partitions) in QUEUES.into_iter().zip(partitions) {
         cluster.define(create(name, WORKFLOWS.contains(&name), partitions));
         (0..partitions.max(1)).for_each(|at| attach(&mut cluster, at, name, 2));

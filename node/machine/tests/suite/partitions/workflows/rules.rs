@@ -272,7 +272,7 @@ fn entries_that_the_worker_did_not_write_never_stop_its_records() {
         unchecked: true,
         ..World::new()
     })
-    .defining([create.into(), worker(0, FLOW, 1).into()]);
+    .with_definitions([create.into(), worker(0, FLOW, 1).into()]);
     cluster.start("a", "");
     for _ in 0..3 {
         cluster.send(AddressKind::Resume, "a").expect("it exists");
@@ -348,7 +348,7 @@ fn unread_late_and_stray_signals_reach_the_queue_for_them() {
         forward,
         ..workflow(FLOW)
     };
-    let mut cluster = Cluster::modelled().defining([
+    let mut cluster = Cluster::modelled().with_definitions([
         plain("unread").into(),
         create.into(),
         worker(0, FLOW, 1).into(),
@@ -432,7 +432,8 @@ fn byte_quota_refuses_starts_and_signals_but_lets_runs_finish() {
 
 #[test]
 fn workflow_refuses_what_would_lose_or_reorder_its_runs() {
-    let mut cluster = cluster().defining([partitioned(workflow("wide"), 2), plain("jobs").into()]);
+    let mut cluster =
+        cluster().with_definitions([partitioned(workflow("wide"), 2), plain("jobs").into()]);
     let name = || FLOW.to_owned();
     let with_queue = |queue| CreateQueue {
         queue,
@@ -531,7 +532,7 @@ fn workflow_refuses_what_would_lose_or_reorder_its_runs() {
 
 #[test]
 fn run_must_start_in_the_partition_of_its_key() {
-    let mut cluster = Cluster::modelled().defining([partitioned(workflow(FLOW), 2)]);
+    let mut cluster = Cluster::modelled().with_definitions([partitioned(workflow(FLOW), 2)]);
     let home = quorate_terms::partitions::of_message(b"anna", "", 2);
     let start = |partition| {
         publish(

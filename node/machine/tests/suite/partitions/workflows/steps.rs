@@ -54,7 +54,7 @@ pub(super) fn ack_with_result(
 /// The run `a` waits for a step in the partition `at` of the queue `bank`.
 fn waiting_for_step(at: u32, ttl_ms: u64) -> Cluster {
     let mut cluster =
-        Cluster::with_workflow(workflow(FLOW)).defining([partitioned(plain("bank"), 4)]);
+        Cluster::with_workflow(workflow(FLOW)).with_definitions([partitioned(plain("bank"), 4)]);
     cluster.start("a", "");
     let message = Message {
         partition: Some(at),
@@ -131,7 +131,7 @@ fn run_learns_that_its_step_was_discarded_because_a_lease_expired() {
     bank.settings.lease_ms = 1000;
     bank.settings.max_attempts = 1;
     bank.settings.set_on_exhausted(OnExhausted::Discard);
-    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([bank.into()]);
+    let mut cluster = Cluster::with_workflow(workflow(FLOW)).with_definitions([bank.into()]);
     cluster.start("a", "");
     let suspend = record_transaction(0, cluster.record("a", Then::Suspend));
     cluster.define(with_step(suspend, "bank", input("step", "")));
@@ -209,7 +209,7 @@ fn outcome_does_not_reach_a_later_run_with_the_same_id() {
 #[test]
 fn only_its_parent_cancels_a_child_and_gets_its_ending() {
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
-        .defining([workflow("ship").into(), worker(0, "ship", 1).into()]);
+        .with_definitions([workflow("ship").into(), worker(0, "ship", 1).into()]);
     cluster.start("parent", "");
     cluster.start("stranger", "");
     let record = record_transaction(0, cluster.record("parent", Then::Continue));
@@ -243,8 +243,8 @@ fn with_two_subscriptions() -> Cluster {
         name: "ledger".into(),
         ..CreateSub::default()
     };
-    let mut cluster =
-        Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into(), ledger.into()]);
+    let mut cluster = Cluster::with_workflow(workflow(FLOW))
+        .with_definitions([plain("bank").into(), ledger.into()]);
     cluster.start("a", "");
     call_step(&mut cluster, "a", "bank", "step");
     cluster
@@ -254,7 +254,7 @@ fn with_two_subscriptions() -> Cluster {
 fn step_does_not_take_over_a_run_that_it_did_not_start() {
     for has_ended in [false, true] {
         let mut cluster = Cluster::with_workflow(workflow(FLOW))
-            .defining([workflow("pay").into(), worker(0, "pay", 1).into()]);
+            .with_definitions([workflow("pay").into(), worker(0, "pay", 1).into()]);
         cluster.ok(0, publish("", "pay", &[input("theirs", "")]));
         if has_ended {
             cluster.ok(
@@ -277,7 +277,7 @@ fn step_does_not_take_over_a_run_that_it_did_not_start() {
 #[test]
 fn repeated_step_gets_the_result_of_its_finished_child() {
     let mut cluster = Cluster::with_workflow(workflow(FLOW))
-        .defining([workflow("pay").into(), worker(0, "pay", 1).into()]);
+        .with_definitions([workflow("pay").into(), worker(0, "pay", 1).into()]);
     cluster.start("a", "");
     call_step(&mut cluster, "a", "pay", "own");
     let last = Record {
@@ -344,7 +344,8 @@ fn step_survives_a_seek_backwards() {
 
 #[test]
 fn step_for_an_unknown_subscription_is_not_published() {
-    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+    let mut cluster =
+        Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
     cluster.start("a", "");
     let step = Address {
         subscription: "defualt".into(),
@@ -358,7 +359,7 @@ fn step_for_an_unknown_subscription_is_not_published() {
 #[test]
 fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
     let mut cluster =
-        Cluster::with_workflow(workflow(FLOW)).defining([partitioned(plain("bank"), 2)]);
+        Cluster::with_workflow(workflow(FLOW)).with_definitions([partitioned(plain("bank"), 2)]);
     cluster.start("a", "");
     let message = Message {
         partition: Some(1),
@@ -372,7 +373,8 @@ fn run_learns_that_its_step_was_in_transit_to_a_deleted_queue() {
 
 /// With a byte quota of 10,000, a queue `bank`, and a run `a` whose journal has this many MiB.
 pub(super) fn beyond_the_quota(mib: usize) -> Cluster {
-    let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+    let mut cluster =
+        Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
     cluster.start("a", "");
     let (namespaces, _) = read::namespaces(cluster.store(0), "", 1).expect("memory works");
     let quota = PutNamespace {
@@ -448,7 +450,8 @@ fn children_leave_part_of_the_reserve_to_other_steps() {
 #[test]
 fn repeated_step_with_a_chosen_id_is_not_refused_for_its_own_message() {
     for (republishes, length) in [(false, 1), (true, 2)] {
-        let mut cluster = Cluster::with_workflow(workflow(FLOW)).defining([plain("bank").into()]);
+        let mut cluster =
+            Cluster::with_workflow(workflow(FLOW)).with_definitions([plain("bank").into()]);
         cluster.start("a", "");
         cluster.ok(0, publish("", "bank", &[input("chosen", "")]));
         let step = Address {
@@ -508,7 +511,7 @@ fn child_keeps_its_parent_across_a_restart() {
 
 #[test]
 fn run_that_is_passed_on_goes_to_the_partition_of_its_key() {
-    let mut cluster = Cluster::modelled().defining([partitioned(workflow(FLOW), 2)]);
+    let mut cluster = Cluster::modelled().with_definitions([partitioned(workflow(FLOW), 2)]);
     let home = quorate_terms::partitions::of_key(b"anna", 2);
     let start = Message {
         partition: Some(1 - home),
