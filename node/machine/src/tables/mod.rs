@@ -82,8 +82,8 @@ pub enum Table {
     /// - 1 (lease), 2 (retry), 4 (delay): the key of the run.
     /// - 3 (idle producer), 6 (job): its id.
     /// - 5 (expiry): namespace, queue, first position.
-    /// - 7 (retention by age), 9 (unused queue), 13 (compaction), 16 (finished runs): namespace,
-    ///   queue.
+    /// - 7 (retention by age), 9 (unused queue), 13 (compaction), 16 (finished runs), 17 (newly
+    ///   partitioned queue): namespace, queue.
     /// - 8 (KV expiry), 15 (join): namespace, KV key.
     /// - 10 (outbox): its id and key.
     /// - 11 (status), 12 (bucket): its key.
@@ -115,7 +115,8 @@ pub enum Table {
     /// - 1, a deleted queue: namespace, queue.
     /// - 2, an ended producer: its id.
     /// - 3, a subscription id that is no longer used: namespace, queue, subscription.
-    /// - 4, chunks that may no longer be needed: namespace, queue.
+    /// - 4, chunks that may no longer be needed: namespace, queue. With no further fields, the logs
+    ///   of version 6 whose size is not measured yet.
     /// - 5, chunks that may be outside the retention limits: namespace, queue.
     /// - 6, one chunk that may no longer be needed: namespace, queue, first position.
     /// - 7, an ended consumer that still has leases: namespace, queue, subscription, consumer.
@@ -297,8 +298,8 @@ pub enum Table {
     /// Key: namespace, queue, position. Value: `row::Journal`.
     Journal = 73,
     /// Key: as in [`Table::Journal`], 0 (1 byte), number (u64). Value: `command::Entry`. Also the
-    /// ids of the run's signals. Key: as in [`Table::Journal`], 1 (1 byte), xxh3-128 of the id. No
-    /// value.
+    /// ids of the run's signals. Key: as in [`Table::Journal`], 1 (1 byte), xxh3-128 of the id.
+    /// Value: `row::SignalId`.
     JournalEntry = 74,
     /// The latest finished workflow run with a given id. Key: namespace, queue, xxh3-128 of the id.
     /// Value: position (u64).
